@@ -72,9 +72,6 @@ const saturation = 0.8
 /** Other programs count as a disturbance if they use this many cores. */
 const disturbanceCores = 0.25
 
-/** Thrown to end a run at the first message that was lost, repeated or reordered. */
-class Faulty extends Error {}
-
 /** Measures one run. Each instance has generator processes of its own. */
 export class Runner {
   readonly #generators: Generators
@@ -246,3 +243,6 @@ export const judgeUtilization = (
   const isDisturbed = isMachineFull && isAllKnown && usedCores - ownCores >= disturbanceCores
   return { bottleneck, otherCores: isDisturbed ? usedCores - ownCores : 0 }
 }
+
+/** Thrown to end a run at the first message that was lost, repeated or reordered. */
+class Faulty extends Error {}

@@ -198,51 +198,7 @@ interface MetricLine {
   readonly value: number
 }
 
-/** Converts a histogram to Prometheus's form, in which each bucket counts all values up to its bound, in seconds. */
-const formatHistogram = (name: string, { bounds, counts, sum }: HistogramData): readonly MetricLine[] => {
-  let total = 0
-  const buckets = counts.map((count, i): MetricLine => {
-    total += count
-    const bound = bounds[i]
-    return { metricName: `${name}_bucket`, labels: { le: bound === undefined ? '+Inf' : bound / 1000 }, value: total }
-  })
-  const [sumName, countName] = [`${name}_sum`, `${name}_count`]
-  return [
-    ...buckets,
-    { metricName: sumName, labels: {}, value: sum / 1000 },
-    { metricName: countName, labels: {}, value: total },
-  ]
-}
-
 const processMaxAgeMs = 5000
-
-/** Loads prom-client on the first request to `/metrics`, so that a node starts sooner. */
-const library = (): typeof import('prom-client') => createRequire(import.meta.url)('prom-client')
-
-/**
- * Builds a prom-client registry from a snapshot. The library's own counters are too slow to increment for each message.
- */
-const createRegistry = (snapshot: Snapshot): Registry => {
-  const { Registry, Gauge, Counter } = library()
-  const registry = new Registry()
-  for (const family of families) {
-    const { name, help, type } = family
-    if (type === 'histogram') {
-      const get = async (): Promise<object> => ({
-        name,
-        help,
-        type,
-        values: formatHistogram(name, family.spread(snapshot)),
-      })
-      registry.registerMetric({ name, help, type, get } as unknown as Histogram)
-      continue
-    }
-    const own = { name, help, registers: [registry], labelNames: [...(family.labels ?? [])] }
-    const metric = type === 'gauge' ? new Gauge(own) : new Counter(own)
-    for (const { labels = {}, value } of family.samples(snapshot)) metric.inc(labels, value)
-  }
-  return registry
-}
 
 /** `/metrics`: formats the counters of the node for each request. */
 export class Metrics {
@@ -294,4 +250,48 @@ export class Metrics {
     collectDefaultMetrics({ register: this.#process })
     return this.#process
   }
+}
+
+/** Converts a histogram to Prometheus's form, in which each bucket counts all values up to its bound, in seconds. */
+const formatHistogram = (name: string, { bounds, counts, sum }: HistogramData): readonly MetricLine[] => {
+  let total = 0
+  const buckets = counts.map((count, i): MetricLine => {
+    total += count
+    const bound = bounds[i]
+    return { metricName: `${name}_bucket`, labels: { le: bound === undefined ? '+Inf' : bound / 1000 }, value: total }
+  })
+  const [sumName, countName] = [`${name}_sum`, `${name}_count`]
+  return [
+    ...buckets,
+    { metricName: sumName, labels: {}, value: sum / 1000 },
+    { metricName: countName, labels: {}, value: total },
+  ]
+}
+
+/** Loads prom-client on the first request to `/metrics`, so that a node starts sooner. */
+const library = (): typeof import('prom-client') => createRequire(import.meta.url)('prom-client')
+
+/**
+ * Builds a prom-client registry from a snapshot. The library's own counters are too slow to increment for each message.
+ */
+const createRegistry = (snapshot: Snapshot): Registry => {
+  const { Registry, Gauge, Counter } = library()
+  const registry = new Registry()
+  for (const family of families) {
+    const { name, help, type } = family
+    if (type === 'histogram') {
+      const get = async (): Promise<object> => ({
+        name,
+        help,
+        type,
+        values: formatHistogram(name, family.spread(snapshot)),
+      })
+      registry.registerMetric({ name, help, type, get } as unknown as Histogram)
+      continue
+    }
+    const own = { name, help, registers: [registry], labelNames: [...(family.labels ?? [])] }
+    const metric = type === 'gauge' ? new Gauge(own) : new Counter(own)
+    for (const { labels = {}, value } of family.samples(snapshot)) metric.inc(labels, value)
+  }
+  return registry
 }

@@ -16,105 +16,10 @@ import { version } from '../runtime/version.js'
 import { client, example, openapi, type PageView, page, trialExample } from './assets.js'
 import { Metrics, type Snapshot } from './metrics.js'
 
-/**
- * Returns the part of the status that client libraries need for failover and balancing: the URLs and loads of the
- * nodes.
- */
-const directory = ({ ready, members, observers = [] }: Status): object => ({
-  ready,
-  observers: observers.map(({ url, ready, subscribers, weight }) => ({ url, ready, subscribers, weight })),
-  members: members.map(({ url, state, ready, inView, subscribers, weight }) => {
-    return { url, state, ready, inView, subscribers, weight }
-  }),
-})
-
-/**
- * Returns ids that tell clusters apart without revealing an address, so that `carillon doctor` notices separate
- * clusters behind one proxy. The ids are not secret, because every cursor contains them.
- */
-const identify = ({ members, log }: Status): object => {
-  const ids = members.filter(({ inView }) => inView).map(({ id }) => id)
-  return { oldest: ids.sort()[0], isAlone: members.length === 1 && log.kind === 'mesh' }
-}
-
-/** A `JSON.stringify` replacer that leaves out the fields that only peers may see, such as the digests of settings. */
-const withoutPeerFields = (name: string, value: unknown): unknown =>
-  name === 'settings' || name === 'removed' ? undefined : value
-
-const observerReason = ({ source, behindMs }: ObserverStatus): string => {
-  const where =
-    source === '' ? 'this observer is not connected to any node that it could follow' : `it follows ${source}`
-  return behindMs === undefined
-    ? `the observer has not caught up yet: ${where}`
-    : `the observer is ${(behindMs / 1000).toFixed(1)} s behind: ${where}`
-}
-
-const explainUnready = ({ log, refusals = [], observer, unready }: Status): string => {
-  if (observer?.source) return observerReason(observer)
-  if (log.kind === 'jetstream' && log.reason) return log.reason
-  const [refusal] = refusals
-  if (refusal) return `no link with the node at ${refusal.address}: ${refusal.reason}`
-  return observer ? observerReason(observer) : (unready ?? 'the node is joining')
-}
-
 const notReady = 'the node is not ready; `carillon status` and the log of the node say why'
 
 const forAdminsOnly =
   'only an admin may see this: use an API key with the right admin (--token-file), a token with the claim admin, or --admin-listen'
-
-/** True for clients on this machine. Proxies on this machine do not count, because their clients may be elsewhere. */
-const isLocal = (request: HttpRequest): boolean =>
-  isLoopback(request.connection.address) && !isForwarded(request.headers)
-
-/**
- * True if `/readyz` may tell this client why the node is not ready. The reason can name internal addresses, and the
- * route takes no token.
- */
-const knowsReason = (request: HttpRequest): boolean =>
-  request.context.authenticator ? isLocal(request) : !isForwarded(request.headers)
-
-const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
-
-/**
- * True if the client may learn the nodes' addresses. Behind a proxy they are private, and useless to the client. With
- * access control, the client must prove with `?server=URL` that it already knows one node's own address.
- */
-const knowsAddresses = (request: HttpRequest, { members, observers = [] }: Status): boolean => {
-  if (isForwarded(request.headers)) return false
-  if (!request.context.authenticator) return true
-  const server = sameUrl(new URLSearchParams(request.query).get('server') ?? '')
-  return [...members, ...observers].some(({ url }) => url !== '' && sameUrl(url) === server)
-}
-
-/**
- * Turns a refusal into the status page with the error's status code. A browser cannot send a token with a typed URL, so
- * the page asks the user for one. The page itself reveals nothing about the node.
- */
-const loginPage = (error: unknown, request: HttpRequest): PageView => {
-  const refusal = toErrorResponse(error)
-  const needsToken = refusal.status === 401 || refusal.status === 403
-  if (!needsToken || !/\btext\/html\b/i.test(request.headers.accept ?? '')) throw error
-  request.context.counters.refuse(refusal, request.clientAddress)
-  const { body, headers } = page().plain(request.headers)
-  return { status: refusal.status, headers: [...headers, ...refusal.headers], body }
-}
-
-const asJson = (value: unknown, replacer?: typeof withoutPeerFields): PageView => ({
-  headers: json,
-  body: toByteString(JSON.stringify(value, replacer)),
-})
-
-const route = (
-  path: string,
-  show: (request: HttpRequest) => PageView | Promise<PageView>,
-  methods = ['GET', 'HEAD'],
-): Route => {
-  const answer = async (request: HttpRequest): Promise<void> => {
-    const { status = 200, headers, body } = await show(request)
-    request.respond(status, headers, body)
-  }
-  return { path, methods, handle: (request) => void answer(request).catch((error) => request.fail(error)) }
-}
 
 /** Resolves with true if the client may see the whole state of the node. Rejects if it may see nothing. */
 type IsAdmin = (request: HttpRequest) => boolean | Promise<boolean>
@@ -303,4 +208,99 @@ export class Admin {
     this.stopNode(new URLSearchParams(query).get('node') ?? '')
     return asJson({})
   }
+}
+
+/**
+ * Returns the part of the status that client libraries need for failover and balancing: the URLs and loads of the
+ * nodes.
+ */
+const directory = ({ ready, members, observers = [] }: Status): object => ({
+  ready,
+  observers: observers.map(({ url, ready, subscribers, weight }) => ({ url, ready, subscribers, weight })),
+  members: members.map(({ url, state, ready, inView, subscribers, weight }) => {
+    return { url, state, ready, inView, subscribers, weight }
+  }),
+})
+
+/**
+ * Returns ids that tell clusters apart without revealing an address, so that `carillon doctor` notices separate
+ * clusters behind one proxy. The ids are not secret, because every cursor contains them.
+ */
+const identify = ({ members, log }: Status): object => {
+  const ids = members.filter(({ inView }) => inView).map(({ id }) => id)
+  return { oldest: ids.sort()[0], isAlone: members.length === 1 && log.kind === 'mesh' }
+}
+
+/** A `JSON.stringify` replacer that leaves out the fields that only peers may see, such as the digests of settings. */
+const withoutPeerFields = (name: string, value: unknown): unknown =>
+  name === 'settings' || name === 'removed' ? undefined : value
+
+const observerReason = ({ source, behindMs }: ObserverStatus): string => {
+  const where =
+    source === '' ? 'this observer is not connected to any node that it could follow' : `it follows ${source}`
+  return behindMs === undefined
+    ? `the observer has not caught up yet: ${where}`
+    : `the observer is ${(behindMs / 1000).toFixed(1)} s behind: ${where}`
+}
+
+const explainUnready = ({ log, refusals = [], observer, unready }: Status): string => {
+  if (observer?.source) return observerReason(observer)
+  if (log.kind === 'jetstream' && log.reason) return log.reason
+  const [refusal] = refusals
+  if (refusal) return `no link with the node at ${refusal.address}: ${refusal.reason}`
+  return observer ? observerReason(observer) : (unready ?? 'the node is joining')
+}
+
+/** True for clients on this machine. Proxies on this machine do not count, because their clients may be elsewhere. */
+const isLocal = (request: HttpRequest): boolean =>
+  isLoopback(request.connection.address) && !isForwarded(request.headers)
+
+/**
+ * True if `/readyz` may tell this client why the node is not ready. The reason can name internal addresses, and the
+ * route takes no token.
+ */
+const knowsReason = (request: HttpRequest): boolean =>
+  request.context.authenticator ? isLocal(request) : !isForwarded(request.headers)
+
+const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
+
+/**
+ * True if the client may learn the nodes' addresses. Behind a proxy they are private, and useless to the client. With
+ * access control, the client must prove with `?server=URL` that it already knows one node's own address.
+ */
+const knowsAddresses = (request: HttpRequest, { members, observers = [] }: Status): boolean => {
+  if (isForwarded(request.headers)) return false
+  if (!request.context.authenticator) return true
+  const server = sameUrl(new URLSearchParams(request.query).get('server') ?? '')
+  return [...members, ...observers].some(({ url }) => url !== '' && sameUrl(url) === server)
+}
+
+/**
+ * Turns a refusal into the status page with the error's status code. A browser cannot send a token with a typed URL, so
+ * the page asks the user for one. The page itself reveals nothing about the node.
+ */
+const loginPage = (error: unknown, request: HttpRequest): PageView => {
+  const refusal = toErrorResponse(error)
+  const needsToken = refusal.status === 401 || refusal.status === 403
+  if (!needsToken || !/\btext\/html\b/i.test(request.headers.accept ?? '')) throw error
+  request.context.counters.refuse(refusal, request.clientAddress)
+  const { body, headers } = page().plain(request.headers)
+  return { status: refusal.status, headers: [...headers, ...refusal.headers], body }
+}
+
+const asJson = (value: unknown, replacer?: typeof withoutPeerFields): PageView => ({
+  headers: json,
+  body: toByteString(JSON.stringify(value, replacer)),
+})
+
+const route = (
+  path: string,
+  show: (request: HttpRequest) => PageView | Promise<PageView>,
+  methods = ['GET', 'HEAD'],
+): Route => {
+  const answer = async (request: HttpRequest): Promise<void> => {
+    const { status = 200, headers, body } = await show(request)
+    request.respond(status, headers, body)
+  }
+  return { path, methods, handle: (request) => void answer(request).catch((error) => request.fail(error)) }
 }

@@ -34,12 +34,6 @@ export interface JwtOptions extends TicketOptions {
 /** The size of the cache of verified tokens, measured as their total length. It holds about 50,000 typical tokens. */
 export const cachedTokenBytes = 2 ** 24
 
-/**
- * Returns the key of a token in the cache. The key is a hash, so that the duration of a lookup reveals nothing about
- * cached tokens.
- */
-const digest = (token: string): string => hash('sha256', token, 'base64')
-
 /** Accepts requests with a token signed by a known key, and enforces the permissions in the token. */
 export class TokenAuthenticator implements Authenticator {
   /** A token carries its own expiry time, so an open stream does not have to be authenticated again at intervals. */
@@ -271,3 +265,9 @@ export class TokenAuthenticator implements Authenticator {
     this.#isDown = false
   }
 }
+
+/**
+ * Returns the key of a token in the cache. The key is a hash, so that the duration of a lookup reveals nothing about
+ * cached tokens.
+ */
+const digest = (token: string): string => hash('sha256', token, 'base64')

@@ -76,52 +76,11 @@ const knownOptions = {
   selection: ['channels', 'patterns'],
 }
 
-const checkNames = (what: string, given: unknown): readonly string[] => {
-  const all: readonly unknown[] = Array.isArray(given) ? given : [given]
-  if (all.every((each) => typeof each === 'string')) return [...new Set(all)]
-  throw new TypeError(
-    `${what}s must be a ${what === 'channel' ? 'name or a list of names' : 'text or a list of texts'}`,
-  )
-}
-
-/**
- * Normalizes the first argument of `subscribe` to lists of channels and patterns. Throws TypeError if it is neither.
- */
-const parseInterest = (given: Names<string> | Selection): SubscriptionInterest => {
-  const { channels, patterns } = (given ?? {}) as Selection
-  if (channels === undefined && patterns === undefined) return { channels: checkNames('channel', given) }
-  checkOptions('a selection', given as Selection, knownOptions.selection)
-  return {
-    channels: checkNames('channel', channels ?? []),
-    patterns: patterns === undefined ? undefined : checkNames('pattern', patterns),
-  }
-}
-
-const hex = (byte: number): string => byte.toString(16).padStart(2, '0')
-
-/** Returns a random id. `crypto.randomUUID` is not used, because browsers omit it on pages loaded over plain HTTP. */
-const randomText = (): string => [...crypto.getRandomValues(new Uint8Array(12))].map(hex).join('')
-
-const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
-
 /**
  * The base URL for a server given as a path, when there is no page. A client with this URL throws as soon as it is
  * used.
  */
 const noPage = 'http://no-page.invalid'
-
-/** Reports when a browser leaves, freezes and restores the page, until the signal aborts. */
-const watchPage = (signal: AbortSignal, changed: (state: PageState) => void): void => {
-  let isLeft = false
-  const listener = ({ type }: { readonly type: string }): void => {
-    if (type.startsWith('page')) isLeft = type === 'pagehide'
-    changed(isLeft ? 'left' : type === 'freeze' ? 'frozen' : 'active')
-  }
-  // Listen in the capture phase, because `freeze` and `resume` are fired at the document and do not bubble to the
-  // window.
-  for (const type of ['pagehide', 'pageshow', 'freeze', 'resume'])
-    (globalThis as Partial<EventTarget>).addEventListener?.(type, listener, { capture: true, signal })
-}
 
 /** Timers overflow after 24 days. */
 const timerMaxMs = 2 ** 31 - 1
@@ -424,3 +383,44 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
 /** What a client and a node inside the program have in common. Code that takes a `Bus` works with both. */
 export type Bus<Channels extends object = AnyChannels> = Omit<Client<Channels>, 'servers'>
+
+const checkNames = (what: string, given: unknown): readonly string[] => {
+  const all: readonly unknown[] = Array.isArray(given) ? given : [given]
+  if (all.every((each) => typeof each === 'string')) return [...new Set(all)]
+  throw new TypeError(
+    `${what}s must be a ${what === 'channel' ? 'name or a list of names' : 'text or a list of texts'}`,
+  )
+}
+
+/**
+ * Normalizes the first argument of `subscribe` to lists of channels and patterns. Throws TypeError if it is neither.
+ */
+const parseInterest = (given: Names<string> | Selection): SubscriptionInterest => {
+  const { channels, patterns } = (given ?? {}) as Selection
+  if (channels === undefined && patterns === undefined) return { channels: checkNames('channel', given) }
+  checkOptions('a selection', given as Selection, knownOptions.selection)
+  return {
+    channels: checkNames('channel', channels ?? []),
+    patterns: patterns === undefined ? undefined : checkNames('pattern', patterns),
+  }
+}
+
+const hex = (byte: number): string => byte.toString(16).padStart(2, '0')
+
+/** Returns a random id. `crypto.randomUUID` is not used, because browsers omit it on pages loaded over plain HTTP. */
+const randomText = (): string => [...crypto.getRandomValues(new Uint8Array(12))].map(hex).join('')
+
+const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
+
+/** Reports when a browser leaves, freezes and restores the page, until the signal aborts. */
+const watchPage = (signal: AbortSignal, changed: (state: PageState) => void): void => {
+  let isLeft = false
+  const listener = ({ type }: { readonly type: string }): void => {
+    if (type.startsWith('page')) isLeft = type === 'pagehide'
+    changed(isLeft ? 'left' : type === 'freeze' ? 'frozen' : 'active')
+  }
+  // Listen in the capture phase, because `freeze` and `resume` are fired at the document and do not bubble to the
+  // window.
+  for (const type of ['pagehide', 'pageshow', 'freeze', 'resume'])
+    (globalThis as Partial<EventTarget>).addEventListener?.(type, listener, { capture: true, signal })
+}

@@ -66,19 +66,6 @@ export interface Owner {
 }
 
 /**
- * Creates a promise and the function that settles it. An unawaited rejection is ignored, because the error is also
- * reported to `onError`.
- */
-export const deferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
-  let settle = (_error?: unknown): void => {}
-  const promise = new Promise<void>((resolve, reject) => {
-    settle = (error) => (error ? reject(error) : resolve())
-  })
-  promise.catch(() => {})
-  return { promise, settle }
-}
-
-/**
  * The messages and gaps of some channels, in order: `for await (const event of subscription)`. It continues through
  * failures of nodes and new tokens. It ends when it is closed, or with an error that every node would return.
  */
@@ -318,4 +305,17 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#ready.settle()
     this.#done.settle(this.#error)
   }
+}
+
+/**
+ * Creates a promise and the function that settles it. An unawaited rejection is ignored, because the error is also
+ * reported to `onError`.
+ */
+export const deferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
+  let settle = (_error?: unknown): void => {}
+  const promise = new Promise<void>((resolve, reject) => {
+    settle = (error) => (error ? reject(error) : resolve())
+  })
+  promise.catch(() => {})
+  return { promise, settle }
 }

@@ -54,35 +54,6 @@ export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'pa
 export type Authorized = Pick<Poll, 'channels' | 'memberships'>
 
 /**
- * True for an anonymous client or an API key. These may join a room under any id, while a user must use the subject of
- * its token.
- */
-export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
-
-const checkSubject = (identity: Identity, member: string): void => {
-  if (!isUnnamed(identity) && member !== identity.subject)
-    throw new BusError('forbidden', 'member must be the subject of the token: its claim sub')
-}
-
-/** Returns the channels that a client gets when it asks for these. Throws BusError if it lacks a right. */
-export const checkAccess = (identity: Identity, { channels, memberships }: Authorized): readonly string[] => {
-  if (!identity.readsPatterns && channels.some(isPatternName))
-    throw new BusError(
-      'forbidden',
-      'patterns need a token with the claim "patterns": true, or an API key with patterns',
-    )
-  for (const { channel, id } of memberships ?? []) {
-    checkSubject(identity, id)
-    identity.checkPublish?.(channel)
-  }
-  return identity.reads(channels)
-}
-
-/** Counts messages for the publish rate limit. A message counts once for each of its channels. */
-export const countNames = (messages: Publish['messages']): number =>
-  messages.reduce((count, { channel }) => count + namesIn(channel).length, 0)
-
-/**
  * A request over HTTP or on a WebSocket, with its client's identity and rights. With access control, each decision is
  * logged as the event `access`.
  */
@@ -265,3 +236,32 @@ export abstract class BusRequest implements ResultHandler {
     this.refuse(this.toRefusal(error))
   }
 }
+
+/**
+ * True for an anonymous client or an API key. These may join a room under any id, while a user must use the subject of
+ * its token.
+ */
+export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
+
+const checkSubject = (identity: Identity, member: string): void => {
+  if (!isUnnamed(identity) && member !== identity.subject)
+    throw new BusError('forbidden', 'member must be the subject of the token: its claim sub')
+}
+
+/** Returns the channels that a client gets when it asks for these. Throws BusError if it lacks a right. */
+export const checkAccess = (identity: Identity, { channels, memberships }: Authorized): readonly string[] => {
+  if (!identity.readsPatterns && channels.some(isPatternName))
+    throw new BusError(
+      'forbidden',
+      'patterns need a token with the claim "patterns": true, or an API key with patterns',
+    )
+  for (const { channel, id } of memberships ?? []) {
+    checkSubject(identity, id)
+    identity.checkPublish?.(channel)
+  }
+  return identity.reads(channels)
+}
+
+/** Counts messages for the publish rate limit. A message counts once for each of its channels. */
+export const countNames = (messages: Publish['messages']): number =>
+  messages.reduce((count, { channel }) => count + namesIn(channel).length, 0)

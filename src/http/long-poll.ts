@@ -22,48 +22,6 @@ interface Asked {
   readonly from: From
 }
 
-/** One subscription of a poll. The core sees it as a subscriber of its own. */
-class PollPart<Wanted extends Asked> implements ResultHandler {
-  #subscription: object | undefined
-  /** True if the core has registered this subscription as waiting since it was last sent, and has not deferred it. */
-  hasWaited = false
-  isSettled = false
-  from: From
-  /** The channels that the client may read in this subscription. Undefined until its rights have been checked. */
-  authorized: Authorized | undefined
-  readonly payer: string | undefined
-
-  constructor(
-    private readonly poll: LongPoll<Wanted>,
-    readonly wanted: Wanted,
-    readonly headBytes: number,
-  ) {
-    this.from = wanted.from
-    this.payer = poll.request.payer
-  }
-
-  get subscription(): object | undefined {
-    return this.#subscription
-  }
-
-  set subscription(subscription: object | undefined) {
-    this.#subscription = subscription
-    this.hasWaited ||= subscription !== undefined
-  }
-
-  /**
-   * False if this subscription has its result, or is about to get it. The answers of a large fan-out are handed over in
-   * slices, so there can be a delay.
-   */
-  get isOpen(): boolean {
-    return !this.isSettled && !(this.hasWaited && this.#subscription === undefined)
-  }
-
-  settle(effect: Effect): void {
-    if (!this.isSettled) this.poll.settle(this, effect)
-  }
-}
-
 /** One empty array for all polls that have no subscriptions left to send, which saves memory. It is never changed. */
 const noParts: never[] = []
 
@@ -235,5 +193,47 @@ export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorize
     if ('status' in result) this.request.refuse(result)
     else this.request.deliver(result, this.format)
     return true
+  }
+}
+
+/** One subscription of a poll. The core sees it as a subscriber of its own. */
+class PollPart<Wanted extends Asked> implements ResultHandler {
+  #subscription: object | undefined
+  /** True if the core has registered this subscription as waiting since it was last sent, and has not deferred it. */
+  hasWaited = false
+  isSettled = false
+  from: From
+  /** The channels that the client may read in this subscription. Undefined until its rights have been checked. */
+  authorized: Authorized | undefined
+  readonly payer: string | undefined
+
+  constructor(
+    private readonly poll: LongPoll<Wanted>,
+    readonly wanted: Wanted,
+    readonly headBytes: number,
+  ) {
+    this.from = wanted.from
+    this.payer = poll.request.payer
+  }
+
+  get subscription(): object | undefined {
+    return this.#subscription
+  }
+
+  set subscription(subscription: object | undefined) {
+    this.#subscription = subscription
+    this.hasWaited ||= subscription !== undefined
+  }
+
+  /**
+   * False if this subscription has its result, or is about to get it. The answers of a large fan-out are handed over in
+   * slices, so there can be a delay.
+   */
+  get isOpen(): boolean {
+    return !this.isSettled && !(this.hasWaited && this.#subscription === undefined)
+  }
+
+  settle(effect: Effect): void {
+    if (!this.isSettled) this.poll.settle(this, effect)
   }
 }

@@ -45,30 +45,11 @@ export interface Route extends Routable {
 const jsonType = /^application\/(?:[\w.-]+\+)?json\s*(?:;|$)/i
 const otherCharset = /;\s*charset\s*=\s*(?!"?utf-?8"?\s*(?:;|$))/i
 
-/** True if a `Content-Type` names JSON. JSON is always UTF-8 (RFC 8259), so any other charset is refused. */
-export const isJson = (type: string): boolean => jsonType.test(type) && !otherCharset.test(type)
-
-/**
- * Throws BusError unless the body is uncompressed JSON of at most `maxBytes`. Requiring the JSON type makes browsers
- * send a CORS preflight first. With any other type, every web page could publish here.
- */
-const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void => {
-  const { 'content-encoding': encoding = 'identity', 'content-type': type = '' } = headers
-  if (encoding.toLowerCase() !== 'identity')
-    throw new BusError('unsupported_encoding', 'the body must not be compressed')
-  if (!isJson(type)) throw new BusError('unsupported_media_type', 'the body must be application/json, in UTF-8')
-  if (Number.isFinite(length) && length > maxBytes)
-    throw new BusError('too_large', `the body is larger than ${maxBytes} bytes`)
-}
-
 /**
  * A request head up to this size is not charged to its client. Most are smaller, and the limit on connections allows
  * for one on each.
  */
 const freeHeadBytes = 2048
-
-/** Returns the size of a request head beyond 2 KiB, which is charged to the client's address. */
-export const chargedHeadBytes = ({ size }: RequestHead): number => Math.max(0, size - freeHeadBytes)
 
 /** The methods in the response to `OPTIONS *` (RFC 9110, section 9.3.7). */
 const allMethods = 'GET, HEAD, POST, OPTIONS'
@@ -391,3 +372,22 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     if (this.#isSent && this.missingBytes === 0) this.session.finished(nowMs)
   }
 }
+
+/** True if a `Content-Type` names JSON. JSON is always UTF-8 (RFC 8259), so any other charset is refused. */
+export const isJson = (type: string): boolean => jsonType.test(type) && !otherCharset.test(type)
+
+/**
+ * Throws BusError unless the body is uncompressed JSON of at most `maxBytes`. Requiring the JSON type makes browsers
+ * send a CORS preflight first. With any other type, every web page could publish here.
+ */
+const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void => {
+  const { 'content-encoding': encoding = 'identity', 'content-type': type = '' } = headers
+  if (encoding.toLowerCase() !== 'identity')
+    throw new BusError('unsupported_encoding', 'the body must not be compressed')
+  if (!isJson(type)) throw new BusError('unsupported_media_type', 'the body must be application/json, in UTF-8')
+  if (Number.isFinite(length) && length > maxBytes)
+    throw new BusError('too_large', `the body is larger than ${maxBytes} bytes`)
+}
+
+/** Returns the size of a request head beyond 2 KiB, which is charged to the client's address. */
+export const chargedHeadBytes = ({ size }: RequestHead): number => Math.max(0, size - freeHeadBytes)

@@ -49,15 +49,6 @@ const recountMs = 500
 /** For how long the highest recent number of polls counts as this port's load. See `subscribers`. */
 const peakMs = 4500
 
-const tooMany = (limit: Limit): ErrorResponse => createErrorResponse('overloaded', 'too many connections', { limit })
-
-const socketOptions = ({ keepAliveMs }: HttpOptions) => ({
-  allowHalfOpen: true,
-  noDelay: true,
-  keepAlive: true,
-  keepAliveInitialDelay: keepAliveMs,
-})
-
 /** Accepts connections on one port, and serves the routes that are added to `context.router`. */
 export class HttpServer {
   readonly context: RequestContext
@@ -279,3 +270,12 @@ export class HttpServer {
     clearInterval(this.#timer)
   }
 }
+
+const tooMany = (limit: Limit): ErrorResponse => createErrorResponse('overloaded', 'too many connections', { limit })
+
+const socketOptions = ({ keepAliveMs }: HttpOptions) => ({
+  allowHalfOpen: true,
+  noDelay: true,
+  keepAlive: true,
+  keepAliveInitialDelay: keepAliveMs,
+})

@@ -9,31 +9,6 @@ import { decodeIndex, findStringEnd, registerReader } from './string-end.js'
 /** Characters that may follow a backslash, except `u`. */
 const escapes = new Set(Buffer.from('"\\/bfnrt'))
 
-const isSpace = (code: number): boolean => code === 0x20 || code === 0x0a || code === 0x0d || code === 0x09
-
-const isDigit = (code: number): boolean => code >= 0x30 && code <= 0x39
-
-const isHex = (code: number): boolean => isDigit(code) || ((code | 0x20) >= 0x61 && (code | 0x20) <= 0x66)
-
-const hexValue = (code: number): number => (isDigit(code) ? code - 0x30 : (code | 0x20) - 0x57)
-
-/**
- * True if the JSON string between `from` and `to` equals `name` once its escapes are decoded. `name` has only letters,
- * digits and `_`.
- */
-const spells = (bytes: Buffer, from: number, to: number, name: string): boolean => {
-  let at = from
-  for (let i = 0; i < name.length; i++) {
-    let code = bytes[at++]
-    if (code === 0x5c && bytes[at++] === 0x75) {
-      code = 0
-      for (const end = at + 4; at < end; at++) code = 16 * code + hexValue(bytes[at] ?? 0)
-    }
-    if (code !== name.charCodeAt(i)) return false
-  }
-  return at === to
-}
-
 export interface JsonLimits {
   readonly jsonDepth: number
   /**
@@ -41,11 +16,6 @@ export interface JsonLimits {
    * the size.
    */
   readonly jsonValues: number
-}
-
-const tooManyValues = ({ jsonValues }: JsonLimits): BusError => {
-  const advice = 'send fewer messages at a time'
-  return new BusError('too_large', `the body has more than ${jsonValues} values and escapes: ${advice}`)
 }
 
 const quote = 0x22
@@ -329,4 +299,34 @@ export class JsonReader {
     if (!isUtf8(this.bytes.subarray(this.start, this.last))) throw new BusError('bad_json', 'the body is not UTF-8')
     this.#isUtf8 = true
   }
+}
+
+const isSpace = (code: number): boolean => code === 0x20 || code === 0x0a || code === 0x0d || code === 0x09
+
+const isDigit = (code: number): boolean => code >= 0x30 && code <= 0x39
+
+const isHex = (code: number): boolean => isDigit(code) || ((code | 0x20) >= 0x61 && (code | 0x20) <= 0x66)
+
+const hexValue = (code: number): number => (isDigit(code) ? code - 0x30 : (code | 0x20) - 0x57)
+
+/**
+ * True if the JSON string between `from` and `to` equals `name` once its escapes are decoded. `name` has only letters,
+ * digits and `_`.
+ */
+const spells = (bytes: Buffer, from: number, to: number, name: string): boolean => {
+  let at = from
+  for (let i = 0; i < name.length; i++) {
+    let code = bytes[at++]
+    if (code === 0x5c && bytes[at++] === 0x75) {
+      code = 0
+      for (const end = at + 4; at < end; at++) code = 16 * code + hexValue(bytes[at] ?? 0)
+    }
+    if (code !== name.charCodeAt(i)) return false
+  }
+  return at === to
+}
+
+const tooManyValues = ({ jsonValues }: JsonLimits): BusError => {
+  const advice = 'send fewer messages at a time'
+  return new BusError('too_large', `the body has more than ${jsonValues} values and escapes: ${advice}`)
 }

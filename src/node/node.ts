@@ -49,52 +49,11 @@ export type ProcessRole =
 
 const checkMs = 20
 
-/** Resolves when the condition holds, or after `limitMs`. */
-const waitUntil = async (condition: () => boolean, limitMs: number): Promise<void> => {
-  const untilMs = performance.now() + limitMs
-  while (!condition() && performance.now() < untilMs) await sleep(checkMs)
-}
-
-/**
- * Returns the name, address and URL that other nodes see. Replaces a wildcard host such as 0.0.0.0 by the peer host.
- */
-const advertisedAddressOf = (
-  options: Options,
-  client: Address | undefined,
-  peer: Address | undefined,
-): { readonly name: string; readonly address: string; readonly url: string } => {
-  const address = options.advertise || (peer ? formatAddress(peer) : '')
-  if (!client) return { name: options.name || address, address, url: options.url }
-  const host = isWildcard(client.host) && address ? checkAddress(address).host : client.host
-  const scheme = options.tlsCert === '' ? 'http' : 'https'
-  const url = options.url || `${scheme}://${formatAddress({ host, port: client.port })}`
-  return { name: options.name || address || formatAddress({ host, port: client.port }), address, url }
-}
-
 /**
  * A stopping node ends its polls and streams at a rate of one per `subscriberMs`, in groups that are `groupMs` apart.
  */
 const subscriberMs = 5
 const groupMs = 50
-
-/**
- * Ends the polls and streams of a stopping node a few at a time, within `limitMs`. Ending them all together would flood
- * the other nodes with reconnecting clients.
- */
-const endSubscribers = async (count: number, step: (input: Input) => void, limitMs: number): Promise<void> => {
-  for (let left = Math.min(count * subscriberMs, limitMs) / groupMs; left > 1; left--) {
-    step({ type: 'drain', share: 1 / left })
-    await sleep(groupMs)
-  }
-  step({ type: 'drain' })
-}
-
-/**
- * Returns an input that can be queued. The messages of a publish are copied, because the read buffer is reused after
- * the call.
- */
-export const keepable = (input: Input): Input =>
-  input.type === 'publish' ? { ...input, messages: input.messages.map(detachMessage) } : input
 
 /** The status of an engine, with what its node knows about its own configuration. */
 export interface NodeStatus extends Status {
@@ -109,31 +68,6 @@ export interface NodeStatus extends Status {
 const fingerprintLength = 6
 
 const gauges = { '--tls-cert': 'tls_cert_seconds', '--peer-ca': 'peer_ca_seconds' } as const
-
-const processGauges = (): Status['gauges'] => {
-  const uptime = { uptime_seconds: Math.round(process.uptime()) }
-  try {
-    return { ...uptime, resident_bytes: process.memoryUsage.rss() }
-  } catch {
-    // On Linux, `memoryUsage` reads a file, which fails when the process has run out of file descriptors.
-    return uptime
-  }
-}
-
-/** Creates the authenticator that the options ask for. Returns undefined if everyone may publish and subscribe. */
-export const createAuthenticator = (
-  options: Options & AuthLimits,
-  secrets: Secrets,
-  report: (report: Report) => void,
-): ApiKeyAuthenticator | undefined => {
-  const { jwt, tls, apiKeys } = secrets
-  const url = parseTrytondUrl(options.auth)
-  const users =
-    url === undefined
-      ? jwt && new TokenAuthenticator(options, jwt, secrets, report)
-      : new TrytondAuthenticator(url, options, tls !== undefined, report)
-  return users && new ApiKeyAuthenticator(apiKeys, users)
-}
 
 /**
  * The number of long polls that are answered in one go, which takes a few milliseconds, before other work gets a turn.
@@ -594,4 +528,70 @@ export class NodeRuntime implements NodeHandle {
     this.#wakeTimer.clear()
     this.#log.info('stopped')
   }
+}
+
+/** Resolves when the condition holds, or after `limitMs`. */
+const waitUntil = async (condition: () => boolean, limitMs: number): Promise<void> => {
+  const untilMs = performance.now() + limitMs
+  while (!condition() && performance.now() < untilMs) await sleep(checkMs)
+}
+
+/**
+ * Returns the name, address and URL that other nodes see. Replaces a wildcard host such as 0.0.0.0 by the peer host.
+ */
+const advertisedAddressOf = (
+  options: Options,
+  client: Address | undefined,
+  peer: Address | undefined,
+): { readonly name: string; readonly address: string; readonly url: string } => {
+  const address = options.advertise || (peer ? formatAddress(peer) : '')
+  if (!client) return { name: options.name || address, address, url: options.url }
+  const host = isWildcard(client.host) && address ? checkAddress(address).host : client.host
+  const scheme = options.tlsCert === '' ? 'http' : 'https'
+  const url = options.url || `${scheme}://${formatAddress({ host, port: client.port })}`
+  return { name: options.name || address || formatAddress({ host, port: client.port }), address, url }
+}
+
+/**
+ * Ends the polls and streams of a stopping node a few at a time, within `limitMs`. Ending them all together would flood
+ * the other nodes with reconnecting clients.
+ */
+const endSubscribers = async (count: number, step: (input: Input) => void, limitMs: number): Promise<void> => {
+  for (let left = Math.min(count * subscriberMs, limitMs) / groupMs; left > 1; left--) {
+    step({ type: 'drain', share: 1 / left })
+    await sleep(groupMs)
+  }
+  step({ type: 'drain' })
+}
+
+/**
+ * Returns an input that can be queued. The messages of a publish are copied, because the read buffer is reused after
+ * the call.
+ */
+export const keepable = (input: Input): Input =>
+  input.type === 'publish' ? { ...input, messages: input.messages.map(detachMessage) } : input
+
+const processGauges = (): Status['gauges'] => {
+  const uptime = { uptime_seconds: Math.round(process.uptime()) }
+  try {
+    return { ...uptime, resident_bytes: process.memoryUsage.rss() }
+  } catch {
+    // On Linux, `memoryUsage` reads a file, which fails when the process has run out of file descriptors.
+    return uptime
+  }
+}
+
+/** Creates the authenticator that the options ask for. Returns undefined if everyone may publish and subscribe. */
+export const createAuthenticator = (
+  options: Options & AuthLimits,
+  secrets: Secrets,
+  report: (report: Report) => void,
+): ApiKeyAuthenticator | undefined => {
+  const { jwt, tls, apiKeys } = secrets
+  const url = parseTrytondUrl(options.auth)
+  const users =
+    url === undefined
+      ? jwt && new TokenAuthenticator(options, jwt, secrets, report)
+      : new TrytondAuthenticator(url, options, tls !== undefined, report)
+  return users && new ApiKeyAuthenticator(apiKeys, users)
 }

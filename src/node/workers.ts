@@ -24,14 +24,6 @@ import {
   type WorkerMessage,
 } from './worker.js'
 
-/** Returns the number of workers to start. `auto` means one for each core, less one core for the main process. */
-export const workerCount = (workers: Options['workers']): number =>
-  workers === 'auto' ? availableParallelism() - 1 : workers
-
-/** Returns the address at which the workers connect to the main process. */
-const localAddressOf = (node: NodeRuntime, { host, port }: Address): string =>
-  formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port: port || checkAddress(node.address).port })
-
 /** What the main process knows about one running worker. */
 interface RunningWorker {
   readonly metrics: ProcessMetrics
@@ -44,17 +36,6 @@ interface RunningWorker {
    * main process kills no worker.
    */
   missed: number
-}
-
-/**
- * Ensures that a worker dies with the main process. A stopped or hung worker cannot exit by itself and would keep the
- * port, so a small shell process kills it when our pipe to that shell closes. On systems without a shell this does
- * nothing.
- */
-const killWithThisProcess = (worker: ChildProcess): void => {
-  const script = `trap '' HUP INT TERM; read line; kill -KILL ${worker.pid}`
-  const guard = spawn('sh', ['-c', script], { stdio: ['pipe', 'ignore', 'ignore'] }).on('error', () => {})
-  worker.once('exit', () => guard.kill('SIGKILL'))
 }
 
 const noWorker: Refusal = { code: 'not_ready', reason: 'no worker is ready; the log of the node says why' }
@@ -242,4 +223,23 @@ export class Workers {
       worker.send({ node, unready, keys: remoteKeys?.known, move: moves?.get(worker) ?? 0 } satisfies PrimaryMessage)
     }
   }
+}
+
+/** Returns the number of workers to start. `auto` means one for each core, less one core for the main process. */
+export const workerCount = (workers: Options['workers']): number =>
+  workers === 'auto' ? availableParallelism() - 1 : workers
+
+/** Returns the address at which the workers connect to the main process. */
+const localAddressOf = (node: NodeRuntime, { host, port }: Address): string =>
+  formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port: port || checkAddress(node.address).port })
+
+/**
+ * Ensures that a worker dies with the main process. A stopped or hung worker cannot exit by itself and would keep the
+ * port, so a small shell process kills it when our pipe to that shell closes. On systems without a shell this does
+ * nothing.
+ */
+const killWithThisProcess = (worker: ChildProcess): void => {
+  const script = `trap '' HUP INT TERM; read line; kill -KILL ${worker.pid}`
+  const guard = spawn('sh', ['-c', script], { stdio: ['pipe', 'ignore', 'ignore'] }).on('error', () => {})
+  worker.once('exit', () => guard.kill('SIGKILL'))
 }

@@ -32,18 +32,10 @@ interface Kept {
   next?: Kept
 }
 
-const entriesIn = (kept: Kept): readonly AdapterEntry[] => {
-  kept.entries ??= decodeEntries(kept.batch)
-  return kept.entries
-}
-
 interface RecoveryPosition {
   readonly kept: Kept
   readonly index: number
 }
-
-const isAfter = (kept: Kept, index: number, other: RecoveryPosition): boolean =>
-  kept === other.kept ? index > other.index : kept.number > other.kept.number
 
 /** Follows one session through the log, and collects the events that its client has missed. */
 export class Replay {
@@ -230,3 +222,11 @@ export class RecoveryHistory {
     }
   }
 }
+
+const entriesIn = (kept: Kept): readonly AdapterEntry[] => {
+  kept.entries ??= decodeEntries(kept.batch)
+  return kept.entries
+}
+
+const isAfter = (kept: Kept, index: number, other: RecoveryPosition): boolean =>
+  kept === other.kept ? index > other.index : kept.number > other.kept.number

@@ -79,18 +79,6 @@ export const logLimits = {
 const tagsMax = 2 ** 48 - 1
 
 /**
- * True if a retry can help after this refusal, as when the nodes were briefly configured without the application's API
- * key. An invalid or oversized request would only be refused again.
- */
-const mayPass = (error: unknown): boolean =>
-  Object(error).name === 'RefusedError' && !/^(bad_|too_large)/.test(Object(error).code)
-
-export const decodeEntries = ({ text }: EntryBatch): readonly AdapterEntry[] =>
-  (JSON.parse(text) as AdapterEntry[]).map(decode)
-
-export const formatOffset = ({ key }: EntryBatch, index: number): string => `${key}.${index}`
-
-/**
  * Writes and reads the entries of all servers on one channel.
  * 1. This server publishes one batch at a time. Entries that are appended meanwhile form the next batch.
  * 2. Reading starts a few minutes in the past. Entries before this server's first batch only fill the recovery history.
@@ -295,3 +283,15 @@ export class Log {
     this.#parts.delete(uid)
   }
 }
+
+/**
+ * True if a retry can help after this refusal, as when the nodes were briefly configured without the application's API
+ * key. An invalid or oversized request would only be refused again.
+ */
+const mayPass = (error: unknown): boolean =>
+  Object(error).name === 'RefusedError' && !/^(bad_|too_large)/.test(Object(error).code)
+
+export const decodeEntries = ({ text }: EntryBatch): readonly AdapterEntry[] =>
+  (JSON.parse(text) as AdapterEntry[]).map(decode)
+
+export const formatOffset = ({ key }: EntryBatch, index: number): string => `${key}.${index}`

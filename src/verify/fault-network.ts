@@ -30,153 +30,10 @@ interface ProxiedNode {
   readonly peerPort: number
 }
 
-/** Names one direction of a link. */
-const wayOf = (from: string, to: string): string => `${from} > ${to}`
-
-/** One direction of a connection. */
-class Pipe {
-  readonly #from: Socket
-  readonly #to: Socket
-  readonly #way: string
-  readonly #faults: LinkFaults
-  readonly #queue: { readonly bytes: Buffer; readonly dueMs: number }[] = []
-  #size = 0
-  #isEnded = false
-  #timer: NodeJS.Timeout | undefined
-
-  constructor(from: Socket, to: Socket, way: string, faults: LinkFaults) {
-    this.#from = from
-    this.#to = to
-    this.#way = way
-    this.#faults = faults
-    from.on('data', (bytes: Buffer) => {
-      this.#queue.push({ bytes, dueMs: performance.now() + (faults.delays.get(way) ?? 0) })
-      this.#size += bytes.length
-      if (this.#size > queueMax) from.pause()
-      this.flush()
-    })
-    from.on('close', () => {
-      this.#isEnded = true
-      this.flush()
-    })
-  }
-
-  /**
-   * Forwards the buffered data whose delay has passed. If the source has closed, the destination is closed after the
-   * last data.
-   */
-  flush(): void {
-    clearTimeout(this.#timer)
-    if (this.#faults.held.has(this.#way)) return
-    const now = performance.now()
-    for (let next = this.#queue[0]; next && next.dueMs <= now; next = this.#queue[0]) {
-      this.#queue.shift()
-      this.#size -= next.bytes.length
-      this.#to.write(next.bytes)
-    }
-    if (this.#from.isPaused() && this.#size <= queueMax) this.#from.resume()
-    const [next] = this.#queue
-    if (next) this.#timer = setTimeout(() => this.flush(), Math.ceil(next.dueMs - now))
-    // Each call of `destroySoon` adds a listener, and every mended fault flushes all pipes again.
-    else if (this.#isEnded && this.#to.writable) this.#to.destroySoon()
-  }
-}
-
 interface ProxiedConnection {
   readonly sockets: readonly Socket[]
   readonly from: string
   readonly pipes: readonly Pipe[]
-}
-
-/**
- * A proxy in front of the peer port of one node. It identifies dialling nodes by their User-Agent, and can
- * disconnect, delay or refuse them.
- */
-class FaultProxy {
-  readonly #to: ProxiedNode
-  readonly #nodes: readonly string[]
-  readonly #faults: LinkFaults
-  readonly #connections = new Set<ProxiedConnection>()
-  #server: Server | undefined
-  #refused: ReadonlySet<string> = new Set()
-  port = 0
-
-  constructor(to: ProxiedNode, nodes: readonly string[], faults: LinkFaults) {
-    this.#to = to
-    this.#nodes = nodes
-    this.#faults = faults
-  }
-
-  /** Opens the port. The first call picks a free one; later calls use it again and retry while it is taken. */
-  async open(): Promise<void> {
-    for (let left = openTries; ; left--) {
-      try {
-        this.#server = createServer((incoming) => this.#identify(incoming)).on('error', () => {})
-        await once(this.#server.listen(this.port, host), 'listening')
-        this.port = (this.#server.address() as AddressInfo).port
-        return
-      } catch (error) {
-        if (left === 0) throw error
-        await sleep(openAgainMs)
-      }
-    }
-  }
-
-  /** Closes the port and all connections. Further connections are refused, as after the death of a node. */
-  close(): void {
-    this.#server?.close()
-    for (const connection of this.#connections) this.#cut(connection)
-  }
-
-  /** Resets the connections from these nodes, and refuses their new connections. */
-  refuse(from: ReadonlySet<string>): void {
-    this.#refused = from
-    for (const connection of this.#connections) if (from.has(connection.from)) this.#cut(connection)
-  }
-
-  /** Sends held data after the faults have changed. */
-  flush(): void {
-    for (const { pipes } of this.#connections) for (const pipe of pipes) pipe.flush()
-  }
-
-  #cut({ sockets }: ProxiedConnection): void {
-    for (const socket of sockets) socket.resetAndDestroy()
-  }
-
-  #identify(incoming: Socket): void {
-    let head = ''
-    incoming.on('error', () => {})
-    const onData = (bytes: Buffer): void => {
-      head += bytes.toString('latin1')
-      if (!head.includes('\r\n\r\n') && head.length < headMax) return
-      incoming.off('data', onData)
-      incoming.pause()
-      const from = this.#nodes.find((name) => head.includes(`User-Agent: ${formatUserAgent(name)}\r\n`)) ?? ''
-      if (this.#refused.has(from)) incoming.resetAndDestroy()
-      else this.#connect(incoming, from, Buffer.from(head, 'latin1'))
-    }
-    incoming.on('data', onData)
-  }
-
-  #connect(incoming: Socket, from: string, head: Buffer): void {
-    const outgoing = connect({ port: this.#to.peerPort, host, noDelay: true })
-    incoming.setNoDelay(true)
-    const [to, faults] = [this.#to.name, this.#faults]
-    const pipes = [
-      new Pipe(incoming, outgoing, wayOf(from, to), faults),
-      new Pipe(outgoing, incoming, wayOf(to, from), faults),
-    ]
-    const connection = { sockets: [incoming, outgoing], from, pipes }
-    this.#connections.add(connection)
-    const forget = (): void => {
-      if (incoming.destroyed && outgoing.destroyed) this.#connections.delete(connection)
-    }
-    outgoing.on('error', () => {})
-    incoming.on('close', forget)
-    outgoing.on('close', forget)
-    incoming.unshift(head)
-    incoming.resume()
-  }
 }
 
 /**
@@ -271,5 +128,148 @@ export class ProxyNetwork implements FaultyNetwork {
       proxy.refuse(new Set())
       proxy.flush()
     }
+  }
+}
+
+/** Names one direction of a link. */
+const wayOf = (from: string, to: string): string => `${from} > ${to}`
+
+/** One direction of a connection. */
+class Pipe {
+  readonly #from: Socket
+  readonly #to: Socket
+  readonly #way: string
+  readonly #faults: LinkFaults
+  readonly #queue: { readonly bytes: Buffer; readonly dueMs: number }[] = []
+  #size = 0
+  #isEnded = false
+  #timer: NodeJS.Timeout | undefined
+
+  constructor(from: Socket, to: Socket, way: string, faults: LinkFaults) {
+    this.#from = from
+    this.#to = to
+    this.#way = way
+    this.#faults = faults
+    from.on('data', (bytes: Buffer) => {
+      this.#queue.push({ bytes, dueMs: performance.now() + (faults.delays.get(way) ?? 0) })
+      this.#size += bytes.length
+      if (this.#size > queueMax) from.pause()
+      this.flush()
+    })
+    from.on('close', () => {
+      this.#isEnded = true
+      this.flush()
+    })
+  }
+
+  /**
+   * Forwards the buffered data whose delay has passed. If the source has closed, the destination is closed after the
+   * last data.
+   */
+  flush(): void {
+    clearTimeout(this.#timer)
+    if (this.#faults.held.has(this.#way)) return
+    const now = performance.now()
+    for (let next = this.#queue[0]; next && next.dueMs <= now; next = this.#queue[0]) {
+      this.#queue.shift()
+      this.#size -= next.bytes.length
+      this.#to.write(next.bytes)
+    }
+    if (this.#from.isPaused() && this.#size <= queueMax) this.#from.resume()
+    const [next] = this.#queue
+    if (next) this.#timer = setTimeout(() => this.flush(), Math.ceil(next.dueMs - now))
+    // Each call of `destroySoon` adds a listener, and every mended fault flushes all pipes again.
+    else if (this.#isEnded && this.#to.writable) this.#to.destroySoon()
+  }
+}
+
+/**
+ * A proxy in front of the peer port of one node. It identifies dialling nodes by their User-Agent, and can
+ * disconnect, delay or refuse them.
+ */
+class FaultProxy {
+  readonly #to: ProxiedNode
+  readonly #nodes: readonly string[]
+  readonly #faults: LinkFaults
+  readonly #connections = new Set<ProxiedConnection>()
+  #server: Server | undefined
+  #refused: ReadonlySet<string> = new Set()
+  port = 0
+
+  constructor(to: ProxiedNode, nodes: readonly string[], faults: LinkFaults) {
+    this.#to = to
+    this.#nodes = nodes
+    this.#faults = faults
+  }
+
+  /** Opens the port. The first call picks a free one; later calls use it again and retry while it is taken. */
+  async open(): Promise<void> {
+    for (let left = openTries; ; left--) {
+      try {
+        this.#server = createServer((incoming) => this.#identify(incoming)).on('error', () => {})
+        await once(this.#server.listen(this.port, host), 'listening')
+        this.port = (this.#server.address() as AddressInfo).port
+        return
+      } catch (error) {
+        if (left === 0) throw error
+        await sleep(openAgainMs)
+      }
+    }
+  }
+
+  /** Closes the port and all connections. Further connections are refused, as after the death of a node. */
+  close(): void {
+    this.#server?.close()
+    for (const connection of this.#connections) this.#cut(connection)
+  }
+
+  /** Resets the connections from these nodes, and refuses their new connections. */
+  refuse(from: ReadonlySet<string>): void {
+    this.#refused = from
+    for (const connection of this.#connections) if (from.has(connection.from)) this.#cut(connection)
+  }
+
+  /** Sends held data after the faults have changed. */
+  flush(): void {
+    for (const { pipes } of this.#connections) for (const pipe of pipes) pipe.flush()
+  }
+
+  #cut({ sockets }: ProxiedConnection): void {
+    for (const socket of sockets) socket.resetAndDestroy()
+  }
+
+  #identify(incoming: Socket): void {
+    let head = ''
+    incoming.on('error', () => {})
+    const onData = (bytes: Buffer): void => {
+      head += bytes.toString('latin1')
+      if (!head.includes('\r\n\r\n') && head.length < headMax) return
+      incoming.off('data', onData)
+      incoming.pause()
+      const from = this.#nodes.find((name) => head.includes(`User-Agent: ${formatUserAgent(name)}\r\n`)) ?? ''
+      if (this.#refused.has(from)) incoming.resetAndDestroy()
+      else this.#connect(incoming, from, Buffer.from(head, 'latin1'))
+    }
+    incoming.on('data', onData)
+  }
+
+  #connect(incoming: Socket, from: string, head: Buffer): void {
+    const outgoing = connect({ port: this.#to.peerPort, host, noDelay: true })
+    incoming.setNoDelay(true)
+    const [to, faults] = [this.#to.name, this.#faults]
+    const pipes = [
+      new Pipe(incoming, outgoing, wayOf(from, to), faults),
+      new Pipe(outgoing, incoming, wayOf(to, from), faults),
+    ]
+    const connection = { sockets: [incoming, outgoing], from, pipes }
+    this.#connections.add(connection)
+    const forget = (): void => {
+      if (incoming.destroyed && outgoing.destroyed) this.#connections.delete(connection)
+    }
+    outgoing.on('error', () => {})
+    incoming.on('close', forget)
+    outgoing.on('close', forget)
+    incoming.unshift(head)
+    incoming.resume()
   }
 }

@@ -18,63 +18,10 @@ interface PublishedMessage {
   readonly duplicate?: true
 }
 
-const acknowledged = ({ message_id: id, copies, duplicate }: PublishedMessage): AttemptOutcome => ({
-  outcome: 'acknowledged',
-  id,
-  copies,
-  ...(duplicate ? { duplicate } : {}),
-})
-
-/** Publishes with one HTTP request to one node. */
-const byHttp = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
-  const { path, token } = context
-  try {
-    const { text } = await askNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptMs })
-    return acknowledged(JSON.parse(text))
-  } catch (error) {
-    const why = messageOf(error)
-    if (error instanceof RefusedError) return { outcome: 'refused', why, isFinal: true }
-    if (error instanceof AttemptFailed && !error.failure.inDoubt) return { outcome: 'refused', why }
-    return { outcome: 'unknown', why }
-  }
-}
-
 interface SocketReply extends Partial<PublishedMessage> {
   readonly type: string
   readonly outcome?: string
   readonly error?: { readonly code: string; readonly message: string }
-}
-
-const parseOutcome = (reply: SocketReply): AttemptOutcome => {
-  const { message_id: id, copies = 0, duplicate, error, outcome } = reply
-  if (reply.type === 'published' && id !== undefined)
-    return acknowledged({ message_id: id, copies, ...(duplicate ? { duplicate } : {}) })
-  return { outcome: outcome === 'unknown' ? 'unknown' : 'refused', why: error?.message ?? reply.type }
-}
-
-/** Publishes with one frame on a new WebSocket. */
-const bySocket = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
-  const socket = openSocket(url, context)
-  let isSent = false
-  const outcome = await new Promise<AttemptOutcome>((resolve) => {
-    const lost = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
-    const timer = setTimeout(() => lost('no answer in time'), attemptMs)
-    socket.onopen = () => {
-      isSent = true
-      socket.send(`{"type":"publish","id":1,${body.slice(1)}`)
-    }
-    socket.onmessage = ({ data }: { data: unknown }) => {
-      const reply: SocketReply = JSON.parse(String(data))
-      if (reply.type === 'published' || reply.type === 'error') resolve(parseOutcome(reply))
-    }
-    socket.onerror = ({ message }: { message?: string }) => lost(message ?? 'no socket')
-    socket.onclose = ({ code }: { code: number }) => {
-      clearTimeout(timer)
-      lost(`closed with ${code}`)
-    }
-  })
-  socket.close(1000)
-  return outcome
 }
 
 interface PublisherOptions {
@@ -101,15 +48,6 @@ interface PublishMode {
 const tooManyCopies = 256
 const giveUpMs = 30_000
 const retryMs = { least: 10, most: 120 }
-
-/**
- * Creates a message with spaces, large numbers, escapes and repeated members, so that any changed byte is noticed.
- */
-const createPayload = (name: string, random: Prng): string => {
-  const space = ' '.repeat(random.below(3))
-  const odd = random.pick(['12345678901234567890', '1e2', '"\\u00e9é"', '{"a":1,"a":2}', '[ ]'])
-  return `{${space}"n":${JSON.stringify(name)},${space}"odd":${odd},"pad":"${'x'.repeat(random.below(200))}"}`
-}
 
 /** Publishes one message at a time to random nodes and records each attempt. */
 export class CheckedPublisher {
@@ -206,4 +144,66 @@ export class CheckedPublisher {
     context.recorder.add({ type: 'result', message, try: place, ...result })
     return outcome
   }
+}
+
+const acknowledged = ({ message_id: id, copies, duplicate }: PublishedMessage): AttemptOutcome => ({
+  outcome: 'acknowledged',
+  id,
+  copies,
+  ...(duplicate ? { duplicate } : {}),
+})
+
+/** Publishes with one HTTP request to one node. */
+const byHttp = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
+  const { path, token } = context
+  try {
+    const { text } = await askNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptMs })
+    return acknowledged(JSON.parse(text))
+  } catch (error) {
+    const why = messageOf(error)
+    if (error instanceof RefusedError) return { outcome: 'refused', why, isFinal: true }
+    if (error instanceof AttemptFailed && !error.failure.inDoubt) return { outcome: 'refused', why }
+    return { outcome: 'unknown', why }
+  }
+}
+
+const parseOutcome = (reply: SocketReply): AttemptOutcome => {
+  const { message_id: id, copies = 0, duplicate, error, outcome } = reply
+  if (reply.type === 'published' && id !== undefined)
+    return acknowledged({ message_id: id, copies, ...(duplicate ? { duplicate } : {}) })
+  return { outcome: outcome === 'unknown' ? 'unknown' : 'refused', why: error?.message ?? reply.type }
+}
+
+/** Publishes with one frame on a new WebSocket. */
+const bySocket = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
+  const socket = openSocket(url, context)
+  let isSent = false
+  const outcome = await new Promise<AttemptOutcome>((resolve) => {
+    const lost = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
+    const timer = setTimeout(() => lost('no answer in time'), attemptMs)
+    socket.onopen = () => {
+      isSent = true
+      socket.send(`{"type":"publish","id":1,${body.slice(1)}`)
+    }
+    socket.onmessage = ({ data }: { data: unknown }) => {
+      const reply: SocketReply = JSON.parse(String(data))
+      if (reply.type === 'published' || reply.type === 'error') resolve(parseOutcome(reply))
+    }
+    socket.onerror = ({ message }: { message?: string }) => lost(message ?? 'no socket')
+    socket.onclose = ({ code }: { code: number }) => {
+      clearTimeout(timer)
+      lost(`closed with ${code}`)
+    }
+  })
+  socket.close(1000)
+  return outcome
+}
+
+/**
+ * Creates a message with spaces, large numbers, escapes and repeated members, so that any changed byte is noticed.
+ */
+const createPayload = (name: string, random: Prng): string => {
+  const space = ' '.repeat(random.below(3))
+  const odd = random.pick(['12345678901234567890', '1e2', '"\\u00e9é"', '{"a":1,"a":2}', '[ ]'])
+  return `{${space}"n":${JSON.stringify(name)},${space}"odd":${odd},"pad":"${'x'.repeat(random.below(200))}"}`
 }

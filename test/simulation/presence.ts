@@ -117,15 +117,20 @@ class Tab {
     })
   }
 
-  /** Repeats the tab's latest update if a list shows an older state, as the client library does. */
+  /** Remembers the member's latest update from any tab, and repeats it if a list shows an older state, as the client library does. */
   #read({ messages }: Answer): void {
     const [update, list] = [this.#update, messages.at(-1)]
     const own = list && (JSON.parse(`{${list.tail}`).members as readonly Listed[]).find(({ id }) => id === this.id)
-    if (!update || !own || !this.isOpen || this.#isPublishing || (own.state_version ?? 0) >= update.version) return
+    if (!own || !this.isOpen || this.#isPublishing) return
+    if (!update || (own.state_version ?? 0) >= update.version) {
+      this.#update = own.state && this.presence.findUpdate(this.id, own.state.number, own.state_version ?? 0)
+      return
+    }
     update.erasedMs = notYet
     const name = joinPresenceName(channel, this.id, '', 'copy')
     this.#publish(name, `${update.version} {"number":${update.number}}`, (_, keeper) => {
-      if (update.keeper?.alive === false) Object.assign(update, { storedMs: this.presence.world.nowMs, keeper })
+      if (this.presence.isLost(update.keeper, update.storedMs))
+        Object.assign(update, { storedMs: this.presence.world.nowMs, keeper })
       update.erasedMs = notYet
     })
   }
@@ -372,6 +377,13 @@ export class Presence {
     return update
   }
 
+  /** Returns an update that a list shows with this version. Its own tab may not have got the confirmation yet. */
+  findUpdate(id: string, number: number, version: number): Update | undefined {
+    const update = this.#updates.get(id)?.[number]
+    if (update) update.version ||= version
+    return update
+  }
+
   /** A watcher has got a list without this member. */
   left(id: string): void {
     if (this.#mayHaveSplit(this.world.nowMs - this.timeoutMs)) return
@@ -440,7 +452,7 @@ export class Presence {
       // The shorter lease is written a moment after the close, so a fault in that moment can still lose it.
       const isShortened = isNoticed && !this.#troubles.some(({ fromMs }) => Math.abs(fromMs - closedMs) < 2 * checkMs)
       return Math.min(
-        this.#isLost(keeper, leftMs) ? notYet : leftMs,
+        this.isLost(keeper, leftMs) ? notYet : leftMs,
         this.#delayed(closedMs + (isShortened ? this.#graceMs : this.timeoutMs) + 2 * checkMs),
       )
     })
@@ -453,16 +465,17 @@ export class Presence {
     return Math.max(endMs, (trouble?.toMs ?? 0) + this.#graceMs)
   }
 
-  /** True if a node confirmed a publish during a split, and died. The other side may never have received it. */
-  #isLost(keeper: Life | undefined, confirmedMs: number): boolean {
+  /** True if all nodes that held a publish may have died: all together, or one that confirmed it during a split. */
+  isLost(keeper: Life | undefined, confirmedMs: number): boolean {
+    if (this.views.amnesiaMs > confirmedMs - checkMs) return true
     return keeper?.alive === false && this.#mayHaveSplit(confirmedMs - this.timeoutMs)
   }
 
   #judgeState({ id, state }: Listed): void {
     const updates = this.#updates.get(id) ?? []
-    // An update whose only copies died in a split counts again as soon as its tab has repeated it.
+    // An update whose only copies have died counts again as soon as a tab has repeated it.
     const latest = updates.findLast(
-      ({ storedMs, keeper }) => storedMs < this.world.nowMs - announceMs && !this.#isLost(keeper, storedMs),
+      ({ storedMs, keeper }) => storedMs < this.world.nowMs - announceMs && !this.isLost(keeper, storedMs),
     )
     const shown = state && updates[state.number]
     if (shown && shown.erasedMs < this.world.nowMs - announceMs)

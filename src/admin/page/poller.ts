@@ -72,51 +72,7 @@ const othersMax = 15
 /** The reason shown for a node whose request failed. The node is down, or the browser is not allowed to call it. */
 export const unreachable = 'no response'
 
-const hostOf = (url: string): string => (URL.canParse(url) ? new URL(url).host : url)
-
 const emptyHistogram = { bounds: [], counts: [], sum: 0 }
-
-/**
- * Converts the reduced response of `/cluster` to a `Status`. It contains no node names, so host names are used instead.
- */
-const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: string): Status => {
-  const host = hostOf(url)
-  const named = members.map((member) => ({
-    ...member,
-    id: member.url as Status['id'],
-    name: hostOf(member.url),
-    address: '',
-    self: hostOf(member.url) === host,
-    lag: 0,
-    heardMs: 0,
-    unheard: [],
-  }))
-  const inView = named.filter((member) => member.inView).map(({ name }) => name)
-  const state = ready ? 'ready' : 'joining'
-  const times = { publish: emptyHistogram, delivery: emptyHistogram }
-  return {
-    id: url as Status['id'],
-    name: host,
-    ready,
-    state,
-    members: named,
-    view: { id: '', members: inView },
-    counters: {},
-    gauges: {},
-    times,
-    observers: observers.map((each) => ({ ...each, id: each.url as Status['id'], name: hostOf(each.url) })),
-    log: { kind: 'mesh' },
-  }
-}
-
-/** Fills in the fields that older nodes do not report, and removes an observer from its own list of members. */
-const completed = (status: Status): Status => ({
-  ...status,
-  log: status.log ?? { kind: 'mesh' },
-  members: status.members
-    .filter(({ id }) => id !== status.observers?.[0]?.id)
-    .map((member) => ({ ...member, unheard: member.unheard ?? [] })),
-})
 
 /**
  * Polls all nodes. The page shows the cluster as the current node reports it.
@@ -287,3 +243,47 @@ export class Poller {
     for (const url of known) if (!this.#sources.has(url)) this.#add(url)
   }
 }
+
+const hostOf = (url: string): string => (URL.canParse(url) ? new URL(url).host : url)
+
+/**
+ * Converts the reduced response of `/cluster` to a `Status`. It contains no node names, so host names are used instead.
+ */
+const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: string): Status => {
+  const host = hostOf(url)
+  const named = members.map((member) => ({
+    ...member,
+    id: member.url as Status['id'],
+    name: hostOf(member.url),
+    address: '',
+    self: hostOf(member.url) === host,
+    lag: 0,
+    heardMs: 0,
+    unheard: [],
+  }))
+  const inView = named.filter((member) => member.inView).map(({ name }) => name)
+  const state = ready ? 'ready' : 'joining'
+  const times = { publish: emptyHistogram, delivery: emptyHistogram }
+  return {
+    id: url as Status['id'],
+    name: host,
+    ready,
+    state,
+    members: named,
+    view: { id: '', members: inView },
+    counters: {},
+    gauges: {},
+    times,
+    observers: observers.map((each) => ({ ...each, id: each.url as Status['id'], name: hostOf(each.url) })),
+    log: { kind: 'mesh' },
+  }
+}
+
+/** Fills in the fields that older nodes do not report, and removes an observer from its own list of members. */
+const completed = (status: Status): Status => ({
+  ...status,
+  log: status.log ?? { kind: 'mesh' },
+  members: status.members
+    .filter(({ id }) => id !== status.observers?.[0]?.id)
+    .map((member) => ({ ...member, unheard: member.unheard ?? [] })),
+})

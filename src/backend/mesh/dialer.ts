@@ -14,14 +14,6 @@ import type { PeerOptions } from './limits.js'
 /** Resolves a host name to all its IP addresses. */
 export type Resolve = (host: string) => Promise<readonly string[]>
 
-export const resolveHost: Resolve = async (host) => {
-  const found = await lookup(host, { all: true })
-  return [...new Set(found.map(({ address }) => address))]
-}
-
-/** True if the host of this address is a DNS name, which may stand for several nodes. */
-export const isNamed = (address: string): boolean => isIP(parseAddress(address)?.host ?? '') === 0
-
 /** The result of one attempt to connect to an address. */
 export type DialOutcome =
   /** A peer has answered at the address, and is linked. `own` is true if it gives this address as its own. */
@@ -318,3 +310,11 @@ export const delayMs = (attempts: number, options: PeerOptions, chance: number):
   const full = Math.min(options.dialMaxMs, options.dialMinMs * 2 ** Math.min(attempts - 2, 30))
   return full * (0.5 + chance / 2)
 }
+
+export const resolveHost: Resolve = async (host) => {
+  const found = await lookup(host, { all: true })
+  return [...new Set(found.map(({ address }) => address))]
+}
+
+/** True if the host of this address is a DNS name, which may stand for several nodes. */
+export const isNamed = (address: string): boolean => isIP(parseAddress(address)?.host ?? '') === 0

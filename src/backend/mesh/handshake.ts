@@ -44,25 +44,6 @@ const hello = struct<Hello>({
 const proof = struct<{ mac: Uint8Array }>({ mac: bytes(0, proofBytes) })
 
 /**
- * Parses a peer's hello frame. The protocol number is checked first, because it decides how the other fields are read.
- */
-const parseHello = (frame: Uint8Array, protocol: number): Hello => {
-  const [word, spoken, ...fields] = array(unpack(frame), 2, 16)
-  if (word !== magic) throw badFrame('no greeting')
-  if (count.parse(spoken) !== protocol)
-    throw new PeerError(closeCodes.wrongVersion, `its hello has protocol ${spoken}, but ${protocol} was agreed`)
-  return hello.parse(fields)
-}
-
-const encodeLength = (part: Uint8Array): Uint8Array => {
-  const length = Buffer.alloc(4)
-  length.writeUInt32BE(part.length)
-  return length
-}
-
-const otherRole = (role: Role): Role => (role === 'dial' ? 'accept' : 'dial')
-
-/**
  * One side of a handshake, without any socket. The dialling side sends its hello, the accepting side answers with its
  * own, and then they send their proofs in the same order. A proof is an HMAC over the sender's role and both hellos. So
  * it is valid only for these nodes and nonces, and cannot be reflected to its sender. Without secrets, proofs are
@@ -243,3 +224,22 @@ export class HandshakeSession {
     this.#dependencies.on.greeted(hello)
   }
 }
+
+/**
+ * Parses a peer's hello frame. The protocol number is checked first, because it decides how the other fields are read.
+ */
+const parseHello = (frame: Uint8Array, protocol: number): Hello => {
+  const [word, spoken, ...fields] = array(unpack(frame), 2, 16)
+  if (word !== magic) throw badFrame('no greeting')
+  if (count.parse(spoken) !== protocol)
+    throw new PeerError(closeCodes.wrongVersion, `its hello has protocol ${spoken}, but ${protocol} was agreed`)
+  return hello.parse(fields)
+}
+
+const encodeLength = (part: Uint8Array): Uint8Array => {
+  const length = Buffer.alloc(4)
+  length.writeUInt32BE(part.length)
+  return length
+}
+
+const otherRole = (role: Role): Role => (role === 'dial' ? 'accept' : 'dial')

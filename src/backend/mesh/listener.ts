@@ -68,25 +68,6 @@ const peersOnly = 'This port is for other nodes. Clients use the client port, by
 const tlsUnexpected = 'it speaks TLS and this node does not: use --tls-cert and --tls-key on all nodes or on none'
 const tlsMissing = 'it speaks no TLS and this node does: use --tls-cert and --tls-key on all nodes or on none'
 
-/** Explains to an operator why the TLS handshake of an incoming peer has failed. */
-const tlsFailure = ({ code, message }: NodeJS.ErrnoException, { authorizationError }: TLSSocket): string => {
-  // Despite its declared type, Node.js sets `authorizationError` to an error code and not to an Error.
-  const refused = authorizationError ? String(authorizationError) : undefined
-  if (refused === 'CERT_HAS_EXPIRED') return 'its certificate has expired: renew it'
-  if (refused) return `its certificate is refused (${refused}): check its --tls-cert and the --peer-ca of this node`
-  return code === 'ERR_SSL_HTTP_REQUEST' ? tlsMissing : `no TLS: ${code ?? message}`
-}
-
-/** Returns the oldest connection from the address that has the most connections. */
-const oldestOfBusiest = <Waiting extends { readonly from: string }>(all: Iterable<Waiting>): Waiting | undefined => {
-  const byAddress = new Map<string, Waiting[]>()
-  for (const waiting of all) byAddress.set(waiting.from, [...(byAddress.get(waiting.from) ?? []), waiting])
-  return [...byAddress.values()].reduce((most, each) => (each.length > most.length ? each : most), [])[0]
-}
-
-const plain = (status: number): string =>
-  `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n`
-
 /**
  * Accepts WebSockets from other nodes, and limits the number and duration of unauthenticated connections. It refuses
  * requests from web pages, because a browser inside a trusted network would connect on behalf of any site.
@@ -239,3 +220,22 @@ export class PeerListener {
     this.#refuse(raw, isTls ? tlsUnexpected : 'not a WebSocket', status)
   }
 }
+
+/** Explains to an operator why the TLS handshake of an incoming peer has failed. */
+const tlsFailure = ({ code, message }: NodeJS.ErrnoException, { authorizationError }: TLSSocket): string => {
+  // Despite its declared type, Node.js sets `authorizationError` to an error code and not to an Error.
+  const refused = authorizationError ? String(authorizationError) : undefined
+  if (refused === 'CERT_HAS_EXPIRED') return 'its certificate has expired: renew it'
+  if (refused) return `its certificate is refused (${refused}): check its --tls-cert and the --peer-ca of this node`
+  return code === 'ERR_SSL_HTTP_REQUEST' ? tlsMissing : `no TLS: ${code ?? message}`
+}
+
+/** Returns the oldest connection from the address that has the most connections. */
+const oldestOfBusiest = <Waiting extends { readonly from: string }>(all: Iterable<Waiting>): Waiting | undefined => {
+  const byAddress = new Map<string, Waiting[]>()
+  for (const waiting of all) byAddress.set(waiting.from, [...(byAddress.get(waiting.from) ?? []), waiting])
+  return [...byAddress.values()].reduce((most, each) => (each.length > most.length ? each : most), [])[0]
+}
+
+const plain = (status: number): string =>
+  `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n`

@@ -119,16 +119,7 @@ export const feedLimits = {
   patienceMax: 16,
 }
 
-const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.member !== undefined
-
 const noState: Gap = { type: 'gap', reason: 'empty' }
-
-/**
- * True if this frame shows that the subscription has caught up with the newest message. `from` is the subscription's
- * position before the frame; one that starts from `now` is caught up from the beginning.
- */
-const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean =>
-  from === 'now' || type === 'caught_up' || (transport === 'poll' && type === 'heartbeat' && !more)
 
 /**
  * Feeds all subscriptions from one connection. Each subscription is always requested from its own cursor, the end of
@@ -653,3 +644,12 @@ export class Feed {
     this.network.notify(() => subscriber.changed(status))
   }
 }
+
+const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.member !== undefined
+
+/**
+ * True if this frame shows that the subscription has caught up with the newest message. `from` is the subscription's
+ * position before the frame; one that starts from `now` is caught up from the beginning.
+ */
+const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean =>
+  from === 'now' || type === 'caught_up' || (transport === 'poll' && type === 'heartbeat' && !more)

@@ -91,15 +91,6 @@ interface QueuedMessage {
 /** The characters that a message adds to a request besides its `text` and payload, assuming a short idempotency key. */
 const itemOverhead = 53
 
-const isNumbered = ({ number }: QueuedMessage): boolean => number !== undefined
-
-/** Encodes the fields that are not undefined as JSON properties, each preceded by a comma. */
-const toMembers = (fields: { readonly [name: string]: unknown }): string => {
-  let members = ''
-  for (const name in fields) if (fields[name] !== undefined) members += `,"${name}":${JSON.stringify(fields[name])}`
-  return members
-}
-
 export const outboxLimits = {
   /** The maximum number of messages in one request, which is also the most that a node accepts. */
   batchCount: 1000,
@@ -425,4 +416,13 @@ export const checkJson = (json: unknown): string => {
   // Refuse a lone surrogate, because encoding it as UTF-8 would silently replace it.
   if (/\p{Cs}/u.test(json)) throw notJson('is not valid Unicode')
   return json
+}
+
+const isNumbered = ({ number }: QueuedMessage): boolean => number !== undefined
+
+/** Encodes the fields that are not undefined as JSON properties, each preceded by a comma. */
+const toMembers = (fields: { readonly [name: string]: unknown }): string => {
+  let members = ''
+  for (const name in fields) if (fields[name] !== undefined) members += `,"${name}":${JSON.stringify(fields[name])}`
+  return members
 }

@@ -37,22 +37,6 @@ const patternIdleMs = 60_000
  */
 export const standingLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
 
-/** Returns the largest number of these prefixes that a single channel name can begin with. */
-const countOverlap = (prefixes: readonly string[]): number => {
-  const chain: string[] = []
-  let most = 0
-  for (const prefix of prefixes.toSorted()) {
-    while (!prefix.startsWith(chain.at(-1) ?? '')) chain.pop()
-    most = Math.max(most, chain.push(prefix))
-  }
-  return most
-}
-
-const heapOf = ({ attributes, channelRef }: Entry): number => {
-  const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
-  return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
-}
-
 /** Anything that names a channel which must exist: a message to be published, or a room membership. */
 type ChannelUser = { readonly channel: string }
 
@@ -499,4 +483,20 @@ export class Channels extends ChannelMap {
     }
     for (const channel of this.all()) if ((channel.floors.get(origin)?.seq ?? 0) <= seq) channel.forget(origin)
   }
+}
+
+/** Returns the largest number of these prefixes that a single channel name can begin with. */
+const countOverlap = (prefixes: readonly string[]): number => {
+  const chain: string[] = []
+  let most = 0
+  for (const prefix of prefixes.toSorted()) {
+    while (!prefix.startsWith(chain.at(-1) ?? '')) chain.pop()
+    most = Math.max(most, chain.push(prefix))
+  }
+  return most
+}
+
+const heapOf = ({ attributes, channelRef }: Entry): number => {
+  const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
+  return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
 }

@@ -39,36 +39,6 @@ export interface Repeat {
   readonly conflict?: Refusal | undefined
 }
 
-const listCells = (holders: Holders | undefined): number[] =>
-  typeof holders === 'number' ? [holders] : (holders ?? [])
-
-/** Stops keeping a record for the sake of its idempotency key. It is freed unless a channel's ring still holds it. */
-const letGo = (entry: Entry): void => {
-  entry.isHolder = false
-  entry.claim = undefined
-  if (!entry.kept) entry.origin.drop(entry.seq)
-}
-
-/**
- * True if `entry` directly follows `previous` in Lamport time and sequence number. The id of `previous` can then be
- * computed from that of `entry` with `idBefore`, so `previous` need not be kept.
- */
-const continues = (previous: Entry, entry: Entry): boolean =>
-  previous.positionSource === entry.positionSource &&
-  previous.number + 1 === entry.number &&
-  previous.seq + 1 === entry.seq &&
-  previous.time + 1 === entry.time
-
-/**
- * True if a retry has another channel or payload than the stored message. It compares without copying the payload,
- * because one batch may repeat hundreds of megabytes of stored messages.
- */
-const differs = (first: Entry, { channel, tail }: NewMessage): boolean => {
-  if (first.contentBytes === 0) return false
-  const stored = first.borrow().tail
-  return stored.length !== tail.length || first.channel !== channel || `${stored}` !== `${tail}`
-}
-
 /**
  * The most records that are searched to find the message id of a producer's sequence number. More than one record
  * covers a number only after a network split.
@@ -80,31 +50,6 @@ interface ClaimsContext {
   readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
   /** How long an idempotency key is remembered if its record gives no time of its own, as on JetStream. */
   readonly holdMs: number
-}
-
-/**
- * Returns a function that copies a claim and adds `keyCheckedUpTo` and `holdMs` to it. Consecutive messages that share
- * a claim object also share the copy.
- */
-export const completeClaims = (
-  keyCheckedUpTo: number,
-  holdMs?: number,
-): ((claim: Claim | undefined) => Claim | undefined) => {
-  let given: Claim | undefined
-  let completed: Claim | undefined
-  return (claim) => {
-    if (claim !== given)
-      completed = claim && {
-        subject: claim.subject,
-        key: claim.key,
-        digest: claim.digest,
-        settled: claim.settled,
-        keyCheckedUpTo,
-        holdMs,
-      }
-    given = claim
-    return completed
-  }
 }
 
 /** The keys and producers of one store. */
@@ -338,5 +283,60 @@ export class Claims {
    */
   #isOver({ bornMs, claim }: Entry, nowMs: number): boolean {
     return nowMs - bornMs > (claim?.holdMs ?? this.#context.holdMs)
+  }
+}
+
+const listCells = (holders: Holders | undefined): number[] =>
+  typeof holders === 'number' ? [holders] : (holders ?? [])
+
+/** Stops keeping a record for the sake of its idempotency key. It is freed unless a channel's ring still holds it. */
+const letGo = (entry: Entry): void => {
+  entry.isHolder = false
+  entry.claim = undefined
+  if (!entry.kept) entry.origin.drop(entry.seq)
+}
+
+/**
+ * True if `entry` directly follows `previous` in Lamport time and sequence number. The id of `previous` can then be
+ * computed from that of `entry` with `idBefore`, so `previous` need not be kept.
+ */
+const continues = (previous: Entry, entry: Entry): boolean =>
+  previous.positionSource === entry.positionSource &&
+  previous.number + 1 === entry.number &&
+  previous.seq + 1 === entry.seq &&
+  previous.time + 1 === entry.time
+
+/**
+ * True if a retry has another channel or payload than the stored message. It compares without copying the payload,
+ * because one batch may repeat hundreds of megabytes of stored messages.
+ */
+const differs = (first: Entry, { channel, tail }: NewMessage): boolean => {
+  if (first.contentBytes === 0) return false
+  const stored = first.borrow().tail
+  return stored.length !== tail.length || first.channel !== channel || `${stored}` !== `${tail}`
+}
+
+/**
+ * Returns a function that copies a claim and adds `keyCheckedUpTo` and `holdMs` to it. Consecutive messages that share
+ * a claim object also share the copy.
+ */
+export const completeClaims = (
+  keyCheckedUpTo: number,
+  holdMs?: number,
+): ((claim: Claim | undefined) => Claim | undefined) => {
+  let given: Claim | undefined
+  let completed: Claim | undefined
+  return (claim) => {
+    if (claim !== given)
+      completed = claim && {
+        subject: claim.subject,
+        key: claim.key,
+        digest: claim.digest,
+        settled: claim.settled,
+        keyCheckedUpTo,
+        holdMs,
+      }
+    given = claim
+    return completed
   }
 }

@@ -68,19 +68,6 @@ interface Counted {
 }
 
 /**
- * Returns the heap memory of a subscriber, without its subscriptions. A cursor that is ahead of this node is stored,
- * and so adds to the cost.
- */
-const bytesOf = ({ subscriber, ahead }: Counted): number =>
-  costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
-
-/**
- * Returns how much more a tenant may take, if it already holds `own` and is entitled to the fraction `share` of `own +
- * free`.
- */
-const shareRoom = (free: number, own: number, share: number): number => Math.ceil((own + free) * share) - own
-
-/**
  * A limit that several tenants share. Each may use a part of what the others leave. So there is always some room for
  * the next tenant, and a tenant alone has nearly all of the limit.
  */
@@ -262,3 +249,16 @@ export class Usage {
     return account?.standing
   }
 }
+
+/**
+ * Returns the heap memory of a subscriber, without its subscriptions. A cursor that is ahead of this node is stored,
+ * and so adds to the cost.
+ */
+const bytesOf = ({ subscriber, ahead }: Counted): number =>
+  costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
+
+/**
+ * Returns how much more a tenant may take, if it already holds `own` and is entitled to the fraction `share` of `own +
+ * free`.
+ */
+const shareRoom = (free: number, own: number, share: number): number => Math.ceil((own + free) * share) - own

@@ -25,16 +25,6 @@ import type { Results } from '../results.js'
 import { serve, type TransferContext } from './state-transfer.js'
 import type { Tombstones } from './tombstones.js'
 
-/**
- * Returns a record without its idempotency key or producer. Observers need neither, because the members have already
- * decided which messages are duplicates.
- */
-export const withoutClaim = <R extends Record>(record: R): R => {
-  if (!record.claim && !record.batchRemaining) return record
-  const { claim: _claim, number: _number, since: _since, batchRemaining: _more, ...rest } = record
-  return rest as R
-}
-
 /** What `Followers` needs of the node that is being followed, which may be a member or an observer. */
 interface FollowedNode extends TransferContext {
   readonly self: NodeId
@@ -244,4 +234,14 @@ export class Followers implements CommitListener {
     this.#log.results.emit({ type: 'send', to: [...this.#followers], message })
     this.#followers.clear()
   }
+}
+
+/**
+ * Returns a record without its idempotency key or producer. Observers need neither, because the members have already
+ * decided which messages are duplicates.
+ */
+export const withoutClaim = <R extends Record>(record: R): R => {
+  if (!record.claim && !record.batchRemaining) return record
+  const { claim: _claim, number: _number, since: _since, batchRemaining: _more, ...rest } = record
+  return rest as R
 }

@@ -27,89 +27,6 @@ export interface TransferContext {
 }
 
 /**
- * Answers a request for records with one frame for each origin. All frames end at about the same Lamport time, so the
- * receiver can commit them immediately. The receiver asks again for the rest, and so never gets more than it can
- * process. Outside of a view change only committed records are sent, because only those have positions.
- */
-export const serve = (
-  log: TransferContext,
-  wants: FetchRequest['wants'],
-  frozen: boolean,
-  held: readonly HeldFloors[],
-): FetchResponse[] => {
-  const { store, options, now } = log
-  const share = Math.ceil(itemsMax / wants.length)
-  const ranges = wants.flatMap(({ origin, after, to }) => {
-    const known = store.orderedLog.get(origin)
-    const last = known ? Math.min(to, frozen ? known.received : known.committed) : 0
-    if (!known || after >= last) return []
-    const end = Math.min(last, known.limit(after, share))
-    return [{ origin: known, after, last, end, time: known.timeAt(end) }]
-  })
-  const time = Math.min(...ranges.map((range) => range.time))
-  const gone = collectGone(new Set(ranges.map(({ origin }) => origin)), log, held)
-  const frames = ranges.flatMap(({ origin, after, last, end, time: endTime }) => {
-    const to = endTime === time ? end : Math.min(last, origin.upTo(time))
-    return after < to
-      ? [createFrame(origin, after, to, { ...gone(origin), bytes: options.frameBytes, nowMs: now.ms })]
-      : []
-  })
-  return frames.map((frame, i) => ({ ...frame, last: i === frames.length - 1 }))
-}
-
-/**
- * Returns a lookup of what each of these origins has evicted. It includes the fetched floors that still wait for a view
- * to take effect here.
- */
-const collectGone = (
-  origins: ReadonlySet<OriginLog>,
-  { store }: TransferContext,
-  held: readonly HeldFloors[],
-): ((origin: OriginLog) => { floors: readonly Floor[]; lost: number }) => {
-  const applied = store.channels.collectFloors(origins)
-  return (origin) => {
-    const own = held.filter((each) => each.origin === origin)
-    const floors = [...(applied.get(origin) ?? []), ...own.flatMap((each) => each.floors)]
-    return {
-      floors: floors.sort((a, b) => a.seq - b.seq),
-      lost: Math.max(origin.evictedUpTo, ...own.map(({ lost }) => lost)),
-    }
-  }
-}
-
-const createFrame = (
-  origin: OriginLog,
-  after: number,
-  end: number,
-  limits: { floors: readonly Floor[]; lost: number; bytes: number; nowMs: number },
-): FetchResponse => {
-  const own = limits.floors.filter((floor) => floor.seq > after && floor.seq <= end)
-  const records: ReplicatedRecord[] = []
-  // A frame never ends within the floors of one record, however many channels that record had.
-  let to = own.length > itemsMax ? Math.max(after + 1, (own[itemsMax]?.seq ?? end) - 1) : end
-  let { lost } = limits
-  let bytes = 0
-  for (const entry of origin.between(after, to)) {
-    bytes += entry.size
-    if (records.length > 0 && (bytes > limits.bytes || records.length >= itemsMax)) {
-      to = entry.seq - 1
-      break
-    }
-    try {
-      records.push(entry.copy(limits.nowMs))
-    } catch (error) {
-      // Every member would fail at the same record, and the transfer would never end. So the receiver gets a hole
-      // instead, and its subscribers get a gap.
-      origin.records.onFailure(error)
-      lost = Math.max(lost, entry.seq)
-    }
-  }
-  const floors = own.filter((floor) => floor.seq <= to)
-  const time = origin.timeAt(to)
-  return { type: 'copies', origin: origin.id, after, to, time, records, floors, lost, last: false }
-}
-
-/**
  * The evictions that another node has reported for an origin. They take effect when the records around them are
  * committed.
  */
@@ -284,4 +201,87 @@ export const uncommitted = (
     for (const entry of origin.between(origin.committed, to)) entries.push(entry)
   }
   return entries.sort(byOrder)
+}
+
+/**
+ * Answers a request for records with one frame for each origin. All frames end at about the same Lamport time, so the
+ * receiver can commit them immediately. The receiver asks again for the rest, and so never gets more than it can
+ * process. Outside of a view change only committed records are sent, because only those have positions.
+ */
+export const serve = (
+  log: TransferContext,
+  wants: FetchRequest['wants'],
+  frozen: boolean,
+  held: readonly HeldFloors[],
+): FetchResponse[] => {
+  const { store, options, now } = log
+  const share = Math.ceil(itemsMax / wants.length)
+  const ranges = wants.flatMap(({ origin, after, to }) => {
+    const known = store.orderedLog.get(origin)
+    const last = known ? Math.min(to, frozen ? known.received : known.committed) : 0
+    if (!known || after >= last) return []
+    const end = Math.min(last, known.limit(after, share))
+    return [{ origin: known, after, last, end, time: known.timeAt(end) }]
+  })
+  const time = Math.min(...ranges.map((range) => range.time))
+  const gone = collectGone(new Set(ranges.map(({ origin }) => origin)), log, held)
+  const frames = ranges.flatMap(({ origin, after, last, end, time: endTime }) => {
+    const to = endTime === time ? end : Math.min(last, origin.upTo(time))
+    return after < to
+      ? [createFrame(origin, after, to, { ...gone(origin), bytes: options.frameBytes, nowMs: now.ms })]
+      : []
+  })
+  return frames.map((frame, i) => ({ ...frame, last: i === frames.length - 1 }))
+}
+
+/**
+ * Returns a lookup of what each of these origins has evicted. It includes the fetched floors that still wait for a view
+ * to take effect here.
+ */
+const collectGone = (
+  origins: ReadonlySet<OriginLog>,
+  { store }: TransferContext,
+  held: readonly HeldFloors[],
+): ((origin: OriginLog) => { floors: readonly Floor[]; lost: number }) => {
+  const applied = store.channels.collectFloors(origins)
+  return (origin) => {
+    const own = held.filter((each) => each.origin === origin)
+    const floors = [...(applied.get(origin) ?? []), ...own.flatMap((each) => each.floors)]
+    return {
+      floors: floors.sort((a, b) => a.seq - b.seq),
+      lost: Math.max(origin.evictedUpTo, ...own.map(({ lost }) => lost)),
+    }
+  }
+}
+
+const createFrame = (
+  origin: OriginLog,
+  after: number,
+  end: number,
+  limits: { floors: readonly Floor[]; lost: number; bytes: number; nowMs: number },
+): FetchResponse => {
+  const own = limits.floors.filter((floor) => floor.seq > after && floor.seq <= end)
+  const records: ReplicatedRecord[] = []
+  // A frame never ends within the floors of one record, however many channels that record had.
+  let to = own.length > itemsMax ? Math.max(after + 1, (own[itemsMax]?.seq ?? end) - 1) : end
+  let { lost } = limits
+  let bytes = 0
+  for (const entry of origin.between(after, to)) {
+    bytes += entry.size
+    if (records.length > 0 && (bytes > limits.bytes || records.length >= itemsMax)) {
+      to = entry.seq - 1
+      break
+    }
+    try {
+      records.push(entry.copy(limits.nowMs))
+    } catch (error) {
+      // Every member would fail at the same record, and the transfer would never end. So the receiver gets a hole
+      // instead, and its subscribers get a gap.
+      origin.records.onFailure(error)
+      lost = Math.max(lost, entry.seq)
+    }
+  }
+  const floors = own.filter((floor) => floor.seq <= to)
+  const time = origin.timeAt(to)
+  return { type: 'copies', origin: origin.id, after, to, time, records, floors, lost, last: false }
 }

@@ -22,8 +22,6 @@ const gapDueMs = 1000
 
 const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is invalid: send one from a response, unchanged' }
 
-const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)
-
 /** The work units charged for sending an answer to one subscriber, in addition to those for building the answer. */
 const sendWork = 100
 
@@ -411,3 +409,5 @@ export class Subscribers {
     this.#waiting.remove(subscription)
   }
 }
+
+const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)

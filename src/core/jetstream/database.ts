@@ -31,11 +31,6 @@ const joinPauseMs = 5000
 /** How long the announcer needs to publish corrected member lists for a database, once it has read the leases. */
 const correctionMs = 500
 
-const mayGetLists = ({ channels }: Poll): boolean =>
-  channels.some((name) => isPresenceName(name) || isPatternName(name))
-
-const notReady = (reason: string): Refusal => ({ code: 'not_ready', reason })
-
 /** One database: its stream, the messages that this node keeps, and the publishes under way. */
 export class StreamDatabase {
   log: StreamLog
@@ -457,3 +452,8 @@ class StoreRequests implements PublishLog {
     return { ok: false, code: 'outcome_unknown', reason, unknown: true }
   }
 }
+
+const mayGetLists = ({ channels }: Poll): boolean =>
+  channels.some((name) => isPresenceName(name) || isPatternName(name))
+
+const notReady = (reason: string): Refusal => ({ code: 'not_ready', reason })

@@ -77,11 +77,6 @@ export const historyLimits = {
 
 const busy = overloaded('history', 'too many reads of old messages wait for JetStream: try again')
 
-const unreadable = (reason: string): Refusal => ({
-  code: 'not_ready',
-  reason: `JetStream cannot return old messages now: ${reason}`,
-})
-
 /**
  * Serves the subscribers of one database that need messages older than this node keeps. Subscribers with the same
  * request share one read, because thousands may fall behind together.
@@ -513,3 +508,8 @@ class Read {
     return { ...poll, from, waitMs: Math.max(0, this.#beganMs + poll.waitMs - context.results.nowMs) }
   }
 }
+
+const unreadable = (reason: string): Refusal => ({
+  code: 'not_ready',
+  reason: `JetStream cannot return old messages now: ${reason}`,
+})

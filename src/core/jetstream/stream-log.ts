@@ -26,18 +26,6 @@ import type { Poll } from '../step.js'
 const placesEach = 1024
 
 /**
- * Returns the place of the message at `index` in a batch of `count` messages, which is stored under the sequence number
- * `seq`.
- */
-export const placeOf = (seq: number, index: number, count: number): number =>
-  index === count - 1 ? endOf(seq) : seq * placesEach + index
-
-export const endOf = (seq: number): number => (seq + 1) * placesEach - 1
-
-/** Returns the sequence number of the first stream message that a subscriber at this place has not read completely. */
-export const seqAfter = (place: number): number => Math.floor((place + 1) / placesEach)
-
-/**
  * A placeholder id for a database that has no stream yet. A cursor with this id continues at the beginning of the
  * stream once it is created.
  */
@@ -218,3 +206,15 @@ export class StreamLog {
     return place
   }
 }
+
+/**
+ * Returns the place of the message at `index` in a batch of `count` messages, which is stored under the sequence number
+ * `seq`.
+ */
+export const placeOf = (seq: number, index: number, count: number): number =>
+  index === count - 1 ? endOf(seq) : seq * placesEach + index
+
+export const endOf = (seq: number): number => (seq + 1) * placesEach - 1
+
+/** Returns the sequence number of the first stream message that a subscriber at this place has not read completely. */
+export const seqAfter = (place: number): number => Math.floor((place + 1) / placesEach)

@@ -33,17 +33,6 @@ export interface Decision {
   readonly wasMember?: boolean
 }
 
-export const collectDecisions = (sync: Sync, view: View): Decision[] => {
-  const views = new Map(sync.members.map((id, i) => [id, sync.views[i]]))
-  return sync.target.map(([id, to], i) => {
-    const decider = sync.deciders[i] ?? id
-    const theirs = views.get(decider)
-    const ours = theirs !== undefined && sameView(theirs, view.id)
-    const wasMember = view.members.includes(id)
-    return { id, to, holder: sync.holders[i] ?? id, decided: sync.decided[i] ?? 0, decider, ours, wasMember }
-  })
-}
-
 /** A request for records is sent again if no response has arrived for this long. */
 const patienceMs = 300
 
@@ -277,4 +266,15 @@ export class CatchUp {
 export const collectLogEnds = ({ orderedLog, staging }: MemberContext): LogEnd[] => {
   const ids = new Set([...orderedLog.ids, ...staging.ids()])
   return [...ids].map((id) => [id, staging.reach(id, orderedLog.received(id))])
+}
+
+export const collectDecisions = (sync: Sync, view: View): Decision[] => {
+  const views = new Map(sync.members.map((id, i) => [id, sync.views[i]]))
+  return sync.target.map(([id, to], i) => {
+    const decider = sync.deciders[i] ?? id
+    const theirs = views.get(decider)
+    const ours = theirs !== undefined && sameView(theirs, view.id)
+    const wasMember = view.members.includes(id)
+    return { id, to, holder: sync.holders[i] ?? id, decided: sync.decided[i] ?? 0, decider, ours, wasMember }
+  })
 }

@@ -29,9 +29,6 @@ const few = 2000
 const fewMs = 500
 const manyMs = 10_000
 
-const missing = (theirs: readonly LogEnd[], mine: (id: NodeId) => number): number =>
-  theirs.reduce((sum, [id, seq]) => sum + Math.max(0, seq - mine(id)), 0)
-
 /**
  * Chooses the members of the next view: the nodes that can all reach each other, including new nodes that have copied
  * most records.
@@ -262,3 +259,6 @@ export class Proposal {
     return Math.max(...states.map(({ horizon }) => horizon), ...times)
   }
 }
+
+const missing = (theirs: readonly LogEnd[], mine: (id: NodeId) => number): number =>
+  theirs.reduce((sum, [id, seq]) => sum + Math.max(0, seq - mine(id)), 0)

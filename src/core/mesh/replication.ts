@@ -17,84 +17,6 @@ import type { RecordBatch } from '../peer-messages.js'
 import type { Outcome, Publish } from '../step.js'
 import { Replicator } from './replicator.js'
 
-/**
- * A matrix clock (Wuu and Bernstein, 1984): `rows[j][k]` is how far member j is known to hold the log of member k.
- * Entries never decrease (invariant I5). A row that j has reported counts only once this node holds j's own log up to
- * that report (rule R3). Otherwise a record of j with an earlier Lamport time could still be on its way.
- */
-class MatrixClock {
-  readonly #index: ReadonlyMap<NodeId, number>
-  readonly #rows: number[][]
-  readonly #pending: number[][]
-  readonly #me: number
-
-  constructor(
-    readonly members: readonly NodeId[],
-    self: NodeId,
-    start: readonly number[],
-  ) {
-    this.#index = new Map(members.map((id, i) => [id, i]))
-    this.#rows = members.map(() => start.slice())
-    this.#pending = members.map(() => start.slice())
-    this.#me = this.indexOf(self)
-  }
-
-  indexOf(id: NodeId): number {
-    return this.#index.get(id) ?? -1
-  }
-
-  has(id: NodeId): boolean {
-    return this.#index.has(id)
-  }
-
-  /** Returns the sequence number up to which `member` is known to hold the log of `origin`. */
-  of(member: NodeId, origin: NodeId): number {
-    return this.#rows[this.indexOf(member)]?.[this.indexOf(origin)] ?? 0
-  }
-
-  note(from: NodeId, row: readonly number[]): void {
-    const pending = this.#pending[this.indexOf(from)]
-    if (pending) raise(pending, row)
-  }
-
-  /**
-   * Accepts the reported rows whose sender's own log has arrived far enough by now. Returns true if any row has
-   * advanced.
-   */
-  settle(have: (id: NodeId) => number): boolean {
-    let changed = false
-    for (let j = 0; j < this.members.length; j++) {
-      const id = this.members[j]
-      const pending = this.#pending[j]
-      const row = this.#rows[j]
-      if (j === this.#me || !id || !pending || !row) continue
-      if (have(id) < (pending[j] ?? 0)) continue
-      if (raise(row, pending)) changed = true
-    }
-    return changed
-  }
-
-  /** True if every other member has reported that it holds this record. */
-  allHold(origin: NodeId, seq: number): boolean {
-    // A view with one member needs no confirmation.
-    if (this.members.length === 1) return true
-    const k = this.indexOf(origin)
-    for (let j = 0; j < this.members.length; j++) if (j !== this.#me && (this.#rows[j]?.[k] ?? 0) < seq) return false
-    return true
-  }
-}
-
-const raise = (row: number[], by: readonly number[]): boolean => {
-  let raised = false
-  for (let k = 0; k < row.length; k++) {
-    const value = by[k] ?? 0
-    if (value <= (row[k] ?? 0)) continue
-    row[k] = value
-    raised = true
-  }
-  return raised
-}
-
 const timedOut: Outcome = {
   ok: false,
   code: 'outcome_unknown',
@@ -334,4 +256,82 @@ export class Replication {
   #row(): number[] {
     return this.#origins.map((origin) => origin.received)
   }
+}
+
+/**
+ * A matrix clock (Wuu and Bernstein, 1984): `rows[j][k]` is how far member j is known to hold the log of member k.
+ * Entries never decrease (invariant I5). A row that j has reported counts only once this node holds j's own log up to
+ * that report (rule R3). Otherwise a record of j with an earlier Lamport time could still be on its way.
+ */
+class MatrixClock {
+  readonly #index: ReadonlyMap<NodeId, number>
+  readonly #rows: number[][]
+  readonly #pending: number[][]
+  readonly #me: number
+
+  constructor(
+    readonly members: readonly NodeId[],
+    self: NodeId,
+    start: readonly number[],
+  ) {
+    this.#index = new Map(members.map((id, i) => [id, i]))
+    this.#rows = members.map(() => start.slice())
+    this.#pending = members.map(() => start.slice())
+    this.#me = this.indexOf(self)
+  }
+
+  indexOf(id: NodeId): number {
+    return this.#index.get(id) ?? -1
+  }
+
+  has(id: NodeId): boolean {
+    return this.#index.has(id)
+  }
+
+  /** Returns the sequence number up to which `member` is known to hold the log of `origin`. */
+  of(member: NodeId, origin: NodeId): number {
+    return this.#rows[this.indexOf(member)]?.[this.indexOf(origin)] ?? 0
+  }
+
+  note(from: NodeId, row: readonly number[]): void {
+    const pending = this.#pending[this.indexOf(from)]
+    if (pending) raise(pending, row)
+  }
+
+  /**
+   * Accepts the reported rows whose sender's own log has arrived far enough by now. Returns true if any row has
+   * advanced.
+   */
+  settle(have: (id: NodeId) => number): boolean {
+    let changed = false
+    for (let j = 0; j < this.members.length; j++) {
+      const id = this.members[j]
+      const pending = this.#pending[j]
+      const row = this.#rows[j]
+      if (j === this.#me || !id || !pending || !row) continue
+      if (have(id) < (pending[j] ?? 0)) continue
+      if (raise(row, pending)) changed = true
+    }
+    return changed
+  }
+
+  /** True if every other member has reported that it holds this record. */
+  allHold(origin: NodeId, seq: number): boolean {
+    // A view with one member needs no confirmation.
+    if (this.members.length === 1) return true
+    const k = this.indexOf(origin)
+    for (let j = 0; j < this.members.length; j++) if (j !== this.#me && (this.#rows[j]?.[k] ?? 0) < seq) return false
+    return true
+  }
+}
+
+const raise = (row: number[], by: readonly number[]): boolean => {
+  let raised = false
+  for (let k = 0; k < row.length; k++) {
+    const value = by[k] ?? 0
+    if (value <= (row[k] ?? 0)) continue
+    row[k] = value
+    raised = true
+  }
+  return raised
 }

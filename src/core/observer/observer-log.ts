@@ -50,91 +50,6 @@ interface Candidate {
   wasBetter: boolean
 }
 
-/**
- * Chooses the node that this observer follows, by rank. The observer leaves its source for a better one, when the link
- * closes, when the source becomes unready, or when no member's pulse arrives through it within the suspect timeout. The
- * last rule lets observers that follow each other in a circle notice that they are cut off.
- */
-class FollowedSource {
-  readonly #context: LogContext
-  readonly candidates = new Map<NodeId, Candidate>()
-  /** The highest pulse counter that has arrived from each member. */
-  readonly #pulses = new Map<NodeId, number>()
-  id: NodeId | undefined
-  /** The number of the latest `Follow` request. Answers to earlier requests are ignored. */
-  number = 0
-  /** True once the source has sent everything that this observer lacked at its last request. */
-  isComplete = false
-  pulse: Pulse | undefined
-  /** When a member's pulse last arrived through this source, or else when the source was chosen. */
-  #heardMs = Number.NEGATIVE_INFINITY
-
-  constructor(context: LogContext) {
-    this.#context = context
-  }
-
-  get nextMs(): number {
-    if (this.id) return this.#heardMs + this.#context.options.suspectMs
-    return Math.min(...[...this.candidates.values()].map(({ avoidUntilMs }) => avoidUntilMs))
-  }
-
-  linked(peer: NodeId): void {
-    this.candidates.set(peer, { avoidUntilMs: Number.NEGATIVE_INFINITY, rank: 0, rankedMs: 0, wasBetter: false })
-  }
-
-  /**
-   * Records the rank of a candidate. Returns true if it beats the source for the second time in a row. Once is not
-   * enough, because the members of a new view report it at slightly different times.
-   */
-  rank(peer: NodeId, rank: number, nowMs: number): boolean {
-    const candidate = this.candidates.get(peer)
-    const source = this.id && this.candidates.get(this.id)
-    if (!candidate) return false
-    const { wasBetter } = candidate
-    const isBetter = source !== undefined && source !== candidate && source.rank > 0 && rank > source.rank
-    Object.assign(candidate, { rank, rankedMs: nowMs, wasBetter: isBetter })
-    return wasBetter && isBetter
-  }
-
-  leave(nowMs: number): void {
-    const candidate = this.id && this.candidates.get(this.id)
-    if (candidate) Object.assign(candidate, { avoidUntilMs: nowMs + avoidMs, rank: 0 })
-    this.id = undefined
-    this.isComplete = false
-  }
-
-  /** Makes one of the highest-ranking available candidates the source, at random, and returns its id. */
-  choose(nowMs: number): NodeId | undefined {
-    const { options, random } = this.#context
-    const rankOf = ({ rank, rankedMs }: Candidate): number =>
-      nowMs - rankedMs <= pingOthersMs + options.suspectMs ? rank : 0
-    const able = [...this.candidates].filter(([, { avoidUntilMs }]) => avoidUntilMs <= nowMs)
-    const top = Math.max(...able.map(([, candidate]) => rankOf(candidate)))
-    const best = able.filter(([, candidate]) => rankOf(candidate) === top)
-    this.id = best[Math.floor(random() * best.length)]?.[0]
-    this.#heardMs = nowMs
-    return this.id
-  }
-
-  /** Restarts the source's timeout while it is sending missing records, which may take long and carries no pulses. */
-  sends(nowMs: number): void {
-    this.#heardMs = nowMs
-  }
-
-  /** Records a member's pulse. Returns false if that pulse, or a later one, has arrived before. */
-  hear(pulse: Pulse, nowMs: number): boolean {
-    const { member, counter } = pulse
-    if (counter <= (this.#pulses.get(member) ?? 0)) return false
-    this.#pulses.delete(member)
-    this.#pulses.set(member, counter)
-    const [oldest] = this.#pulses.keys()
-    if (this.#pulses.size > pulsesMax && oldest) this.#pulses.delete(oldest)
-    this.pulse = pulse
-    this.#heardMs = nowMs
-    return true
-  }
-}
-
 /** A busy process may go this long without a step, so a shorter interruption is not treated as a pause. */
 const pauseMs = 1000
 
@@ -480,5 +395,90 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         observers: this.otherObservers.length,
       },
     }
+  }
+}
+
+/**
+ * Chooses the node that this observer follows, by rank. The observer leaves its source for a better one, when the link
+ * closes, when the source becomes unready, or when no member's pulse arrives through it within the suspect timeout. The
+ * last rule lets observers that follow each other in a circle notice that they are cut off.
+ */
+class FollowedSource {
+  readonly #context: LogContext
+  readonly candidates = new Map<NodeId, Candidate>()
+  /** The highest pulse counter that has arrived from each member. */
+  readonly #pulses = new Map<NodeId, number>()
+  id: NodeId | undefined
+  /** The number of the latest `Follow` request. Answers to earlier requests are ignored. */
+  number = 0
+  /** True once the source has sent everything that this observer lacked at its last request. */
+  isComplete = false
+  pulse: Pulse | undefined
+  /** When a member's pulse last arrived through this source, or else when the source was chosen. */
+  #heardMs = Number.NEGATIVE_INFINITY
+
+  constructor(context: LogContext) {
+    this.#context = context
+  }
+
+  get nextMs(): number {
+    if (this.id) return this.#heardMs + this.#context.options.suspectMs
+    return Math.min(...[...this.candidates.values()].map(({ avoidUntilMs }) => avoidUntilMs))
+  }
+
+  linked(peer: NodeId): void {
+    this.candidates.set(peer, { avoidUntilMs: Number.NEGATIVE_INFINITY, rank: 0, rankedMs: 0, wasBetter: false })
+  }
+
+  /**
+   * Records the rank of a candidate. Returns true if it beats the source for the second time in a row. Once is not
+   * enough, because the members of a new view report it at slightly different times.
+   */
+  rank(peer: NodeId, rank: number, nowMs: number): boolean {
+    const candidate = this.candidates.get(peer)
+    const source = this.id && this.candidates.get(this.id)
+    if (!candidate) return false
+    const { wasBetter } = candidate
+    const isBetter = source !== undefined && source !== candidate && source.rank > 0 && rank > source.rank
+    Object.assign(candidate, { rank, rankedMs: nowMs, wasBetter: isBetter })
+    return wasBetter && isBetter
+  }
+
+  leave(nowMs: number): void {
+    const candidate = this.id && this.candidates.get(this.id)
+    if (candidate) Object.assign(candidate, { avoidUntilMs: nowMs + avoidMs, rank: 0 })
+    this.id = undefined
+    this.isComplete = false
+  }
+
+  /** Makes one of the highest-ranking available candidates the source, at random, and returns its id. */
+  choose(nowMs: number): NodeId | undefined {
+    const { options, random } = this.#context
+    const rankOf = ({ rank, rankedMs }: Candidate): number =>
+      nowMs - rankedMs <= pingOthersMs + options.suspectMs ? rank : 0
+    const able = [...this.candidates].filter(([, { avoidUntilMs }]) => avoidUntilMs <= nowMs)
+    const top = Math.max(...able.map(([, candidate]) => rankOf(candidate)))
+    const best = able.filter(([, candidate]) => rankOf(candidate) === top)
+    this.id = best[Math.floor(random() * best.length)]?.[0]
+    this.#heardMs = nowMs
+    return this.id
+  }
+
+  /** Restarts the source's timeout while it is sending missing records, which may take long and carries no pulses. */
+  sends(nowMs: number): void {
+    this.#heardMs = nowMs
+  }
+
+  /** Records a member's pulse. Returns false if that pulse, or a later one, has arrived before. */
+  hear(pulse: Pulse, nowMs: number): boolean {
+    const { member, counter } = pulse
+    if (counter <= (this.#pulses.get(member) ?? 0)) return false
+    this.#pulses.delete(member)
+    this.#pulses.set(member, counter)
+    const [oldest] = this.#pulses.keys()
+    if (this.#pulses.size > pulsesMax && oldest) this.#pulses.delete(oldest)
+    this.pulse = pulse
+    this.#heardMs = nowMs
+    return true
   }
 }

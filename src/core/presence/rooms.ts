@@ -60,10 +60,6 @@ interface Outage {
   readonly untilMs: number
 }
 
-// Payloads are stored as UTF-8 with one character for each byte, so JSON is converted through latin1.
-const parse = <Value>(bytes: string): Value => JSON.parse(Buffer.from(bytes, 'latin1').toString())
-const stringify = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('latin1')
-
 /**
  * All rooms that this node knows. The announcer publishes a room's list whenever its leases differ from the last list.
  * Each list is complete and so repairs any earlier mistake, which is why a new announcer needs no state from the old
@@ -282,3 +278,8 @@ const changesText = (ids: readonly string[], earlier: ReadonlyMap<string, unknow
   const joined = stringify(ids.filter((id) => !earlier.has(id)))
   return `"joined":${joined},"left":${stringify([...earlier.keys()].filter((id) => !present.has(id)))}}`
 }
+
+// Payloads are stored as UTF-8 with one character for each byte, so JSON is converted through latin1.
+const parse = <Value>(bytes: string): Value => JSON.parse(Buffer.from(bytes, 'latin1').toString())
+
+const stringify = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('latin1')

@@ -38,10 +38,6 @@ export interface ConnectionHandler {
   closed(): void
 }
 
-/** Returns how many milliseconds a client needs to read this many bytes at the lowest speed that the node accepts. */
-export const readingMs = (bytes: number, { writeBytesPerSecond }: HttpOptions): number =>
-  (bytes / writeBytesPerSecond) * 1000
-
 /**
  * A busy connection keeps reading until this many bytes of input are waiting, so that the node still notices when its
  * client leaves.
@@ -420,3 +416,7 @@ export class Connections {
     if (this.size === 0) this.#onEmpty?.()
   }
 }
+
+/** Returns how many milliseconds a client needs to read this many bytes at the lowest speed that the node accepts. */
+export const readingMs = (bytes: number, { writeBytesPerSecond }: HttpOptions): number =>
+  (bytes / writeBytesPerSecond) * 1000

@@ -27,9 +27,6 @@ export const readFrom = (reader: JsonReader): From => {
   return parseFrom(reader.string())
 }
 
-/** With `resumes=1` in its query, a client promises to reconnect however its stream ends, so the node may move it. */
-export const promisesToResume = ({ query }: HttpRequest): boolean => query.split('&').includes('resumes=1')
-
 /** Reads the number that the client has given a subscription. */
 export const readSubscriptionId = (reader: JsonReader): number =>
   readInteger(reader, 'subscription', { min: 0, max: Number.MAX_SAFE_INTEGER })
@@ -50,65 +47,7 @@ export const wantedFields = new Fields({
   ...interestReaders,
 })
 
-const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Partial<Wanted>): Wanted =>
-  subscription === undefined
-    ? refuse('each item of subscriptions needs a number in the field subscription')
-    : { subscription, channels, from, ...interest }
-
 const numberField = new Fields({ subscription: readSubscriptionId })
-
-/** Reads one subscription. Throws BusError only if the text is not JSON or lacks the subscription's number. */
-export const readWanted = (reader: JsonReader): Wanted =>
-  reader.attempt(
-    () => toWanted(wantedFields.read(reader, 'a subscription', undefined)),
-    (fault) => ({ ...toWanted(numberField.read(reader, 'a subscription', undefined)), fault }),
-  )
-
-const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: channels }: HttpOptions): BusError =>
-  new BusError(
-    'bad_request',
-    `a connection takes at most ${count} subscriptions with ${channels} channels in all: use a second client`,
-  )
-
-/** Reads the list `subscriptions` in the body of a poll or an event stream. */
-export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
-  const all = readList(reader, 'subscriptions', () => readWanted(reader))
-  // Refuse the whole request only far above the limit. Slightly above it, only the excess subscriptions get an error.
-  if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
-  return all.length > 0 ? all : refuse('subscriptions must not be empty')
-}
-
-/** Enforces the limits on the number of subscriptions and channels of one connection. */
-class Allowance {
-  #subscriptions = 0
-  #channels = 0
-
-  constructor(private readonly request: HttpRequest) {}
-
-  /**
-   * Counts a subscription against the limits, and returns what the client may read. Throws BusError if the client lacks
-   * a right or exceeds a limit.
-   */
-  take(wanted: Wanted): Authorized {
-    const { channels: names, patterns = [] } = wanted
-    const { options } = this.request.context
-    if (wanted.fault) throw wanted.fault
-    if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
-    const isFull = this.#subscriptions >= options.subscriptionsPerConnection
-    if (isFull || this.#channels + names.length + patterns.length > options.channelsPerConnection)
-      throw tooMany(options)
-    const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
-    const authorized = authorize(this.request, { ...wanted, channels })
-    this.#subscriptions++
-    this.#channels += authorized.channels.length
-    return authorized
-  }
-
-  giveBack(channels: readonly string[]): void {
-    this.#subscriptions--
-    this.#channels -= channels.length
-  }
-}
 
 /** How a transport delimits JSON frames. All strings are latin1, with one character for each byte. */
 export interface Framing {
@@ -116,36 +55,6 @@ export interface Framing {
   add(builder: RopeBuilder, before: string, middle: string, after: string): void
   /** Wraps a group of frames for sending, for example in an HTTP chunk. */
   wrap(frames: Output): Output
-}
-
-/** Returns the opening of a frame's JSON. Frames for the channels in a WebSocket's URL carry no subscription number. */
-const frameStart = (type: string, subscription: number | undefined): string =>
-  subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
-
-/** Appends a frame that begins with `start` and continues with the members of the JSON object `object`. */
-const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
-  framing.add(builder, start, '', object.slice(1))
-
-const encodeJson = (members: object): string => toByteString(JSON.stringify(members))
-
-/**
- * Appends the frames of an answer. A gap that precedes messages carries the old cursor `at`, so that a client that
- * disconnects after it receives the gap again.
- */
-const addAnswer = (
-  framing: Framing,
-  builder: RopeBuilder,
-  subscription: number | undefined,
-  answer: Answer,
-  at: string,
-): void => {
-  const { gap, messages, cursor } = answer
-  if (gap) {
-    const members = { ...gap, cursor: messages.length > 0 ? at : cursor }
-    addFrame(framing, builder, frameStart('gap', subscription), encodeJson(members))
-  }
-  const start = frameStart('message', subscription)
-  for (const message of messages) framing.add(builder, start + headText(message), message.tail, endText(message))
 }
 
 /**
@@ -310,4 +219,95 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
   wrap(frames: Output): Output {
     return framed('{"frames":[', frames, this.request.connection.isLeaving ? '],"moved":true}' : ']}')
   }
+}
+
+/** With `resumes=1` in its query, a client promises to reconnect however its stream ends, so the node may move it. */
+export const promisesToResume = ({ query }: HttpRequest): boolean => query.split('&').includes('resumes=1')
+
+const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Partial<Wanted>): Wanted =>
+  subscription === undefined
+    ? refuse('each item of subscriptions needs a number in the field subscription')
+    : { subscription, channels, from, ...interest }
+
+/** Reads one subscription. Throws BusError only if the text is not JSON or lacks the subscription's number. */
+export const readWanted = (reader: JsonReader): Wanted =>
+  reader.attempt(
+    () => toWanted(wantedFields.read(reader, 'a subscription', undefined)),
+    (fault) => ({ ...toWanted(numberField.read(reader, 'a subscription', undefined)), fault }),
+  )
+
+const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: channels }: HttpOptions): BusError =>
+  new BusError(
+    'bad_request',
+    `a connection takes at most ${count} subscriptions with ${channels} channels in all: use a second client`,
+  )
+
+/** Reads the list `subscriptions` in the body of a poll or an event stream. */
+export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
+  const all = readList(reader, 'subscriptions', () => readWanted(reader))
+  // Refuse the whole request only far above the limit. Slightly above it, only the excess subscriptions get an error.
+  if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
+  return all.length > 0 ? all : refuse('subscriptions must not be empty')
+}
+
+/** Enforces the limits on the number of subscriptions and channels of one connection. */
+class Allowance {
+  #subscriptions = 0
+  #channels = 0
+
+  constructor(private readonly request: HttpRequest) {}
+
+  /**
+   * Counts a subscription against the limits, and returns what the client may read. Throws BusError if the client lacks
+   * a right or exceeds a limit.
+   */
+  take(wanted: Wanted): Authorized {
+    const { channels: names, patterns = [] } = wanted
+    const { options } = this.request.context
+    if (wanted.fault) throw wanted.fault
+    if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
+    const isFull = this.#subscriptions >= options.subscriptionsPerConnection
+    if (isFull || this.#channels + names.length + patterns.length > options.channelsPerConnection)
+      throw tooMany(options)
+    const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
+    const authorized = authorize(this.request, { ...wanted, channels })
+    this.#subscriptions++
+    this.#channels += authorized.channels.length
+    return authorized
+  }
+
+  giveBack(channels: readonly string[]): void {
+    this.#subscriptions--
+    this.#channels -= channels.length
+  }
+}
+
+/** Returns the opening of a frame's JSON. Frames for the channels in a WebSocket's URL carry no subscription number. */
+const frameStart = (type: string, subscription: number | undefined): string =>
+  subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
+
+/** Appends a frame that begins with `start` and continues with the members of the JSON object `object`. */
+const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
+  framing.add(builder, start, '', object.slice(1))
+
+const encodeJson = (members: object): string => toByteString(JSON.stringify(members))
+
+/**
+ * Appends the frames of an answer. A gap that precedes messages carries the old cursor `at`, so that a client that
+ * disconnects after it receives the gap again.
+ */
+const addAnswer = (
+  framing: Framing,
+  builder: RopeBuilder,
+  subscription: number | undefined,
+  answer: Answer,
+  at: string,
+): void => {
+  const { gap, messages, cursor } = answer
+  if (gap) {
+    const members = { ...gap, cursor: messages.length > 0 ? at : cursor }
+    addFrame(framing, builder, frameStart('gap', subscription), encodeJson(members))
+  }
+  const start = frameStart('message', subscription)
+  for (const message of messages) framing.add(builder, start + headText(message), message.tail, endText(message))
 }

@@ -22,12 +22,6 @@ const encodeFrameHead = (bytes: number): string => {
   return head.toString('latin1')
 }
 
-/** Wraps latin1 text, with one character for each byte, in a WebSocket text frame. */
-export const encodeFrame = (text: string): string => encodeFrameHead(text.length) + text
-
-/** Returns a frame with this object as JSON. */
-export const jsonFrame = (members: object): string => encodeFrame(toByteString(JSON.stringify(members)))
-
 /** Encodes answers as WebSocket text frames. */
 export const frames = new Frames({
   add(builder, before, middle, after) {
@@ -48,20 +42,6 @@ const bufferBytes = 256
  * them.
  */
 const freeBuffers = 4
-
-/**
- * Returns how many bytes of a frame follow its length field (RFC 6455, section 5.2), or undefined if that field is
- * incomplete.
- */
-const parseRemainingLength = (head: readonly number[]): number | undefined => {
-  const [, second] = head
-  if (second === undefined) return undefined
-  const short = second & 0x7f
-  const lengthBytes = short === 127 ? 8 : short === 126 ? 2 : 0
-  if (head.length < 2 + lengthBytes) return undefined
-  const length = lengthBytes === 0 ? short : head.slice(2).reduce((sum, byte) => sum * 256 + byte)
-  return length + (second & 0x80 ? 4 : 0)
-}
 
 /** What a frame reader passes to its WebSocket session. */
 export interface FrameListener {
@@ -232,4 +212,24 @@ export class FrameReader implements ConnectionHandler {
     this.link.destroy()
     this.listener.closed()
   }
+}
+
+/** Wraps latin1 text, with one character for each byte, in a WebSocket text frame. */
+export const encodeFrame = (text: string): string => encodeFrameHead(text.length) + text
+
+/** Returns a frame with this object as JSON. */
+export const jsonFrame = (members: object): string => encodeFrame(toByteString(JSON.stringify(members)))
+
+/**
+ * Returns how many bytes of a frame follow its length field (RFC 6455, section 5.2), or undefined if that field is
+ * incomplete.
+ */
+const parseRemainingLength = (head: readonly number[]): number | undefined => {
+  const [, second] = head
+  if (second === undefined) return undefined
+  const short = second & 0x7f
+  const lengthBytes = short === 127 ? 8 : short === 126 ? 2 : 0
+  if (head.length < 2 + lengthBytes) return undefined
+  const length = lengthBytes === 0 ? short : head.slice(2).reduce((sum, byte) => sum * 256 + byte)
+  return length + (second & 0x80 ? 4 : 0)
 }

@@ -15,9 +15,6 @@ import { busPath } from './routes.js'
 import { SessionCheck, type SessionVerdict } from './session-check.js'
 import { type Credentials, readCredentials, type SessionQuestion, Trytond } from './trytond-client.js'
 
-/** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
-export const parseTrytondUrl = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
-
 /** The node's options for checking Tryton sessions. Times are in seconds; `src/config` describes each option. */
 export interface TrytondOptions {
   readonly authCache: number
@@ -32,58 +29,8 @@ const reportedProxiesMax = 16
 /** The maximum number of session checks that are running or queued. One database or one client may use at most half. */
 const checksMax = 16_384
 
-/** Returns a short cache key that contains no secret. */
-const createCacheKey = ({ database, credentials, address }: SessionQuestion): string => {
-  const { login, user, key, carrier } = credentials
-  return createHash('sha256')
-    .update(JSON.stringify([database, login, user, key, carrier, address]))
-    .digest('base64')
-}
-
-/**
- * Returns the identity of a Tryton user. Like trytond, it silently drops other users' channels, and always adds the
- * user's own channel.
- */
-const createIdentity = (database: string, user: number): Identity => {
-  const own = `user:${user}`
-  const reads: Identity['reads'] = (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own]
-  return { reads, payer: `${database}\0${user}` }
-}
-
 /** After this long without a failure, an answer from trytond about any database ends the outage. */
 const quietMs = 60_000
-
-/** Reports the start and the end of an outage of trytond once each, however many clients are affected. */
-class Outage {
-  failures = 0
-  /** During an outage, the database whose check failed first, and the time of the latest failure. */
-  #since: { readonly database: string; lastMs: number } | undefined
-
-  constructor(private readonly report: (report: Report) => void) {}
-
-  failed(database: string, error: unknown): void {
-    this.failures++
-    const lastMs = performance.now()
-    if (this.#since) {
-      this.#since.lastMs = lastMs
-      return
-    }
-    this.#since = { database, lastMs }
-    const why = messageOf(error)
-    this.report({ event: 'trytond_unavailable', detail: { why, database } })
-  }
-
-  /**
-   * Records an answer from trytond. It ends the outage unless it concerns another database, while the failing one has
-   * failed recently.
-   */
-  answered(database: string): void {
-    if (!this.#since) return
-    if (database !== this.#since.database && performance.now() - this.#since.lastMs < quietMs) return
-    this.#since = undefined
-    this.report({ event: 'trytond_available' })
-  }
-}
 
 /** Admits clients that have a valid trytond session. Such clients may subscribe, but never publish. */
 export class TrytondAuthenticator implements Authenticator {
@@ -199,5 +146,58 @@ export class TrytondAuthenticator implements Authenticator {
     const scripted = /^xmlhttprequest$/i.test(String(headers['x-requested-with']))
     const own = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']
     return new ErrorWithHeaders('unauthorized', 'a session of trytond is needed', own, path === busPath)
+  }
+}
+
+/** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
+export const parseTrytondUrl = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
+
+/** Returns a short cache key that contains no secret. */
+const createCacheKey = ({ database, credentials, address }: SessionQuestion): string => {
+  const { login, user, key, carrier } = credentials
+  return createHash('sha256')
+    .update(JSON.stringify([database, login, user, key, carrier, address]))
+    .digest('base64')
+}
+
+/**
+ * Returns the identity of a Tryton user. Like trytond, it silently drops other users' channels, and always adds the
+ * user's own channel.
+ */
+const createIdentity = (database: string, user: number): Identity => {
+  const own = `user:${user}`
+  const reads: Identity['reads'] = (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own]
+  return { reads, payer: `${database}\0${user}` }
+}
+
+/** Reports the start and the end of an outage of trytond once each, however many clients are affected. */
+class Outage {
+  failures = 0
+  /** During an outage, the database whose check failed first, and the time of the latest failure. */
+  #since: { readonly database: string; lastMs: number } | undefined
+
+  constructor(private readonly report: (report: Report) => void) {}
+
+  failed(database: string, error: unknown): void {
+    this.failures++
+    const lastMs = performance.now()
+    if (this.#since) {
+      this.#since.lastMs = lastMs
+      return
+    }
+    this.#since = { database, lastMs }
+    const why = messageOf(error)
+    this.report({ event: 'trytond_unavailable', detail: { why, database } })
+  }
+
+  /**
+   * Records an answer from trytond. It ends the outage unless it concerns another database, while the failing one has
+   * failed recently.
+   */
+  answered(database: string): void {
+    if (!this.#since) return
+    if (database !== this.#since.database && performance.now() - this.#since.lastMs < quietMs) return
+    this.#since = undefined
+    this.report({ event: 'trytond_available' })
   }
 }

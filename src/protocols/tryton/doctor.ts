@@ -11,10 +11,6 @@ export interface DoctorFinding {
   readonly text: string
 }
 
-export const ok = (text: string): DoctorFinding => ({ state: 'ok', text })
-const missing = (text: string): DoctorFinding => ({ state: 'missing', text })
-export const check = (text: string): DoctorFinding => ({ state: 'check', text })
-
 /** Thrown when nothing answers at the URL of the Tryton site. */
 export class NoAnswerError extends Error {
   override readonly name = 'NoAnswerError'
@@ -197,3 +193,9 @@ export const examine = async (flags: TrytonFlags): Promise<readonly DoctorFindin
   const login = 'Only a login shows whether [bus] of trytond.conf has allow_subscribe = True. This version needs it.'
   return [...found, check(`${login} After a change, users must log out and in again.`)]
 }
+
+export const ok = (text: string): DoctorFinding => ({ state: 'ok', text })
+
+const missing = (text: string): DoctorFinding => ({ state: 'missing', text })
+
+export const check = (text: string): DoctorFinding => ({ state: 'check', text })

@@ -17,83 +17,6 @@ export interface Credentials {
 const tokenMax = 2048
 const cookieName = 'tryton_session'
 
-/**
- * Parses `login:user:key` from the right, because a login may contain colons. Versions of trytond that parse from the
- * left refuse such logins, so no version sees a different user than we do.
- */
-const parse = (text: string, carrier: Credentials['carrier']): Credentials | undefined => {
-  const parts = /^(.*):([1-9]\d{0,14}):([\w-]{1,256})$/s.exec(text)
-  if (!parts) return undefined
-  const [, login = '', user, key = ''] = parts
-  return { login, user: Number(user), key, carrier }
-}
-
-/**
- * Decodes a session from strict base64. Anything else is refused, because trytond might decode it differently than we
- * do.
- */
-const decoded = (token: string): string | undefined => {
-  if (token.length > tokenMax || !/^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/.test(token)) {
-    return undefined
-  }
-  return Buffer.from(token, 'base64').toString()
-}
-
-const fromHeader = (authorization: string): Credentials | undefined => {
-  const token = /^session +(\S+) *$/i.exec(authorization)?.[1]
-  const text = token === undefined ? undefined : decoded(token)
-  return text === undefined ? undefined : parse(text, 'header')
-}
-
-const readCookie = (header: string): string | undefined =>
-  header
-    .split(';')
-    .map((each) => each.trim())
-    .find((each) => each.startsWith(`${cookieName}=`))
-    ?.slice(cookieName.length + 1)
-
-/**
- * Decodes a quoted cookie value as Python does: it removes the quotes, and resolves `\"`, `\\` and three-digit octal
- * escapes.
- */
-const unquoted = (value: string): string => {
-  if (!/^".*"$/s.test(value)) return Buffer.from(value, 'latin1').toString()
-  const bytes = value
-    .slice(1, -1)
-    .replace(/\\(?:([0-3][0-7]{2})|(.))/gs, (_, octal: string | undefined, plain: string) =>
-      octal === undefined ? plain : String.fromCharCode(Number.parseInt(octal, 8)),
-    )
-  return Buffer.from(bytes, 'latin1').toString()
-}
-
-const quoted = (text: string): string => {
-  if (/^[\w!#$%&'*+.^`|~:@/-]*$/.test(text)) return text
-  const octal = (byte: string): string => `\\${byte.charCodeAt(0).toString(8).padStart(3, '0')}`
-  return `"${Buffer.from(text)
-    .toString('latin1')
-    .replace(/[^\w!#$%&'*+.^`|~:@/ -]/g, octal)}"`
-}
-
-/**
- * Reads the session from a request. The cookie has priority over the header, even if it is invalid, as in trytond.
- */
-export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders): Credentials | undefined => {
-  const value = cookie === undefined ? undefined : readCookie(cookie)
-  if (value !== undefined) return value.length > tokenMax ? undefined : parse(unquoted(value), 'cookie')
-  return authorization === undefined ? undefined : fromHeader(authorization)
-}
-
-/**
- * Builds the header that passes a session to trytond. It is rebuilt from the parsed values, so that trytond cannot read
- * a different session than we did.
- */
-export const writeCredentials = ({ login, user, key, carrier }: Credentials): { readonly [name: string]: string } => {
-  const text = `${login}:${user}:${key}`
-  return carrier === 'cookie'
-    ? { Cookie: `${cookieName}=${quoted(text)}` }
-    : { Authorization: `Session ${Buffer.from(text).toString('base64')}` }
-}
-
 /** A response of trytond, or of a proxy in front of it. */
 export interface TrytondAnswer {
   readonly status: number
@@ -243,3 +166,80 @@ export class Trytond {
 }
 
 class StaleConnection extends Error {}
+
+/**
+ * Parses `login:user:key` from the right, because a login may contain colons. Versions of trytond that parse from the
+ * left refuse such logins, so no version sees a different user than we do.
+ */
+const parse = (text: string, carrier: Credentials['carrier']): Credentials | undefined => {
+  const parts = /^(.*):([1-9]\d{0,14}):([\w-]{1,256})$/s.exec(text)
+  if (!parts) return undefined
+  const [, login = '', user, key = ''] = parts
+  return { login, user: Number(user), key, carrier }
+}
+
+/**
+ * Decodes a session from strict base64. Anything else is refused, because trytond might decode it differently than we
+ * do.
+ */
+const decoded = (token: string): string | undefined => {
+  if (token.length > tokenMax || !/^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/.test(token)) {
+    return undefined
+  }
+  return Buffer.from(token, 'base64').toString()
+}
+
+const fromHeader = (authorization: string): Credentials | undefined => {
+  const token = /^session +(\S+) *$/i.exec(authorization)?.[1]
+  const text = token === undefined ? undefined : decoded(token)
+  return text === undefined ? undefined : parse(text, 'header')
+}
+
+const readCookie = (header: string): string | undefined =>
+  header
+    .split(';')
+    .map((each) => each.trim())
+    .find((each) => each.startsWith(`${cookieName}=`))
+    ?.slice(cookieName.length + 1)
+
+/**
+ * Decodes a quoted cookie value as Python does: it removes the quotes, and resolves `\"`, `\\` and three-digit octal
+ * escapes.
+ */
+const unquoted = (value: string): string => {
+  if (!/^".*"$/s.test(value)) return Buffer.from(value, 'latin1').toString()
+  const bytes = value
+    .slice(1, -1)
+    .replace(/\\(?:([0-3][0-7]{2})|(.))/gs, (_, octal: string | undefined, plain: string) =>
+      octal === undefined ? plain : String.fromCharCode(Number.parseInt(octal, 8)),
+    )
+  return Buffer.from(bytes, 'latin1').toString()
+}
+
+const quoted = (text: string): string => {
+  if (/^[\w!#$%&'*+.^`|~:@/-]*$/.test(text)) return text
+  const octal = (byte: string): string => `\\${byte.charCodeAt(0).toString(8).padStart(3, '0')}`
+  return `"${Buffer.from(text)
+    .toString('latin1')
+    .replace(/[^\w!#$%&'*+.^`|~:@/ -]/g, octal)}"`
+}
+
+/**
+ * Reads the session from a request. The cookie has priority over the header, even if it is invalid, as in trytond.
+ */
+export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders): Credentials | undefined => {
+  const value = cookie === undefined ? undefined : readCookie(cookie)
+  if (value !== undefined) return value.length > tokenMax ? undefined : parse(unquoted(value), 'cookie')
+  return authorization === undefined ? undefined : fromHeader(authorization)
+}
+
+/**
+ * Builds the header that passes a session to trytond. It is rebuilt from the parsed values, so that trytond cannot read
+ * a different session than we did.
+ */
+export const writeCredentials = ({ login, user, key, carrier }: Credentials): { readonly [name: string]: string } => {
+  const text = `${login}:${user}:${key}`
+  return carrier === 'cookie'
+    ? { Cookie: `${cookieName}=${quoted(text)}` }
+    : { Authorization: `Session ${Buffer.from(text).toString('base64')}` }
+}
