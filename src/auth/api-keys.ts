@@ -76,7 +76,7 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   constructor(
     tokens: readonly string[],
-    private readonly next: Authenticator & { renew?(secrets: Secrets): void },
+    private readonly next: Authenticator & { applyConfig?(secrets: Secrets): void },
   ) {
     this.#keys = tokens.map(readApiKey)
   }
@@ -119,7 +119,7 @@ export class ApiKeyAuthenticator implements Authenticator {
   applyConfig(secrets: Secrets): void {
     const before = this.#keys
     this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? readApiKey(line))
-    this.next.renew?.(secrets)
+    this.next.applyConfig?.(secrets)
     this.#changed()
   }
 
