@@ -24,7 +24,8 @@ const digest = (text: string): string => createHash('sha256').update(text).diges
 
 /**
  * Returns a Content Security Policy that allows only the page's own script and style, so that a channel name or message
- * can never run as code. The page may connect to other nodes, which it needs when its own node dies.
+ * can never run as code. Connections to other hosts are allowed, because the page fails over to other nodes when its
+ * own node dies.
  */
 const policy = ({ style, script }: PageParts): string =>
   [

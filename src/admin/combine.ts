@@ -1,9 +1,9 @@
-// Combines the states of the processes of a node with workers into the state of one node.
+// Merges the status and metrics of a node's main process and its worker processes into one report for the node.
 import type { HistogramData } from '../core/status.js'
 import type { Numbers, Snapshot, Traffic } from './metrics.js'
 
 /**
- * The counters that describe the log. They are not summed over processes, because every process counts the same
+ * The counters that describe the message log. They are not summed over processes, because every process counts the same
  * messages.
  */
 const logCounters: ReadonlySet<string> = new Set(['published', 'committed', 'duplicates', 'evicted', 'views'])
@@ -69,8 +69,8 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
 }
 
 /**
- * Returns what remains of an exited worker's state: its counters, without its gauges. If counters fell, rates would be
- * wrong.
+ * Returns what is kept of an exited worker's metrics: its counters, but not its gauges. The counters must stay in the
+ * node's totals, because a falling counter would give wrong rates.
  */
 export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,

@@ -12,16 +12,18 @@ export interface Numbers {
 /** Counters of the client port. */
 export interface Traffic {
   readonly requests: number
-  /** The number of refused requests by error code, and of connections that the node closed by reason. */
+  /** The number of refused requests, by error code. */
   readonly refusals: ReadonlyMap<string, number>
+  /** The number of connections that the node has closed, by reason. */
   readonly cuts: ReadonlyMap<string, number>
   /** The number of refused requests by the limit that they reached. */
   readonly limits: ReadonlyMap<string, number>
   readonly connections: number
   /** The number of connections that hold a stream or a long poll. */
   readonly subscribers: number
-  /** The number of open streams, and of messages delivered on them, by transport. */
+  /** The number of open streams, by transport. */
   readonly streams: Numbers
+  /** The number of messages delivered on streams, by transport. */
   readonly delivered: Numbers
 }
 
@@ -108,8 +110,8 @@ const lag = ({ status }: Snapshot): readonly MetricSample[] =>
 
 const hasQuorum = ({ status }: Snapshot): readonly MetricSample[] => {
   const known = status.members.filter(({ state }) => state !== 'left')
-  // Count only reachable members: a node that lacks `--min-members` keeps its last view, which may list members that
-  // are gone.
+  // Count only the members that are reachable. A node that reaches fewer than `--min-members` nodes keeps its last
+  // member list, which may include nodes that are gone.
   const present = known.filter(({ inView, state }) => inView && state !== 'down' && state !== 'suspect')
   return one(Number(!!status.observer || present.length * 2 > known.length))
 }
@@ -272,7 +274,8 @@ const formatHistogram = (name: string, { bounds, counts, sum }: HistogramData): 
 const library = (): typeof import('prom-client') => createRequire(import.meta.url)('prom-client')
 
 /**
- * Builds a prom-client registry from a snapshot. The library's own counters are too slow to increment for each message.
+ * Builds a prom-client registry from a snapshot of the node's plain counters. The node does not use prom-client's
+ * counters directly, because they are too slow to increment for each message.
  */
 const createRegistry = (snapshot: Snapshot): Registry => {
   const { Registry, Gauge, Counter } = library()

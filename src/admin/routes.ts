@@ -21,7 +21,10 @@ const notReady = 'the node is not ready; `carillon status` and the log of the no
 const forAdminsOnly =
   'only an admin may see this: use an API key with the right admin (--token-file), a token with the claim admin, or --admin-listen'
 
-/** Resolves with true if the client may see the whole state of the node. Rejects if it may see nothing. */
+/**
+ * Returns true if the client is an admin, who may see the node's full state. Returns false if the client may see only
+ * the public part, and rejects if it may see nothing.
+ */
 type IsAdmin = (request: HttpRequest) => boolean | Promise<boolean>
 
 /** The routes about the node itself. `/livez` and `/readyz` work while the node is starting. */
@@ -32,17 +35,21 @@ export class Admin {
    */
   isStopping = false
   /**
-   * True if `/readyz` has been requested, which suggests that a load balancer watches it and must be given time at a
-   * stop.
+   * True once `/readyz` has been requested. A load balancer is then probably watching that route, so a shutdown must
+   * give it time to notice.
    */
   isChecked = false
   /**
-   * With workers, why the node is not ready although this process is: the main process is not ready, or no worker is.
+   * In a node with worker processes, the reason why the node as a whole is not ready although this process is: either
+   * the main process is not ready, or none of the workers is.
    */
   othersUnready: Refusal | undefined
   /** True in a worker whose main process has been silent for so long that the node needs a restart. */
   isMemberHung = false
-  /** Stops a node by its name. Only `carillon cluster` sets this. */
+  /**
+   * Stops the node with this name, for the buttons of the example page. Set only in the local trial cluster that
+   * `carillon cluster` runs.
+   */
   stopNode: ((name: string) => void) | undefined
   /** Makes all nodes forget the crashed node with this id. */
   removeNode: (id: NodeId) => void = () => {}
@@ -60,8 +67,9 @@ export class Admin {
   }
 
   /**
-   * The routes of the client port. With access control, admins and API keys see the state of the node; without it,
-   * programs on the same machine do. Other clients see at most where the nodes are.
+   * The admin routes on the client port. With access control, the node's full state is shown to admin tokens and API
+   * keys. Without access control, it is shown to programs on the same machine. Other clients see at most the nodes'
+   * URLs.
    */
   get clientPortRoutes(): readonly Route[] {
     return [
@@ -194,8 +202,8 @@ export class Admin {
   }
 
   /**
-   * Stops a node of a trial cluster. Only this node's own pages, opened on this machine, may do so; other sites cannot
-   * forge the headers checked here.
+   * Stops a node of the local trial cluster (`carillon cluster`). The request must come from one of this node's own
+   * pages, opened on this machine. Other sites cannot forge the Host and Origin headers that prove this.
    */
   #stop(request: HttpRequest): PageView {
     const { headers, query } = request
@@ -223,8 +231,8 @@ const directory = ({ ready, members, observers = [] }: Status): object => ({
 })
 
 /**
- * Returns ids that tell clusters apart without revealing an address, so that `carillon doctor` notices separate
- * clusters behind one proxy. The ids are not secret, because every cursor contains them.
+ * Returns fields that identify the cluster without revealing an address, so that `carillon doctor` can detect separate
+ * clusters behind one proxy. The node id in them is not secret, because every cursor contains node ids.
  */
 const identify = ({ members, log }: Status): object => {
   const ids = members.filter(({ inView }) => inView).map(({ id }) => id)
@@ -256,8 +264,8 @@ const isLocal = (request: HttpRequest): boolean =>
   isLoopback(request.connection.address) && !isForwarded(request.headers)
 
 /**
- * True if `/readyz` may tell this client why the node is not ready. The reason can name internal addresses, and the
- * route takes no token.
+ * True if `/readyz` may tell this client why the node is not ready. Not every client may know, because the reason can
+ * name internal addresses, and `/readyz` requires no token.
  */
 const knowsReason = (request: HttpRequest): boolean =>
   request.context.authenticator ? isLocal(request) : !isForwarded(request.headers)
@@ -276,8 +284,9 @@ const knowsAddresses = (request: HttpRequest, { members, observers = [] }: Statu
 }
 
 /**
- * Turns a refusal into the status page with the error's status code. A browser cannot send a token with a typed URL, so
- * the page asks the user for one. The page itself reveals nothing about the node.
+ * Answers a browser's unauthorized request with the status page, keeping the 401 or 403 status code. A browser cannot
+ * send a token when the user types a URL, so the page asks the user for a token. The page itself reveals nothing about
+ * the node.
  */
 const loginPage = (error: unknown, request: HttpRequest): PageView => {
   const refusal = toErrorResponse(error)

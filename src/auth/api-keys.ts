@@ -28,8 +28,8 @@ export class ApiKey extends Permissions {
 const lists = ['databases', 'publish', 'subscribe'] as const
 
 /**
- * Matches a setting that a missing space has joined to the previous value. It must be refused, because the setting
- * would be ignored, and a key without settings may do everything.
+ * Matches a setting that has run into the previous one because a space is missing, as in `name=shop,publish=news`. Such
+ * a line must be refused: the second setting would be ignored, and the key could end up with unrestricted access.
  */
 const hiddenSetting = /[,;#=](?:databases|publish|subscribe|name)=|^name=.*[,;#]admin\b/
 
@@ -82,7 +82,8 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
-    // A WebSocket is admitted again for each publish. If it did not connect with an API key, skip the key comparison.
+    // Skip the comparison with the API keys if the client is already known to use other credentials. This saves time on
+    // WebSockets, which are authenticated again for each publish.
     if (caller.known && !(caller.known instanceof ApiKey)) return this.next.admit(caller)
     const token = readBearer(caller.headers)
     const key = token === undefined ? undefined : this.#findKey(token)
@@ -105,7 +106,10 @@ export class ApiKeyAuthenticator implements Authenticator {
     this.next.watch?.(changed)
   }
 
-  /** Issues tickets for user tokens only. A backend can send its API key in a header, and so needs no ticket. */
+  /**
+   * Issues a ticket (a short-lived credential for URLs), but only for user tokens. A backend can send its API key in a
+   * header, and so needs no ticket.
+   */
   ticketFor(identity: Identity): Promise<Ticket> {
     const asked = identity instanceof ApiKey ? undefined : this.next.ticketFor?.(identity)
     return (
@@ -114,7 +118,8 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   /**
-   * Applies a reloaded key file. Keys with an unchanged line keep their object, so that their clients stay connected.
+   * Applies a reloaded key file. A key whose line is unchanged keeps its `ApiKey` object, so that its clients stay
+   * connected.
    */
   applyConfig(secrets: Secrets): void {
     const before = this.#keys

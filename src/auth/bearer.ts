@@ -22,7 +22,8 @@ export const readBearer = ({
 }: IncomingHttpHeaders): string | undefined => /^bearer +(\S+) *$/i.exec(authorization)?.[1] ?? offeredToken(protocols)
 
 /**
- * At most this many cookies are tried as tokens. Each costs a signature check, and a request has room for a thousand.
+ * The most cookies that are tried as tokens. Each costs a signature check, and a malicious request could hold a
+ * thousand.
  */
 const cookiesMax = 8
 
@@ -51,7 +52,7 @@ const isSecure = ({ 'x-forwarded-proto': protocol, forwarded }: IncomingHttpHead
  */
 const isFromOwnPage = ({ headers, address, clientAddress }: AuthRequest, isTls: boolean): boolean => {
   const { origin, 'sec-fetch-site': site } = headers
-  // Scripts cannot forge `Sec-Fetch-Site`, and the header stays right even if a proxy rewrites `Host`.
+  // Trust `Sec-Fetch-Site` first. Scripts cannot forge it, and it stays correct even if a proxy rewrites `Host`.
   if (site === 'same-origin') return true
   if (origin === undefined) return site === undefined || site === 'none'
   const isBehindProxy = clientAddress !== bareAddress(address)

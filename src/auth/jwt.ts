@@ -6,7 +6,7 @@ import { invalidToken } from './bearer.js'
 import type { RawClaims } from './permissions.js'
 import type { Key, TokenHeader } from './secrets.js'
 
-/** Loads fast-jwt on first use, because loading it would add a fifth to the start-up time of every node. */
+/** Loads fast-jwt on first use, because importing it up front would make every node start about 20% slower. */
 const library = (): typeof FastJwt => createRequire(import.meta.url)('fast-jwt')
 
 /**
@@ -91,8 +91,8 @@ export class Verifier {
   }
 
   /**
-   * Returns the token's claims and the key that signed it. Several keys are tried during a key rotation. Throws
-   * BusError `unauthorized`.
+   * Verifies a token, and returns its claims and the key that signed it. Each of `keys` is tried, because several are
+   * valid during a key rotation. Throws BusError `unauthorized` if the token is invalid.
    */
   verify(token: string, keys: readonly Key[]): { readonly claims: RawClaims; readonly key: Key } {
     let why = 'the token is signed with a key that is not known here'

@@ -117,8 +117,8 @@ export interface FetchedKeys {
 
 const refreshMsMin = 1000
 /**
- * The minimum time between two requests while no key set has been fetched. It is short, because nobody can log in until
- * then.
+ * The minimum time between two requests to the key URL until the first key set has been fetched. It is short, because
+ * no token can be verified until then.
  */
 const firstPauseMs = 1000
 
@@ -133,13 +133,17 @@ export class RemoteKeys implements KeySource {
   onKnown = (): void => {}
   #set: KeySet | undefined
   /**
-   * The key ids that have been in a key set, or that a fetch has already looked for. A token with such an id is refused
-   * as invalid if its key is missing, instead of being told to retry.
+   * The key ids that have appeared in a fetched key set, or that an earlier fetch has failed to find. If a token's key
+   * is missing but its id is listed here, the token is refused as invalid. For any other id, the client is told to
+   * retry, because the key may be new.
    */
   readonly #checkedIds = new LRUCache<string, true>({ max: 256 })
   #fetching: Promise<void> | undefined
   #pausedUntilMs = 0
-  /** The error of the last failed request. Tokens that arrive before the next request is allowed get the same error. */
+  /**
+   * The error from the last failed request to the key URL. It is thrown again for tokens that arrive before the next
+   * request is allowed.
+   */
   #failure: KeysUnavailable | undefined
   #changed = (): void => {}
   #failed = (_why: string): void => {}
@@ -175,7 +179,10 @@ export class RemoteKeys implements KeySource {
     return this.#fetching
   }
 
-  /** Uses a key set that another process or an earlier configuration has fetched, if that set is newer than ours. */
+  /**
+   * Takes over a key set that was fetched by another process of this node, or before a reload, if it is newer than the
+   * current one.
+   */
   adopt(fetched: FetchedKeys | undefined): void {
     if (fetched?.url === this.options.url && fetched.atMs > (this.known?.atMs ?? 0)) this.#take(fetched)
   }
@@ -196,7 +203,10 @@ export class RemoteKeys implements KeySource {
     this.#changed = () => {}
   }
 
-  /** Fetches the key set. If the URL fails, resolves with false while older keys are known, and rejects otherwise. */
+  /**
+   * Fetches the key set, and resolves with true on success. On failure, it resolves with false if an older key set is
+   * still available, and rejects otherwise.
+   */
   async #refresh(): Promise<boolean> {
     const isFirst = !this.#fetching
     try {

@@ -60,8 +60,8 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
 }
 
 /**
- * Throws BusError if a user's `sub` has the form reserved for API keys. The user would otherwise share the key's
- * budget, idempotency keys and name in the log.
+ * Throws BusError if a user's `sub` has the form that is reserved for API keys. Such a user would share an API key's
+ * quotas and idempotency keys, and appear under its name in the log.
  */
 export const checkUserSubject = (claims: RawClaims): void => {
   if (/^api-key(:|$)/.test(readIdClaim(claims, 'sub') ?? '')) throw invalidToken('this sub is reserved for API keys')
@@ -70,7 +70,8 @@ export const checkUserSubject = (claims: RawClaims): void => {
 const quoted = (channel: string): string => JSON.stringify(channel)
 
 /**
- * The longest `sub`, in bytes, that a token with the claim `sender` may have. Each of its messages carries that text.
+ * The longest `sub`, in bytes, for a token with the claim `sender`. It is limited because `sub` is then attached to
+ * every message that the token publishes.
  */
 export const senderBytes = 256
 
@@ -98,8 +99,8 @@ export class Permissions implements Identity {
     this.isSender = claims.sender === true
     if (this.isSender && !fits(this.subject ?? '', senderBytes))
       throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)
-    // Identify the user by the databases in the token, and not by the database of a request. Otherwise one token could
-    // use a separate budget in each database.
+    // Name the user's quota account after the databases in the token, not the database of the request. Otherwise a
+    // token for many databases would get a separate quota in each.
     this.payer = this.subject === undefined ? undefined : `${this.databases.all}\0${this.subject}`
   }
 
@@ -120,8 +121,8 @@ export class Permissions implements Identity {
   }
 
   /**
-   * True if the token has the right for at least one channel. Every token may ask for a ticket or the list of nodes;
-   * admin routes check `isAdmin` themselves.
+   * True if the token has this right for at least one channel. `ticket` and `admin` always pass: every token may ask
+   * for a ticket or the list of nodes, and the other admin routes check `isAdmin` themselves.
    */
   #has(right: Right): boolean {
     if (right === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
@@ -129,8 +130,9 @@ export class Permissions implements Identity {
   }
 
   /**
-   * Throws BusError unless the client may subscribe to all of these channels. A pattern is tested as if it were a name,
-   * because a claim covers all of a pattern's channels exactly if it matches the pattern's text.
+   * Throws BusError unless the client may subscribe to all of these channels and patterns. A requested pattern is
+   * checked like a plain name: `news:*` is allowed if the token's `subscribe` claim matches the text `news:*`, which
+   * implies that it matches all such channels.
    */
   reads(channels: readonly string[]): readonly string[] {
     for (const channel of channels) {
@@ -146,8 +148,8 @@ export class Permissions implements Identity {
 }
 
 /**
- * Identifies a token and the key that signed it. A ticket carries this, so that revoking the token or its key also ends
- * the ticket.
+ * Identifies a token and the key that signed it. A ticket (a short-lived stand-in for the token) includes this, so that
+ * revoking the token or its key also invalidates the ticket.
  */
 export interface TokenSource extends Omit<RevocableClaims, 'sub'> {
   readonly alg: string
@@ -159,7 +161,7 @@ export interface TokenSource extends Omit<RevocableClaims, 'sub'> {
 export interface TokenOptions {
   /** When the token expires, in seconds since 1970. */
   readonly expires: number
-  /** When the token expires, on the monotonic clock, in milliseconds and including the leeway. */
+  /** When the token expires, in milliseconds on the monotonic clock, including the tolerance for clock differences. */
   readonly untilMs: number
   readonly source: TokenSource
   /** The fingerprint of the secret that signed the ticket, if the client came with one. */

@@ -16,8 +16,8 @@ const syntax =
   'Put an ID or SUBJECT in double quotes if it has spaces or signs other than "_.:@|+/=~$%-". Begin a comment with " # "'
 
 /**
- * The characters of an id or subject that need no quotes. Unquoted text with other characters is probably a remark, a
- * list or a pattern, and would silently match no token.
+ * Matches a token id or subject that may be written without quotes. Other characters are refused there, because they
+ * probably belong to a remark, a list or a pattern, and the rule would silently revoke nothing.
  */
 const bareValue = /[\p{L}\p{M}\p{N}_.:@|+/=~$%-]+/u.source
 const quotedValue = /"(?:[^"\\]|\\.)+"/.source
@@ -45,7 +45,7 @@ const parseTime = (text: string): number | undefined => {
 /** The rules that revoke tokens before they expire: by token id, by subject, or by time of issue. */
 export class RevokedTokens {
   readonly #ids = new Set<string>()
-  /** For each revoked subject, the time before which the subject's tokens must have been issued to count as revoked. */
+  /** A cutoff time for each revoked subject. The subject's tokens that were issued before that time are revoked. */
   readonly #subjects = new Map<string, number>()
   #before = Number.NEGATIVE_INFINITY
 

@@ -31,8 +31,8 @@ export interface KeySource {
 /** Everything secret that a node reads at its start and on SIGHUP. */
 export interface Secrets {
   /**
-   * The shared secrets with which nodes authenticate each other. A node proves itself with the first and accepts any,
-   * which allows rotation.
+   * The shared secrets with which nodes authenticate each other. A node uses the first one itself, and accepts any of
+   * them from its peers, which allows the secret to be rotated.
    */
   readonly secrets: readonly Uint8Array[]
   /** A random secret that signs tickets if the cluster has no shared secret. All workers of a node use the same one. */

@@ -29,7 +29,10 @@ export type Authenticate = (
   request: SessionRequest,
 ) => TokenClaims | undefined | null | PromiseLike<TokenClaims | undefined | null>
 
-/** A long poll may wait at least this long even with `authCache: 0`. Otherwise clients would poll in a tight loop. */
+/**
+ * A long poll normally waits no longer than `authCache`, but it may always wait this long. Otherwise `authCache: 0`
+ * would make clients poll in a tight loop.
+ */
 const waitMinMs = 1000
 
 class SessionPermissions extends Permissions {
@@ -93,7 +96,8 @@ export class SessionAuthenticator implements Authenticator {
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     const { known, right } = caller
     if (!(known instanceof SessionPermissions) || right !== 'publish') return this.#lookUp(caller)
-    // A WebSocket has just looked its session up. If each publish waited for that again, they could overtake each other.
+    // For a publish on a WebSocket, reuse the login session that the socket has just checked. If each publish waited
+    // for its own asynchronous check, publishes could be reordered.
     known.checkRequest(caller)
     return known
   }
@@ -104,8 +108,8 @@ export class SessionAuthenticator implements Authenticator {
     const shown = token ? { ...headers, authorization: `Bearer ${token}` } : headers
     const session = await this.#ask({ headers: shown, address: caller.clientAddress })
     if (!session) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
-    // End the connection if the rights have changed. The client reconnects and gets the channels that it may still
-    // read.
+    // End the connection if the session's rights have changed. The client then reconnects, and is subscribed to the
+    // channels that it may still read.
     if (caller.known instanceof SessionPermissions && caller.known.sessionText !== session.sessionText)
       throw invalidToken('the rights of the session have changed')
     session.checkRequest(caller)
@@ -113,13 +117,13 @@ export class SessionAuthenticator implements Authenticator {
   }
 
   /**
-   * Calls `authenticate`, and returns undefined if the client has no valid session. Invalid claims are logged like an
-   * exception.
+   * Calls the program's `authenticate`, and returns undefined if the client has no valid session. If the function
+   * throws or returns invalid claims, the error is logged and BusError is thrown.
    */
   async #ask(request: SessionRequest): Promise<SessionPermissions | undefined> {
     let timer: NodeJS.Timeout | undefined
-    // If `authenticate` never returned, a stream would stay open after its session has ended, so the call has a
-    // timeout.
+    // Give the call a timeout. If `authenticate` never returned, a stream could stay open after its login session has
+    // ended.
     const late = new Promise<never>((_, reject) => {
       timer = setTimeout(() => reject(new Error('authenticate did not return in time')), this.#timeoutMs).unref()
     })

@@ -2,7 +2,10 @@
 import { KeyObject } from 'node:crypto'
 import { sign } from './jwt.js'
 
-/** What a token permits. In a pattern, `*` matches any characters. Further claims, such as `iss`, are passed on. */
+/**
+ * The claims that say what a token permits. In a pattern, `*` matches any characters. Other claims, such as `iss`, are
+ * copied into the token unchanged.
+ */
 export interface TokenClaims {
   /** The user's id. Rate limits, idempotency keys, presence and revocation all identify the user by it. */
   readonly sub?: string
@@ -10,8 +13,8 @@ export interface TokenClaims {
   readonly subscribe?: string | readonly string[]
   readonly publish?: string | readonly string[]
   /**
-   * Allows subscribing to a pattern that one entry of `subscribe` covers. A pattern reveals the names of all matching
-   * channels.
+   * Allows the user to subscribe to wildcard patterns, as far as an entry of `subscribe` covers them. Such a
+   * subscription reveals the names of all matching channels.
    */
   readonly patterns?: boolean
   /** What other members of a room see about the user, such as a display name. At most 512 bytes as JSON. */
@@ -33,7 +36,8 @@ export interface SignOptions {
 }
 
 /**
- * Returns the first line of a secret file, trimmed. That is how a node reads the secret with which tokens are signed.
+ * Returns the first line of a secret file, trimmed. Nodes read the file in the same way, so both sides use the same
+ * secret.
  */
 const parseFirstSecret = (text: string): Buffer => {
   const [secret = ''] = text.trim().split('\n')

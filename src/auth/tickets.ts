@@ -8,8 +8,8 @@ import { TokenPermissions, type TokenSource } from './permissions.js'
 const typ = 'carillon-ticket'
 
 /**
- * The source assumed for a ticket that does not say which token it replaces. It matches no key, so the ticket is
- * refused.
+ * The fallback for a ticket that does not say which token it was issued for. It matches no signing key, so such a
+ * ticket is refused.
  */
 const unknownSource: TokenSource = { alg: '', key: '' }
 
@@ -29,9 +29,8 @@ export interface TicketOptions {
 }
 
 /**
- * Issues and checks tickets. A ticket replaces a token in a URL, which proxies and browsers log, so it expires after
- * seconds.
- * Nodes with the same secret accept each other's tickets.
+ * Issues and verifies tickets. A ticket stands in for a token in a URL. It expires within seconds, because proxies and
+ * browsers log URLs. Nodes with the same secret accept each other's tickets.
  */
 export class Tickets {
   #keys: readonly Uint8Array[]
@@ -55,7 +54,7 @@ export class Tickets {
     const { publish, subscribe, databases, readsPatterns, isSender, info, expires, subject, source } = permissions
     const [key] = this.#keys
     if (!key) throw new Error('there is always a key')
-    // Rounded up, so that the ticket lasts at least as long as `expires_in` says.
+    // Round the current time up, so that the ticket lasts at least as long as `expires_in` says.
     const now = Math.ceil(nowMs / 1000)
     const rights = { publish: publish.all, subscribe: subscribe.all, databases: databases.all }
     const claims = { ...rights, patterns: readsPatterns, sender: isSender, info, until: expires, source }

@@ -159,8 +159,8 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   /**
-   * True if the key that signed the token is still accepted. For a ticket that was never checked, rejects if the keys
-   * cannot be fetched.
+   * True if the key that signed the token is still accepted. If the keys cannot be fetched, it rejects for a ticket
+   * that is being checked for the first time, so that its client can retry, and otherwise returns false.
    */
   async #isSigned({ source, generation }: TokenPermissions): Promise<boolean> {
     try {
@@ -178,8 +178,8 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   /**
-   * Returns the permissions of the first valid token, or rejects with the first error. If the keys for some token could
-   * not be fetched, rejects with that error instead, because that token may be valid.
+   * Returns the permissions of the first valid token. If there is none, it rejects with the first token's error. An
+   * error from fetching keys takes priority, because the affected token may be valid.
    */
   async #readFirstValid(tokens: readonly string[]): Promise<TokenPermissions> {
     let failure: unknown
@@ -197,7 +197,7 @@ export class TokenAuthenticator implements Authenticator {
   async #readTicket(ticket: string): Promise<TokenPermissions> {
     this.#checks++
     const permissions = this.#tickets.read(ticket)
-    // The ticket's token may have been revoked, or its key withdrawn, since the ticket was issued.
+    // Check the token for which the ticket was issued. It may have been revoked since, or its signing key removed.
     await this.confirm(permissions).catch((error) => this.#failWithoutKeys(error))
     return permissions
   }
@@ -225,7 +225,7 @@ export class TokenAuthenticator implements Authenticator {
     const generation = this.#generation
     const permissions = this.#verify(token, header, await fetched.catch((error) => this.#failWithoutKeys(error)))
     permissions.generation = generation
-    // A reload may have replaced the keys while they were being fetched.
+    // Check the token again, because a reload may have replaced the keys while they were being fetched.
     await this.confirm(permissions)
     return permissions
   }

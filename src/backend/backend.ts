@@ -1,4 +1,5 @@
-// The interface between a node and what it runs on: the links to its peers, or NATS JetStream.
+// The interface between a node and its backend, which is either a mesh of direct links to other nodes, or NATS
+// JetStream.
 import type { Engine } from '../core/engine.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { CoreOptions } from '../core/options.js'
@@ -12,7 +13,10 @@ export interface Self {
   name: string
   /** The `host:port` at which other nodes dial this one. It is empty on JetStream. */
   address: string
-  /** True if this node is an observer, which follows other nodes and is not a member. */
+  /**
+   * True if this node is an observer: it copies messages from other nodes and serves clients, but is not a cluster
+   * member.
+   */
   readonly observes?: boolean
 }
 
@@ -28,8 +32,8 @@ export interface NatsLogin {
 export interface BackendOptions {
   readonly self: Self
   /**
-   * The shared secrets of the cluster. This node proves the first one to its peers, and accepts a proof of any of them.
-   * If there are none, no proof is needed. A reload changes this array in place.
+   * The shared secrets of the cluster. This node authenticates itself with the first one, and accepts peers that know
+   * any of them. If the array is empty, peers are not authenticated. A reload changes the array in place.
    */
   readonly secrets: readonly Uint8Array[]
   /** The TLS certificate of this node, for both incoming and outgoing connections to peers. */
@@ -42,26 +46,31 @@ export interface BackendOptions {
 export type CreateBackend = (options: BackendOptions) => Backend
 
 /**
- * The input and output below the core: either links to the node's peers (the mesh), or a connection to NATS JetStream.
+ * Performs the network I/O that the core needs for replication, either over links to the node's peers (the mesh), or
+ * over a connection to NATS JetStream.
  */
 export interface Backend {
   readonly counters: { readonly [name: string]: number }
-  /** Configuration problems that the backend has noticed, each as a sentence with a remedy. */
+  /**
+   * Warnings about configuration problems that the backend has noticed. Each is a sentence that also says how to fix
+   * the problem.
+   */
   readonly warnings: readonly string[]
-  /** True if this node founds the cluster, because it has no other node to join. */
+  /** True if this node starts a new cluster, because it has no other node to join. */
   readonly founds: boolean
   /** Opens the peer port and returns its address, or undefined if this backend has no such port. */
   listen(): Promise<Address | undefined>
   /**
-   * Applies reloaded secrets and certificates. Peers that were admitted by a secret or CA that is now removed lose
-   * their links.
+   * Applies reloaded secrets and certificates. Peers that were authenticated by a secret or CA that has now been
+   * removed are disconnected.
    */
   applyConfig(tls: Tls | undefined, natsLogin?: NatsLogin): void
   engine(options: CoreOptions): Engine
   /** Starts connecting to peers or to NATS. It is called once the engine exists. */
   begin(): void
   /**
-   * Executes an effect that concerns other nodes or NATS. Effects for subscribers and publishers are handled elsewhere.
+   * Performs an action that the core has requested and that involves other nodes or NATS. Actions for subscribers and
+   * publishers are handled elsewhere.
    */
   carryOut(effect: Effect): void
   close(): Promise<void>

@@ -64,7 +64,10 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
   })
 }
 
-/** Returns a status listener that prints which server is in use, and any outage that one failover does not end. */
+/**
+ * Returns a status listener that prints which server the subscription uses. It reports an outage only if the first
+ * attempt to reconnect has failed, too.
+ */
 export const statusReporter = (channels: readonly string[]): ((status: Status) => void) => {
   let at = ''
   let waits = 0

@@ -64,7 +64,10 @@ const prepareJoining = (options: Partial<Options>, name: string): string => {
   return `npx carillon start --name ${name} --config ${save('join.json', JSON.stringify(Object.fromEntries(entries)))}`
 }
 
-/** Prints each new view on which all responding nodes agree, until `signal` aborts. */
+/**
+ * Prints the cluster's members whenever they have changed and all ready nodes agree on them. Runs until `signal`
+ * aborts.
+ */
 const watchViews = async (urls: readonly string[], hint: string, signal: AbortSignal): Promise<void> => {
   let shown = ''
   let hinted = false
@@ -111,8 +114,9 @@ const askedToEnd = (nodes: LocalCluster): Promise<number> =>
   })
 
 /**
- * With `--auth`, this command needs an API key to read the nodes' state, so it generates one unless the options have
- * keys. Without `--auth`, it removes any key, because nodes would refuse to start with one.
+ * Adjusts the API key in the nodes' options. With `--auth`, this command needs a key to read the nodes' status, so a
+ * key is generated unless one is configured. Without `--auth`, any key is removed, because the nodes would refuse to
+ * start with one.
  */
 const withKey = (options: Partial<Options>): Partial<Options> => {
   const { auth = 'none', token = '', tokenFile = '' } = options
@@ -137,7 +141,8 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   })
   const places = await placesFor(flags)
   const plans = plansFor(places, shared)
-  // The printed command uses port 0, which picks a free port, so that the user can run it several times.
+  // Choose the addresses for the "add a node" command that is printed for the user. Port 0 picks a free port, so that
+  // the user can run that command several times.
   const addresses = {
     listen: `${host}:0`,
     peerListen: `${host}:0`,
@@ -147,7 +152,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   const own = { ...shared, ...addresses, secret, ...(shared.jetstream && { join: [] }), logLevel: 'info' as const }
   const joining = prepareJoining(own, `node-${places.length + 1}`)
   await useKey(shared)
-  // `--trial` makes the example page of these nodes show buttons that stop them.
+  // Start the nodes with `--trial`, which adds buttons for stopping nodes to their example page.
   const trial = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
   const { cluster: nodes, failed } = runNodes(trial, (message) => void stopForExample(nodes, message as StopRequest))
   const ended = askedToEnd(nodes)

@@ -1,6 +1,6 @@
 // `carillon config`: prints a default configuration file, shows the effective options with their sources, and checks
-// them for production. It also generates the tables of docs/options.md, so that they cannot differ from the code.
-// Secrets are never printed.
+// them for production. It also generates the tables of docs/options.md, so that the documentation always matches the
+// code. Secrets are never printed.
 import { statSync } from 'node:fs'
 import { Argument, type Command } from 'commander'
 import { defaults, type OptionName, type Options, optionGroups, optionNames, specOf } from '../config/options.js'
@@ -201,7 +201,7 @@ const expiring = ({ tlsCert, peerCa }: Options): readonly string[] => {
   return certificateWarnings(certificateEnds({ cert, peerCa: ca }), Date.now())
 }
 
-/** Returns a finding for each thing that the options lack for production use, together with its remedy. */
+/** Checks the options for production use, and returns one text per problem, each with its remedy. */
 export const missingForProduction = (options: Options): readonly string[] => [
   ...checks.filter(({ isMissing }) => isMissing(options)).map(({ problem, remedy }) => `${problem}: ${remedy}`),
   ...expiring(options),

@@ -1,6 +1,7 @@
-// `carillon doctor`: examines a running cluster from outside and changes nothing. It asks every given URL, and every
-// node that an answer names, for `/cluster`, compares the answers, and tests a stream through any proxy. Each finding
-// says what is wrong and what to do. It reports what it could not check, and never calls that healthy.
+// `carillon doctor`: examines a running cluster from outside and changes nothing. It requests `/cluster` from every
+// given URL and from every node that a response lists, and compares the responses. It also opens an event stream, to
+// test any proxy in between. Each finding says what is wrong and what to do. Anything that could not be checked is
+// reported as unchecked, never as healthy.
 import type { Command } from 'commander'
 import { headersFor } from '../client/ask-node.js'
 import { CarillonError, UnreachableError } from '../client/index.js'
@@ -13,7 +14,10 @@ import { CommandError, print } from './terminal.js'
 /** A node's answer to `/cluster`. Clients without admin rights get only a few of these fields. */
 export interface DoctorReport extends NodeStatus {
   readonly version?: string
-  /** The id of the oldest member of the view. It is the same at all nodes of one cluster. */
+  /**
+   * The id of the cluster's oldest active member. All nodes of one cluster report the same id, so it identifies the
+   * cluster.
+   */
   readonly oldest?: string
   readonly isAlone?: boolean
 }
@@ -74,8 +78,9 @@ const withheld = new CarillonError(
 )
 
 /**
- * Requests a node's report, and returns the error if that fails. A token that was given for HTTPS is never sent to a
- * plain HTTP URL.
+ * Requests a node's `/cluster` report, and returns the error if that fails. `namedBy` is the URL through which this
+ * node was discovered. If that URL is HTTPS and the node's is plain HTTP, the node is not asked, so as not to expose
+ * the token.
  */
 const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<SurveyAnswer> => {
   if (tokenOfUser() && namedBy.startsWith('https:') && !url.startsWith('https:')) return withheld
@@ -132,8 +137,8 @@ const checkMember = (member: ReportedNode, answer: SurveyAnswer | undefined): re
 }
 
 /**
- * Returns the nodes in a report that should be checked. It leaves out nodes that have left or restarted, and nodes that
- * the cluster refuses, because the refusal is reported as a finding of its own.
+ * Returns the nodes in a report that should be checked. Nodes that have left or restarted are omitted. So are nodes
+ * with which a peer connection was refused, because that refusal is reported separately.
  */
 const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport): readonly ReportedNode[] => {
   const isExplained = ({ url, address }: ReportedNode): boolean =>
@@ -185,7 +190,8 @@ const checkMajority = ({ minMembers = 1, view }: DoctorReport): readonly DoctorF
     : []
 
 /**
- * Warns if the cluster has only one node, unless an error that keeps the node from its peers is already being reported.
+ * Warns if the cluster has only one node. The warning is skipped if the node has reported errors or warnings of its
+ * own, which may explain why it has no peers.
  */
 const checkCopies = ({ isAlone, refusals = [], warnings = [] }: DoctorReport): readonly DoctorFinding[] =>
   isAlone && refusals.length + warnings.length === 0
@@ -213,7 +219,8 @@ const survey = async (given: readonly string[], timeoutMs: number): Promise<Surv
 }
 
 /**
- * Reports ready nodes that are in different views. They form separate clusters, and do not see each other's messages.
+ * Reports ready nodes that disagree about the cluster's membership. Such nodes form separate clusters, and do not see
+ * each other's messages.
  */
 const checkClusters = (answers: Survey): readonly DoctorFinding[] => {
   const clusters = new Map<string, string>()
@@ -231,8 +238,8 @@ const checkClusters = (answers: Survey): readonly DoctorFinding[] => {
 
 /** Checks every node that any report mentions, using the node's own report where one was received. */
 const checkNodes = (reports: readonly DoctorReport[], answers: Survey): readonly DoctorFinding[] => {
-  // Several reports may describe the same node; keep the first description. Nodes are also matched by id, because
-  // gossip does not always carry a dead node's URL.
+  // Collect the nodes of all reports, and keep the first description of each. Two descriptions match by name and URL,
+  // or by id, because a dead node's URL is not always known.
   const all = reports.flatMap(nodesNamedBy)
   const nodes = all.filter(
     (node) => node === all.find(({ id, name, url }) => id === node.id || (name === node.name && url === node.url)),
@@ -240,8 +247,8 @@ const checkNodes = (reports: readonly DoctorReport[], answers: Survey): readonly
   return nodes.flatMap((node) => {
     const answer = answers.get(node.url)?.[0]
     const own = reports.find(({ id }) => id === node.id)
-    // A failure at the node's client URL takes precedence, because its admin port may answer while clients cannot reach
-    // it.
+    // Prefer a failed request to the node's client URL over the node's own report. That report may have come from its
+    // admin port, while clients cannot reach the node.
     return checkMember(node, answer && !isReport(answer) && !isHidden(answer) ? answer : (own ?? answer))
   })
 }
@@ -272,7 +279,7 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
   const timeoutMs = timeout * 1000
   const answers = await survey(server, timeoutMs)
   const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
-  // If no URL answers, ask once more only to fail with the same error as the other commands.
+  // If no URL has answered, repeat the request so that it throws the same "unreachable" error as in the other commands.
   if (answering.length === 0) await awaitOutcome(askCluster(server, timeoutMs))
   const all = [...answers.values()].flat()
   const reports = [...new Map(all.filter(isReport).map((report) => [report.id, report])).values()]
@@ -286,7 +293,8 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
     ...checkSecrets(reports),
     ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkCopies(each))),
     ...reports.flatMap(({ skew }) => (skew ? check(skew) : [])).slice(0, 1),
-    // Silent default URLs are not reported: they are only a guess, and a smaller cluster does not use all of them.
+    // Report unreachable URLs only if the user gave them. The default URLs are just a guess, and a small cluster does
+    // not use all of them.
     ...checkReach(server === localServers ? [] : server, reports, answers),
   ]
   const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size

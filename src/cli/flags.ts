@@ -46,7 +46,8 @@ const createFlag = (name: OptionName): Option => {
     const value = parseOption(name, text)
     const rule = brokenRule(name, value)
     if (rule) throw new InvalidArgumentError(`It ${rule}${samples[spec.kind] ?? ''}.`)
-    // A list may be given with commas or by repeating the flag.
+    // Append to the earlier values if the option is a list, so that a list can be given by repeating the flag as well
+    // as with commas.
     return Array.isArray(value) && Array.isArray(earlier) ? [...earlier, ...value] : value
   })
 }

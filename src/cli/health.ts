@@ -41,8 +41,8 @@ const ownUrl = (): string => {
 }
 
 /**
- * Returns why the node is not ready, or undefined if it is. The local node's certificate is not verified, because it is
- * issued for a public name and the request carries no secret.
+ * Asks `/readyz`, and returns why the node is not ready, or undefined if it is ready. For the local node (`isOwn`), the
+ * TLS certificate is not verified: it is issued for a public host name, and the request carries no secret.
  */
 const findProblem = (url: string, timeoutMs: number, isOwn: boolean): Promise<string | undefined> =>
   new Promise((resolve) => {

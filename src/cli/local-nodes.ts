@@ -14,7 +14,7 @@ import { CommandError, say } from './terminal.js'
 export const host = '127.0.0.1'
 
 export interface Layout {
-  /** Number of members. */
+  /** The number of cluster members, not counting observers (read-only replicas). */
   readonly nodes: number
   readonly observers?: number
   /**
@@ -63,8 +63,8 @@ export const placesFor = async ({
 }
 
 /**
- * Returns the environment of the nodes, with a new cluster secret and the secret options. These are not passed as
- * flags, because every user can read a process's arguments.
+ * Returns the environment variables for the nodes, including a new cluster secret and all options that are secret.
+ * Secrets are not passed as flags, because every user of the machine can read a process's arguments.
  */
 const environmentFor = (given: Partial<Options>, inherited: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {
   const env: NodeJS.ProcessEnv = { ...inherited }
@@ -88,8 +88,8 @@ interface PlanOptions {
 }
 
 /**
- * Returns the command lines for members that join each other, and for observers that follow them. All exit with this
- * process.
+ * Returns the command lines that start a local cluster: members that join each other, and observers (read-only
+ * replicas) that follow them. The nodes exit when this process does.
  */
 export const plansFor = (
   places: readonly LocalPlacement[],
@@ -137,7 +137,10 @@ export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknow
   return { cluster, failed }
 }
 
-/** Returns the names of the members in a node's view, or an empty list if the node does not respond or is not ready. */
+/**
+ * Returns the names of the cluster's current members as this node sees them, or an empty list if the node does not
+ * respond or is not ready.
+ */
 export const fetchView = async (url: string): Promise<readonly string[]> => {
   try {
     const { ready, view }: Status = JSON.parse((await askCluster([url], 1000)).text)

@@ -12,7 +12,10 @@ interface PresenceFlags extends ServerFlags {
   readonly state?: object
 }
 
-/** Returns listeners that print one line for each list, with the differences to the line before it. */
+/**
+ * Returns presence listeners that print each member list as one line of JSON, together with who has joined and left
+ * since the previous line.
+ */
 const printers = (): PresenceOptions<object> => {
   const joined: string[] = []
   const left: string[] = []
@@ -28,10 +31,10 @@ const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
   const { server: servers, database, timeout, member, info, state } = flags
   if ((info ?? state) && member === undefined) throw new CommandError(2, `--${info ? 'info' : 'state'} needs --member`)
   const stays = flags.watch || member !== undefined
-  // The command reports the error that ends it.
+  // Silence the client's `onError`, because the command itself prints the error that ends it.
   const client = clientFor({ servers, database, discover: stays, onError: () => {} })
   const listeners = stays ? { ...printers(), onStatus: statusReporter([`presence:${room}`]) } : {}
-  // Closing the client makes its member leave.
+  // On Ctrl-C, close the client before exiting, so that this member leaves the room at once.
   const release = onInterrupt(() => client.close())
   try {
     const watched = client.presence<object>(room, { member, info, connectMs: timeout * 1000, ...listeners })

@@ -29,8 +29,8 @@ export const commands: Commands = {
 const aliases: { readonly [alias: string]: string } = { pub: 'publish', sub: 'subscribe' }
 
 /**
- * Selects only the command that is about to run, so that `publish` does not load the code of a node. Help and
- * completion need all commands.
+ * Selects the commands whose modules must be loaded: normally only the command that is about to run, so that `publish`
+ * does not load the server's code. Help and shell completion need all commands.
  */
 const neededFor = (word: string, all: Commands): Commands => {
   const entry = Object.entries(all).find(([name]) => name === (aliases[word] ?? word))
@@ -38,8 +38,8 @@ const neededFor = (word: string, all: Commands): Commands => {
 }
 
 /**
- * Builds the Commander program. Parsing with it throws CommanderError for wrong usage, after printing to `output`, and
- * also throws the errors of commands.
+ * Builds the Commander program. On wrong usage, parsing prints an error to `output` and throws CommanderError instead
+ * of exiting. Errors of the commands themselves are thrown, too.
  */
 export const program = async (wanted = commands, output: OutputConfiguration = {}): Promise<Command> => {
   const root = createCommand('carillon', ['carillon cluster', 'carillon subscribe hello', 'carillon publish hello hi'])

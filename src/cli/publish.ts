@@ -143,8 +143,8 @@ const keyWords = (error: Error, given: string | undefined): string | undefined =
 }
 
 /**
- * The advice for a message that arrived broken, usually because the shell removed its double quotes or split it at
- * spaces.
+ * The advice for a message argument that is not valid JSON, usually because the shell removed its double quotes or
+ * split it at spaces.
  */
 const quotesHint = `Put the message in single quotes: carillon publish hello '{"text":"hi"}'
 The command line of Windows (cmd) needs double quotes: carillon publish hello "{\\"text\\":\\"hi\\"}"`
@@ -156,7 +156,8 @@ The command line of Windows (cmd) needs double quotes: carillon publish hello "{
 const toMessageJson = (given: string): string => {
   const text = given.trim()
   if (isObject(text)) return text
-  // The pattern allows a leading single quote, because Windows' cmd passes single quotes on to the program.
+  // Refuse text that starts like JSON but is not a JSON object. A leading single quote counts, too, because Windows'
+  // cmd passes single quotes on to the program.
   if (/^'?[[{]/.test(text)) throw new CommandError(2, `${text} is not a JSON object. ${quotesHint}`)
   return JSON.stringify({ text: given })
 }

@@ -18,7 +18,8 @@ type StartFlags = GivenFlags & {
   /** The node exits when its parent process does. */
   readonly tethered?: boolean
   /**
-   * The node belongs to a trial cluster, and forwards the example page's requests to stop a node to its parent process.
+   * True if the node belongs to the local trial cluster of `carillon cluster`. When a user of the example page asks to
+   * stop a node, this node forwards the request to its parent process.
    */
   readonly trial?: boolean
   /** This process is a worker, and receives all its options from its parent, the node's main process. */
@@ -45,7 +46,9 @@ export const asFailure = (error: unknown): unknown => {
   return error
 }
 
-/** How long to wait before stopping a node on request, so that the response to that request has been sent. */
+/**
+ * How long to wait before acting on an HTTP request to stop a node, so that the response to that request is sent first.
+ */
 const responseMs = 50
 
 type StartFunction = (given: Partial<Options>) => Promise<NodeRuntime>
@@ -56,9 +59,10 @@ interface RunningNode {
 }
 
 /**
- * A V8 flag that postpones full garbage collections. A node keeps its messages outside the heap, so its old generation
- * is smaller than its young one, and under load Node.js 20 to 26 would run a full collection about four times a second.
- * An embedded node does not set the flag, because the process belongs to the application.
+ * A V8 flag that postpones full garbage collections. A node keeps its messages outside the JavaScript heap, so the old
+ * generation is smaller than the young generation. Under load, Node.js 20 to 26 would then run a full collection about
+ * four times a second. A node that is embedded in an application does not set this flag, because the process belongs to
+ * the application.
  */
 const markingFlag = '--incremental-marking-soft-trigger=80'
 
@@ -87,13 +91,14 @@ const askedToEnd = (tethered: boolean): Promise<number> =>
       process.once('SIGINT', () => process.exit(130))
       resolve(130)
     })
-    // The IPC channel closes when the parent process ends for any reason.
+    // With `--tethered`, also stop when the parent process ends. The IPC channel closes then, however the parent has
+    // ended.
     if (tethered) process.once('disconnect', () => resolve(1))
   })
 
 /**
- * Reloads the options on SIGHUP; invalid options change nothing. A worker ignores the signal, because its main process
- * reloads for it.
+ * Reloads the options on SIGHUP. If the new options are invalid, the old ones stay in effect. A worker process ignores
+ * the signal, because the main process passes the reloaded options on to it.
  */
 const reload = async ({ node }: RunningNode, flags: StartFlags): Promise<void> => {
   if (flags.asWorker) return
@@ -115,14 +120,15 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
     throw new CommandError(2, '--tethered is for a process started with an IPC channel')
   const ended = askedToEnd(tethered)
   const starting = create(flags, make)
-  // A SIGHUP during a slow start must not kill the process, so reload once the start is done. A failed start is thrown
-  // below.
+  // Handle SIGHUP already during start-up, where it would otherwise kill the process, and reload once the node is
+  // running. A failed start is ignored here, because the `await` below throws it.
   process.on('SIGHUP', () => void starting.then((running) => reload(running, flags)).catch(() => {}))
   const first = await Promise.race([starting, ended])
   // A signal arrived before the node had started. No client has been served yet, so exit without draining.
   if (typeof first === 'number') process.exit(first)
   const { node, workers } = first
-  // Delay the request, because the node to be stopped may be this one, which must send its response first.
+  // Pass a request to stop a node on to the parent process after a short delay. The node to be stopped may be this one,
+  // which must first send its HTTP response.
   const askForStop = (name: string): void => void setTimeout(() => process.send?.({ stop: name }), responseMs)
   if (tethered && flags.trial) node.http.admin.stopNode = askForStop
   void Promise.resolve(workers?.started).then(() => process.connected && process.send?.('up'))
@@ -131,11 +137,12 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
     return 1
   })
   const exitCode = await Promise.race([ended, failed])
-  // After SIGTERM, always give health checks time to notice the stop, because a check may have asked another worker.
-  // After Ctrl-C, wait only if a check has been seen.
+  // After SIGTERM, assume that a load balancer polls `/readyz`, so that the shutdown waits for it to notice. This
+  // process cannot know for sure, because the polls may have gone to another worker. After Ctrl-C, the shutdown waits
+  // only if this process has seen such a poll.
   if (exitCode === 0 && (!tethered || flags.asWorker)) node.http.admin.isChecked = true
-  // Normally the workers stop first, because their pending publishes need the main process. After a bug in the engine,
-  // the main process closes first, so that other nodes need not wait for it.
+  // If the node has failed with an internal error, close its main process first, so that other nodes need not wait for
+  // it. Otherwise the workers stop first, because their pending publishes need the main process.
   if (node.hasFailed) await node.close()
   await workers?.stop()
   await node.close()

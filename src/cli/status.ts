@@ -134,8 +134,8 @@ const attemptMs = 2000
 const ask = async (servers: readonly string[]): Promise<StatusAnswer> => {
   const { server, text } = await awaitOutcome(askCluster(servers, attemptMs), adminAdviceFor)
   const json: unknown = JSON.parse(text)
-  // An answer without counters is the reduced one for clients without admin rights, which is not enough for this
-  // command.
+  // Fail if the answer has no counters: the node then did not accept this client as an admin, and sent only a list of
+  // node URLs.
   if ((json as Partial<NodeStatus>).counters === undefined)
     throw new CommandError(
       1,

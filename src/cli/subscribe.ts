@@ -30,9 +30,12 @@ const reportGap = ({ reason, oldest }: Gap): void => {
   say(`carillon: gap: messages are missing here: ${gapWords[reason] ?? reason}${kept}`)
 }
 
-/** Prints the message exactly as published. Parsing and serializing would change large numbers. */
+/**
+ * Formats a message as one line of JSON, with the payload as it was published. Parsing and re-serializing the payload
+ * would change large numbers.
+ */
 const formatLine = ({ channel, channels, text = '', late, traceparent, sender }: Message): string => {
-  // Line breaks occur only between the tokens of JSON, because strings escape them.
+  // Replace line breaks with spaces. This is safe, because a line break inside a JSON string is always escaped.
   const oneLine = text.replace(/[\r\n]+/g, ' ')
   const rest = JSON.stringify({ late: late || undefined, traceparent, sender }).slice(1)
   return `${JSON.stringify({ channel, channels }).slice(0, -1)},"message":${oneLine}${rest === '}' ? '' : ','}${rest}`

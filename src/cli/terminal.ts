@@ -43,16 +43,16 @@ export const exitOnClosedOutput = (): void => {
 }
 
 /**
- * Keeps the process running when its standard output is closed. Servers, and commands that change something, must
- * finish their work.
+ * Keeps the process running when its standard output is closed. This is for servers and for commands that change
+ * something, which must finish their work even if nobody reads their output.
  */
 export const ignoreClosedOutput = (): void => {
   process.stdout.removeAllListeners('error').on('error', ignore)
 }
 
 /**
- * Makes Ctrl-C and SIGTERM end the process as soon as `lastWords` is done, with the status 130 or 143. Returns a
- * function that undoes this.
+ * On Ctrl-C or SIGTERM, runs the callback `lastWords`, waits for it, and then exits with status 130 or 143. Returns a
+ * function that removes these signal handlers.
  */
 export const onInterrupt = (lastWords: () => unknown): (() => void) => {
   const end = async (signal: NodeJS.Signals): Promise<void> => {

@@ -29,15 +29,16 @@ const nodeOptions = {
 } as const
 
 /**
- * All runs use the same streams, which are not those of a real cluster on these servers. The rings are small, so that
- * subscribers that were away read from the stream.
+ * Returns the node options for a run on NATS JetStream. All runs share a stream prefix of their own, so they do not
+ * touch a real cluster's streams. Nodes keep only 20 messages per channel in memory, so that a subscriber that has
+ * fallen behind must be served from JetStream.
  */
 const optionsOn = (jetstream: string) => {
   const jetstreamReplicas = Math.min(3, splitList(jetstream).length)
   return { jetstream, jetstreamReplicas, jetstreamPrefix: 'carillon-verify', retentionCount: 20 }
 }
 
-/** Arguments with which Node.js starts a node. Tests pass nodes with planted faults. */
+/** The Node.js arguments that start a node. Tests use them to start nodes with deliberate bugs. */
 type Program = readonly string[]
 
 interface NodeCounts {
@@ -59,7 +60,7 @@ export const ownNodes = async (
 ): Promise<VerifyOptions['nodes']> => {
   const places = await placesFor({ nodes: members, observers })
   const options = { ...nodeOptions, minMembers, ...(jetstream && optionsOn(jetstream)) }
-  // The user's variables are meant for other nodes.
+  // Remove the user's `CARILLON_` environment variables, so that they do not configure the nodes under test.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
   if (!areCut) return { plans: plansFor(places, options, { env, program }) }
   const network = new ProxyNetwork(places.slice(0, members))
@@ -199,7 +200,7 @@ const nodesFor = async (
   return { targets: await probe(server, database, token) }
 }
 
-/** Converts errors that users can correct to a plain message. */
+/** Converts an error that the user can correct to a `CommandError`, which is printed without a stack trace. */
 const asFailure = (error: unknown): unknown => {
   if (error instanceof UnavailableError) return new CommandError(3, error.message, { cause: error })
   if (error instanceof RefusedError) return new CommandError(1, error.message, { cause: error })
@@ -234,8 +235,8 @@ const aborting = (): AbortController => {
 }
 
 /**
- * Runs load and faults against a cluster and checks the result, or checks a recorded history. Tests pass their own
- * `program`.
+ * Runs load and faults against a cluster and checks the result, or checks a recorded history. Tests pass `program` to
+ * start nodes with deliberate bugs.
  */
 export const verify = async (flags: VerifyFlags, program?: Program): Promise<void> => {
   const { check, history, json } = flags

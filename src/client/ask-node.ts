@@ -25,7 +25,7 @@ export interface NodeAnswer {
   readonly text: string
 }
 
-/** Thrown when a request to one node got no response, or a response that is not a node's. */
+/** Thrown when a request to one node got no response, or got a response from something else, such as a proxy. */
 export class AttemptFailed extends UnreachableError {
   constructor(
     server: string,

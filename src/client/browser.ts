@@ -10,12 +10,13 @@ declare const WebSocket: new (url: string, protocols: string[]) => WebSocketLike
 
 const platform: Platform = {
   openSocket: (url, protocols) => new WebSocket(url, protocols),
-  // Every failure counts as in doubt, because a browser does not reveal whether a failed request reached the server.
+  // Mark every failure as `inDoubt` (the server may have executed the request), because a browser does not reveal
+  // whether a failed request reached the server.
   failureOf: (_url, error) => ({ why: messageOf(error), inDoubt: true }),
 }
 
 /**
- * Creates a client for the cluster of these servers. It connects when it is first used.
+ * Creates a client for the cluster that `options.servers` belong to. The client connects when it is first used.
  * `connect<{ orders: Order }>(…)` sets the type of the messages of each channel.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>

@@ -1,7 +1,8 @@
 /// <reference lib="esnext.disposable" preserve="true" />
-// The public `Client`, and the shell around the client's pure core. It checks the user's arguments, feeds calls and
-// network events to `ClientMachine` as inputs, and carries out the effects with one timer and the functions of io.ts.
-// Applications create it with `connect`; an embedded node uses it over an in-process transport.
+// The public `Client` class, which wraps the I/O-free state machine `ClientMachine`. It checks the user's arguments,
+// passes calls and network events to the state machine, and performs the actions that the state machine returns, using
+// one timer and the functions of io.ts. Applications create a client with `connect`; a node embedded in an application
+// uses the same class over an in-process transport.
 import { type CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event, Gap, Message } from './core/event.js'
 import type { PageState, SubscriptionInterest } from './core/feed.js'
@@ -77,17 +78,17 @@ const knownOptions = {
 }
 
 /**
- * The base URL for a server given as a path, when there is no page. A client with this URL throws as soon as it is
- * used.
+ * A placeholder base URL for resolving a server that is given as a path (`/push`) outside a browser page. A client with
+ * this URL throws as soon as it is used.
  */
 const noPage = 'http://no-page.invalid'
 
-/** Timers overflow after 24 days. */
+/** The longest delay that `setTimeout` supports, about 24 days. A longer delay would overflow. */
 const timerMaxMs = 2 ** 31 - 1
 
 /**
  * Publishes to one cluster and subscribes to its channels, through any of its nodes. All subscriptions share one
- * connection. Without subscriptions and publishes, the client has no connection and no timer.
+ * connection. An idle client (no subscriptions, no pending publishes) holds no connection and no timer.
  */
 export class Client<Channels extends object = AnyChannels> implements AsyncDisposable {
   readonly #machine: ClientMachine
@@ -109,8 +110,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   /** Use `connect` to create a client. Throws TypeError for invalid options. */
   constructor(given: ConnectOptions, open: Open) {
     const options = withDefaults(given)
-    // A path such as `/push` is on the page's own host. Frameworks also run the modules of a page on the server, to
-    // prerender it. There, creating the client must succeed, and only using it fails.
+    // Resolve a server that is given as a path, such as `/push`, against the URL of the browser page. There is no page
+    // during server-side rendering; creating the client must still succeed there, and only using it fails.
     const page = (globalThis as { readonly location?: { readonly href: string } }).location?.href
     const servers = options.servers.map((server) => (isPath(server) ? new URL(server, page ?? noPage).href : server))
     this.#lacksPage = page === undefined && options.servers.some(isPath)
@@ -133,11 +134,13 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Publishes a JSON object. It is delivered once, even if the client has to retry at another node. Messages
+   * Publishes a JSON object. The message is delivered once, even if the client has to retry at another node. Messages
    * published in the same tick share a request, and all messages of a client keep their order. A message on several
    * channels has one id, and reaches each subscription once.
-   * Rejects with `UnknownOutcomeError` if it may be stored: publish it again with the `key` of that error. After
-   * `RefusedError`, `UnreachableError` and `ClosedError`, it is not stored.
+   *
+   * Rejects with `UnknownOutcomeError` if the message may or may not have been stored: to retry safely, publish it
+   * again with the `key` of that error. After `RefusedError`, `UnreachableError` or `ClosedError`, the message was not
+   * stored.
    */
   publish<Name extends NameOf<Channels>>(
     channel: Names<Name>,
@@ -246,8 +249,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Watches who is in a room, which is the channel `presence:` and its name. With `member`, this client is present
-   * there until the result is closed. Throws TypeError for invalid arguments.
+   * Watches who is in a room. The room's member lists arrive on the channel `presence:<room>`. With the option
+   * `member`, this client also joins the room, until the returned object is closed. Throws TypeError for invalid
+   * arguments.
    */
   presence<Info extends object = Content>(room: string, options: PresenceOptions<Info> = {}): Presence<Info> {
     checkOptions('presence', options, knownOptions.presence)
@@ -255,7 +259,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     if (typeof room !== 'string') throw new TypeError('room must be a name')
     if (member !== undefined && typeof member !== 'string') throw new TypeError('member must be a string')
     if (member === undefined && options.info !== undefined) throw new TypeError('info needs a member')
-    // Copy `info`, because it is sent with every reconnect and must not follow later changes of the caller's object.
+    // Deep-copy `info`. It is sent again on every reconnect, so later changes to the caller's object must not affect
+    // it.
     const info: unknown = options.info === undefined ? undefined : JSON.parse(JSON.stringify(options.info))
     if (info !== undefined && (typeof info !== 'object' || info === null || Array.isArray(info)))
       throw new TypeError('info must be an object')
@@ -291,7 +296,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     return this.#track(new Subscription(this.#owner, interest, options, handler))
   }
 
-  /** Closes the subscription or room with the client, unless it has ended before. */
+  /** Remembers a subscription or `Presence` until it ends, so that closing the client also closes it. */
   #track<Open extends Pick<Subscription, 'close' | 'done'>>(subscription: Open): Open {
     const forget = (): void => void this.#subscriptions.delete(subscription)
     this.#subscriptions.add(subscription)
@@ -300,8 +305,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Closes all subscriptions and leaves all rooms, and resolves when the cursors are saved. Running handlers may still publish.
-   * Publishes that are unfinished after that fail, with `UnknownOutcomeError` if they were sent.
+   * Closes all subscriptions and leaves all rooms, and resolves when the cursors are saved. Handlers that are still
+   * running may publish until then. Any publish that is still pending afterwards is rejected, with
+   * `UnknownOutcomeError` if it was already sent.
    */
   async close(): Promise<void> {
     this.#options.signal?.removeEventListener('abort', this.#abort)
@@ -328,8 +334,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Schedules the core's next tick. One timer serves all deadlines, and it may fire too early, so most steps need not
-   * reset it.
+   * Schedules the state machine's next `tick` for the time `at`. One timer serves all deadlines. A tick that comes too
+   * early is harmless, so the timer is reset only if the deadline has moved earlier or is gone.
    */
   #wakeAt(at: number, nowMs: number): void {
     if (at <= nowMs) {
@@ -381,7 +387,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 }
 
-/** What a client and a node inside the program have in common. Code that takes a `Bus` works with both. */
+/**
+ * The API that a network client shares with a node embedded in the application. Code that takes a `Bus` works with
+ * both.
+ */
 export type Bus<Channels extends object = AnyChannels> = Omit<Client<Channels>, 'servers'>
 
 const checkNames = (what: string, given: unknown): readonly string[] => {
@@ -393,7 +402,8 @@ const checkNames = (what: string, given: unknown): readonly string[] => {
 }
 
 /**
- * Normalizes the first argument of `subscribe` to lists of channels and patterns. Throws TypeError if it is neither.
+ * Normalizes the first argument of `subscribe` to lists of channels and patterns. Throws TypeError if the argument is
+ * invalid.
  */
 const parseInterest = (given: Names<string> | Selection): SubscriptionInterest => {
   const { channels, patterns } = (given ?? {}) as Selection
@@ -412,7 +422,10 @@ const randomText = (): string => [...crypto.getRandomValues(new Uint8Array(12))]
 
 const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
 
-/** Reports when a browser leaves, freezes and restores the page, until the signal aborts. */
+/**
+ * Calls `changed` whenever the user navigates away from the page, or the browser freezes or restores the page. Stops
+ * when the signal aborts.
+ */
 const watchPage = (signal: AbortSignal, changed: (state: PageState) => void): void => {
   let isLeft = false
   const listener = ({ type }: { readonly type: string }): void => {

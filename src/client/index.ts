@@ -9,8 +9,8 @@ export * from './public.js'
 type SocketClass = new (url: string, protocols: string[], options: object) => WebSocketLike
 
 /**
- * Loads the WebSocket class. `ws` is CommonJS and cannot load inside an ES module bundle; the built-in WebSocket of
- * Node.js 22 is used then. If neither exists, the client falls back to another transport.
+ * Loads the WebSocket class of the `ws` package. That package is CommonJS and cannot load inside an ES module bundle,
+ * so the fallback is the built-in WebSocket of Node.js 22. If neither exists, the client uses another transport.
  */
 const loadSocketClass = (): Promise<SocketClass> =>
   import('ws').then(
@@ -27,7 +27,7 @@ const openSocket: Platform['openSocket'] = async (url, protocols) => {
 }
 
 /**
- * Creates a client for the cluster of these servers. It connects when it is first used.
+ * Creates a client for the cluster that `options.servers` belong to. The client connects when it is first used.
  * `connect<{ orders: Order }>(…)` sets the type of the messages of each channel.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>

@@ -1,4 +1,5 @@
-// Carries out the network effects of the client's core with `fetch` and WebSockets, in browsers and in Node.js.
+// Performs the network I/O that the client's state machine asks for, with `fetch` and WebSockets, in browsers and in
+// Node.js.
 import type { Failure, HttpReply } from './core/failure.js'
 import type { ClientEffect, NetworkInput } from './core/network.js'
 
@@ -11,8 +12,8 @@ export interface WebSocketLike {
   send(text: string): void
   close(): void
   /**
-   * Destroys the connection immediately. Only `ws` has this; its `close` would keep the process alive while waiting for
-   * a silent node.
+   * Destroys the connection immediately. Only the `ws` package has this method. It is preferred to `close`, which keeps
+   * the process alive while it waits for an unresponsive node.
    */
   terminate?(): void
 }
@@ -33,7 +34,10 @@ export type Tell = (input: NetworkInput) => void
 export type Fetch = Extract<ClientEffect, { type: 'fetch' }>
 export type Connect = Extract<ClientEffect, { type: 'connect' }>
 
-/** Opens a request or a socket, and reports its events to `tell`. It must not call `tell` before it has returned. */
+/**
+ * A function that opens a request or a socket, and reports its events to the callback `tell`. The function must not
+ * call `tell` synchronously.
+ */
 export type Open = (effect: Fetch | Connect, tell: Tell) => Io
 
 export const subprotocol = 'carillon.v1'
@@ -73,11 +77,12 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
   const begin = async (): Promise<void> => {
     socket = await platform.openSocket(url, protocolsFor(token))
     socket.onopen = () => tell({ type: 'opened', io })
-    // Collect the frames that `ws` emits for one read, so that the core handles them in one step.
+    // Collect all frames that arrive in one read from the socket, so that the client's state machine gets them as one
+    // input.
     socket.onmessage = ({ data }: { data: unknown }) => {
       if (texts.push(String(data)) === 1) queueMicrotask(flush)
     }
-    // Only `ws` passes an error here; browsers do not say why a WebSocket failed.
+    // Only the `ws` package provides an `error` object; browsers do not say why a WebSocket failed.
     socket.onerror = ({ error }: { error?: unknown }) => failed(error ?? 'the WebSocket failed')
     socket.onclose = ({ code, reason }: { code: number; reason: string }) =>
       code === messageTooBig ? tell({ type: 'failed', io, failure: tooLarge }) : failed(reason || `closed with ${code}`)
@@ -88,8 +93,8 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
 }
 
 /**
- * True for a redirect from HTTP to HTTPS on the same host and path. The request is then repeated there, because
- * redirects turn POST into GET and drop the token.
+ * True if the response was redirected from HTTP to HTTPS on the same host and path. The caller then repeats the request
+ * at the HTTPS URL, because following a redirect turns POST into GET and drops the token.
  */
 const isMoveToHttps = (from: string, { redirected, url }: Response): boolean => {
   if (!redirected || !from.startsWith('http:') || !url.startsWith('https:')) return false
@@ -140,7 +145,10 @@ const readEvents = (response: Response, received: (texts: string[]) => void): Pr
   })
 }
 
-/** Sends a request. Unlike an EventSource, `fetch` can send a token and a body with a request for events. */
+/**
+ * Sends an HTTP request. Event streams also use `fetch`, because an EventSource can send neither an Authorization
+ * header nor a body.
+ */
 const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
   const { io, url, isStream } = effect
   const controller = new AbortController()

@@ -6,8 +6,8 @@ const unknownAuthority =
   'the authority of its certificate is unknown; set NODE_EXTRA_CA_CERTS to the file of that authority'
 
 /**
- * The error codes that mean a request was never sent, each with a clearer text where the message of Node.js says too
- * little.
+ * The error codes that mean a request was never sent. A code maps to a clearer text if Node.js's own message says too
+ * little, and otherwise to undefined.
  */
 const notSent: ReadonlyMap<string, string | undefined> = new Map([
   ['ECONNREFUSED', 'connection refused'],
@@ -29,7 +29,8 @@ const causeOf = (error: unknown): unknown => (error instanceof Error && error.ca
 
 const codeOf = (error: unknown): string => {
   const cause = causeOf(error)
-  // A host name with several addresses fails with an AggregateError of all attempts.
+  // Use the first attempt's error if there are several: a host name with multiple addresses fails with an
+  // AggregateError.
   const first = cause instanceof AggregateError ? cause.errors[0] : cause
   return first instanceof Error && 'code' in first ? String(first.code) : ''
 }
@@ -42,7 +43,7 @@ const isClosedUnread = (cause: unknown): boolean => {
   return message === 'socket hang up' || socket?.bytesRead === 0
 }
 
-/** Describes an error of a connection, and what to do if it has a usual cause. */
+/** Describes a connection error for the user, with advice if the error has a common cause. */
 export const wordsFor = (server: string, error: unknown): string => {
   const cause = causeOf(error)
   if (!(cause instanceof Error)) return String(cause)

@@ -1,5 +1,5 @@
-// `Presence`, the result of `Client.presence`: follows the member lists of one room, turns them into join, leave and
-// update events, and sends this client's own state and leave.
+// The `Presence` class, which `Client.presence` returns. It follows the member lists of one room and turns them into
+// join, leave and update events. It also tells the cluster when this client's own member changes its state or leaves.
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event } from './core/event.js'
 import { messageOf } from './core/failure.js'
@@ -10,11 +10,17 @@ import { deferred, type Handler, type Owner, type SubscribeOptions, type Subscri
 export interface Member<Info = Content> {
   readonly id: string
   readonly info?: Info
-  /** What the member has last set with `update`. Unlike `info`, it is not verified by a token. */
+  /**
+   * The state that the member last set with `update`. The client chooses it freely, whereas `info` can come from a
+   * verified token.
+   */
   readonly state?: Content
 }
 
-/** Who is in a room. A room with more members than `--presence-members` has its `count`, and an empty list. */
+/**
+ * Who is in a room. If the room has more members than the server's `--presence-members` limit, `count` is still correct
+ * but `members` is empty.
+ */
 export interface Room<Info = Content> {
   readonly count: number
   readonly members: readonly Member<Info>[]
@@ -22,21 +28,30 @@ export interface Room<Info = Content> {
 
 export interface PresenceOptions<Info = Content>
   extends Pick<SubscribeOptions, 'signal' | 'connectMs' | 'onStatus' | 'onError'> {
-  /** The id under which this client is present, at most 128 bytes. It must equal `sub` of a token. Default: it only watches. */
+  /**
+   * The member id under which this client joins the room, at most 128 bytes. If the client has a token, the id must
+   * equal the token's `sub` claim. Without this option, the client only watches the room.
+   */
   readonly member?: string | undefined
-  /** What others see of this member: a JSON object of at most 512 bytes. With a token, it comes from the claim `info`. */
+  /**
+   * What others see of this member: a JSON object of at most 512 bytes. If the client has a token, the token's `info`
+   * claim is used instead.
+   */
   readonly info?: Info | undefined
-  /** Called for each member that the previous list lacked, also for those of the first list. */
+  /**
+   * Called for each member that joins the room, and for each member that is already there when the first member list
+   * arrives.
+   */
   readonly onJoin?: ((member: Member<Info>) => unknown) | undefined
-  /** Called for each member of the previous list that has left. */
+  /** Called for each member that leaves the room. */
   readonly onLeave?: ((member: Member<Info>) => unknown) | undefined
-  /** Called for each member that stays, and whose `state` differs from the previous list. */
+  /** Called when the `state` of a member in the room changes. */
   readonly onUpdate?: ((member: Member<Info>) => unknown) | undefined
-  /** Called with the first list, even an empty one, and after each change. */
+  /** Called when the first member list arrives, even if it is empty, and after each change of the list. */
   readonly onChange?: ((room: Room<Info>) => unknown) | undefined
 }
 
-/** The message of a presence channel. It has no `members` if there are too many. */
+/** The member list that is published on a presence channel. `members` is omitted if the room is too large to list. */
 type ListMessage<Info> = { readonly count: number; readonly members?: readonly ListedMember<Info>[] }
 
 /** `state_version` grows with each update of the member's state. */
@@ -45,16 +60,19 @@ type ListedMember<Info> = Member<Info> & { readonly state_version?: number }
 type SubscribeFunction = (handler: Handler, options: SubscribeOptions) => Subscription
 
 /**
- * A leave is delayed by this time, and cancelled if the room is opened again meanwhile, as when React runs an effect
- * twice.
+ * How long the client waits before it leaves a closed room. If the room is opened again meanwhile, as when React runs
+ * an effect twice, the client does not leave.
  */
 const leaveDelayMs = 100
-/** How long a leave tries to reach a node. After that, the member is removed as after a lost connection. */
+/**
+ * How long the client tries to tell a node that it leaves a room. If that fails, the cluster removes the member later,
+ * as it does after a lost connection.
+ */
 const leaveTimeoutMs = 3000
 
 /**
- * One stay of a member in a room, across connections and nodes. A leave names its session, and each later stay has a
- * new one. So a leave that is delayed can neither end a later join nor affect another tab.
+ * One stay of a member in a room, which may span several connections and nodes. Each stay has its own session id, and a
+ * request to leave carries that id. So a delayed request can neither end a later stay nor affect another browser tab.
  */
 export interface Session {
   readonly id: string
@@ -68,8 +86,8 @@ export interface Session {
 }
 
 /**
- * The members of a room. Each list is compared with the previous one that this client has seen, so `onJoin` and
- * `onLeave` alternate for each member, even if lists were skipped.
+ * The members of a room. Each member list is compared with the previous list that this client has seen, so `onJoin` and
+ * `onLeave` alternate for each member, even if the client missed some lists.
  */
 export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   readonly #owner: Owner
@@ -81,20 +99,27 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   #room: Room<Info> = { count: 0, members: [] }
   /** The current list as JSON, which is used to ignore the unchanged lists that nodes repeat from time to time. */
   #text = ''
-  /** The members by id, as of the last list that named them. The list of a large room has only a count. */
+  /**
+   * The members by id, taken from the last member list that included ids. (The list of a very large room has only a
+   * count.)
+   */
   #known = new Map<string, Member<Info>>()
-  /** The latest state of the own member that this client knows of, from any tab. */
+  /**
+   * The latest known state of the member that this client has joined as. Another browser tab of that member may have
+   * set it.
+   */
   #state: { readonly json: string; readonly version: number } | undefined
   #isClosed = false
   #hasGrace = false
 
-  /** Use `Client.presence` to create it. */
+  /** Use `Client.presence` to create a `Presence`. */
   constructor(owner: Owner, subscribe: SubscribeFunction, options: PresenceOptions<Info>, session?: Session) {
     const { signal, connectMs, onStatus, onError } = options
     this.#owner = owner
     this.#options = options
     this.#session = session
-    // A gap without an `oldest` message means that the node has no list at all, so the room is empty.
+    // Show each member list that arrives. A gap event without `oldest` means that the node has no list for this room,
+    // so show the room as empty.
     const handler = (event: Event): void => {
       if (event.type === 'message') this.#show(event.message as Content as ListMessage<Info>)
       else if (event.oldest === undefined) this.#show({ count: 0, members: [] })
@@ -118,19 +143,23 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     return this.#room.count
   }
 
-  /** Resolves with the first list, which may lack this member yet, or when it is closed. Rejects like `done`. */
+  /**
+   * Resolves when the first member list arrives (it may not include this client yet), or when this object is closed.
+   * Rejects if watching the room fails first.
+   */
   get ready(): Promise<void> {
     return this.#ready.promise
   }
 
-  /** Resolves when it is closed. Rejects if it ends with an error. */
+  /** Resolves when this object is closed. Rejects if watching the room ends with an error. */
   get done(): Promise<void> {
     return this.#done.promise
   }
 
   /**
-   * Sets the state that others see of this member: a JSON object of at most 512 bytes, which replaces the previous one.
-   * It lasts as long as the member, and the latest update of any tab counts. Rejects like `Client.publish`.
+   * Sets the state that others see of this member: a JSON object of at most 512 bytes, which replaces the previous
+   * state. The state is kept while the member is in the room. If several tabs update it, the latest update wins.
+   * Rejects like `Client.publish`.
    */
   async update(state: object): Promise<void> {
     if (!this.#session) throw new TypeError('update needs the option member')
@@ -142,8 +171,9 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   }
 
   /**
-   * Stops watching, and the member leaves unless it has another connection. Resolves when a node has confirmed that, or
-   * after 3 seconds. With `grace`, the member stays as after a lost connection, for a program that is about to return.
+   * Stops watching the room, and leaves it unless the member has another connection. Resolves when a node has confirmed
+   * the leave, or after 3 seconds. With `grace: true`, the member stays listed for a while, as after a lost connection;
+   * use that if the program will rejoin shortly.
    */
   close({ grace = false }: { readonly grace?: boolean | undefined } = {}): Promise<void> {
     this.#isClosed = true
@@ -182,21 +212,22 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   }
 
   /**
-   * Sends the latest state again if a list lacks it. The cluster forgets a state when its member drops out, and loses an
-   * update if the only node that has it dies. The repeat names its version, so it cannot replace a later update.
+   * Sends this member's latest state again if the received member list shows an older state. That happens when the
+   * member had dropped out of the room, or when the only node that had the update died. The state is sent with its
+   * original version, so it cannot overwrite a later update.
    */
   #restoreState(own: ListedMember<Info> | undefined): void {
     if (!own) return
     const [json, version] = [JSON.stringify(own.state), own.state_version ?? 0]
     const latest = this.#state
     if (!latest || version >= latest.version || json === latest.json) this.#state = own.state && { json, version }
-    // If the repeat fails, the next list causes another one.
+    // Send the state again and ignore a failure, because the next member list triggers another attempt.
     else this.#session?.send('state', latest.json, {}, latest.version).catch(() => {})
   }
 
   /**
-   * Calls one of the program's listeners without awaiting it, because pausing the subscription would make the member
-   * leave.
+   * Calls one of the application's listeners without awaiting it. A slow listener would otherwise pause the
+   * subscription, and that would remove this client from the room.
    */
   #call<Value>(listener: ((value: Value) => unknown) | undefined, value: Value): void {
     const call = async (): Promise<unknown> => this.#isClosed || (await listener?.(value))

@@ -1,6 +1,6 @@
-// The public `Subscription`. It hands the events in its backlog to the application one at a time, through `for await`
-// or a handler, and advances and saves its cursor only after an event has been processed. `Client.subscribe` creates
-// it; the core's `Feed` fills its backlog.
+// The public `Subscription` class, which `Client.subscribe` creates. `Feed` puts received events into the
+// subscription's backlog. The subscription hands them to the application one at a time, through `for await` or a
+// handler, and advances and saves its cursor only after an event has been processed.
 import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Event } from './core/event.js'
@@ -18,8 +18,9 @@ export interface Store {
 
 export interface SubscribeOptions {
   /**
-   * `now` (default), `earliest` (the oldest kept message), `last` (the newest message of each channel), `last:50` (the
-   * newest 50 of each), `last:90s` (those of the last 90 seconds) or a cursor. A cursor in `store` has priority.
+   * Where the subscription starts: `now` (default), `earliest` (the oldest retained message), `last` (the newest
+   * message of each channel), `last:50` (the newest 50 of each), `last:90s` (the messages of the last 90 seconds) or a
+   * cursor. A cursor saved in `store` overrides this option.
    */
   readonly from?: string | undefined
   readonly store?: Store | undefined
@@ -39,7 +40,10 @@ export interface SubscribeOptions {
   readonly connectMs?: number | undefined
   /** Called when the subscription is connected, waits for a node, or has ended. */
   readonly onStatus?: ((status: Status) => unknown) | undefined
-  /** Called once, after the last event from the past is processed and before the first new one is handed out. */
+  /**
+   * Called once, when all replayed (historical) events have been processed, and before the first live event is
+   * delivered.
+   */
   readonly onCaughtUp?: (() => unknown) | undefined
   /**
    * Receives the error that ends the subscription. It also receives errors thrown by the handler or the store, which do
@@ -57,17 +61,18 @@ export type Handler<Events = Event> = (event: Events) => unknown
 export interface Owner {
   step(input: ClientInput): void
   /**
-   * Passes an error to `onError`, or else to the client's `onError`. If `isHandled`, the error is not logged to the
-   * console as a last resort.
+   * Passes an error to the given `onError`, or else to the client's `onError`. If neither exists, the error is logged
+   * to the console, unless `isHandled` is true.
    */
   report(error: CarillonError, onError: SubscribeOptions['onError'], isHandled?: boolean): void
-  /** How long `close` waits for the event that is being processed. */
+  /** How many milliseconds `close` waits for the application to finish processing its current event. */
   readonly closeMs: number
 }
 
 /**
- * The messages and gaps of some channels, in order: `for await (const event of subscription)`. It continues through
- * failures of nodes and new tokens. It ends when it is closed, or with an error that every node would return.
+ * The messages of some channels, in order, with a gap event wherever messages are missing: `for await (const event of
+ * subscription)`. The subscription survives node failures and token renewals. It ends only when it is closed, or on an
+ * error that trying another node cannot fix.
  */
 export class Subscription<Events = Event> implements AsyncIterable<Events>, AsyncDisposable {
   readonly #owner: Owner
@@ -104,8 +109,8 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   }
 
   /**
-   * Resolves once the subscription will miss no new message, or when it is closed. Rejects if it ends with an error
-   * first.
+   * Resolves once the subscription is established, so that it will miss no message published afterwards, or when it is
+   * closed. Rejects if the subscription ends with an error first.
    */
   get ready(): Promise<void> {
     return this.#ready.promise
@@ -199,8 +204,8 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#hasHandler = true
     try {
       for await (const event of this) {
-        // Check again: an event takes a few microtasks to get here, during which another handler may have called
-        // `close`.
+        // Check again whether the subscription is closed: an event takes a few microtasks to get here, during which
+        // another handler may have called `close`.
         if (this.#state === 'closed') break
         try {
           await this.#call(handler, event)
@@ -244,7 +249,8 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#state = 'failed'
     this.#error = status.error
     this.#ready.settle(status.error)
-    // A `for await` loop receives the error as an exception, so it need not also be logged.
+    // Report the error. The last argument suppresses console logging if a `for await` loop will receive the error as an
+    // exception.
     this.#owner.report(status.error, onError, this.#isRead && !this.#hasHandler)
     this.#wake()
     if (!this.#isRead) void this.close()
@@ -308,8 +314,8 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
 }
 
 /**
- * Creates a promise and the function that settles it. An unawaited rejection is ignored, because the error is also
- * reported to `onError`.
+ * Creates a promise and the function that settles it. A rejection that nobody awaits does not count as unhandled,
+ * because callers also report the error to `onError`.
  */
 export const deferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
   let settle = (_error?: unknown): void => {}

@@ -1,5 +1,5 @@
-// Translates a node's options, which are in the user's units, into the limits of its parts, and adds the fixed limits
-// that have no option.
+// Translates a node's options (in seconds and other user-facing units) into the limits that its components use, and
+// adds the fixed limits that have no option.
 import { type JetStreamLimits, jetStreamDefaults } from '../backend/jetstream/nats.js'
 import { type PeerOptions, peerDefaults } from '../backend/mesh/limits.js'
 import { type CoreOptions, coreDefaults } from '../core/options.js'
@@ -9,14 +9,17 @@ import type { Options } from './options.js'
 
 /** Fixed limits of access control. Times are in seconds. */
 export const authDefaults = {
-  /** How long the node waits for trytond, or for the program's `authenticate` function, to check a session. */
+  /**
+   * How long the node waits for the Tryton server (trytond), or for the application's `authenticate` function, to check
+   * a client's session.
+   */
   authTimeout: 5,
   /**
-   * The maximum number of session checks in progress at trytond. One client or one database may use at most half of
-   * them.
+   * The maximum number of concurrent requests to the Tryton server (trytond) to check sessions. One client or one
+   * database may use at most half of them.
    */
   maxSessionChecks: 256,
-  /** Lifetime of a ticket, which replaces a token in a URL. */
+  /** The lifetime of a ticket: a short-lived credential that a client puts in a URL in place of its token. */
   ticketTimeout: 30,
 }
 
@@ -26,8 +29,8 @@ export type AuthLimits = Readonly<typeof authDefaults>
 export const monitorDefaults = {
   checkMs: 1000,
   /**
-   * Uneven load is reported once the skew has exceeded `skewMax` for `skewMs`. Balancing normally evens the load
-   * sooner.
+   * The node warns of uneven load if some node's subscriber count deviates from its fair share by more than the
+   * fraction `skewMax`, for longer than `skewMs`. Automatic balancing normally evens out the load before that.
    */
   skewMax: 0.2,
   skewMs: 60_000,
@@ -57,8 +60,8 @@ export type LimitOverrides = { readonly [Part in keyof Limits]?: Partial<Limits[
 const toMs = (seconds: number): number => Math.round(seconds * 1e6) / 1000
 
 /**
- * Returns the duration of a presence lease. A lease is stored as a message, so it cannot last longer than the retention
- * time.
+ * Returns how long a presence lease (the record that a user is in a room) stays valid. A lease is stored as a message,
+ * so it cannot last longer than the retention time.
  */
 const presenceTimeoutMsOf = (options: Options): number =>
   toMs(Math.min(options.presenceTimeout, options.retentionSeconds))
@@ -127,7 +130,7 @@ const httpLimitsFor = (options: Options): HttpOptions => ({
   standardSockets: options.standardSockets,
 })
 
-/** The room in a frame between nodes for everything other than message data, in bytes. */
+/** The bytes that a frame between nodes may need in addition to its message data. */
 const frameSlack = 2 ** 20
 
 /**

@@ -24,8 +24,8 @@ export type OptionKind =
   | 'auth'
 
 /**
- * Describes one option of a node: its type, default, valid range and help text. A limit becomes an option only if a
- * guide tells users to change it.
+ * Describes one option of a node: its type, default, valid range and help text. Internal limits become options only if
+ * the documentation tells users to change them.
  */
 export interface Spec {
   readonly kind: OptionKind

@@ -21,7 +21,10 @@ const refuseFile = (file: string, rule: string): never => {
   throw new BusError('bad_option', `${file} ${rule}`)
 }
 
-/** True if the certificate belongs to a certificate authority. Old ones lack the CA flag, but are self-signed. */
+/**
+ * True if the certificate belongs to a certificate authority. Self-signed certificates count, too, because old root
+ * certificates lack the CA flag.
+ */
 const isAuthority = (certificate: X509Certificate): boolean => certificate.ca || certificate.checkIssued(certificate)
 
 const privateKeyIn = (pem: string): KeyObject | undefined => {
@@ -33,8 +36,9 @@ const privateKeyIn = (pem: string): KeyObject | undefined => {
 }
 
 /**
- * Reads the files of `--tls-cert`, `--tls-key` and `--peer-ca`. Throws BusError `bad_option` if one is empty or holds
- * something else. Node.js would accept such files: with an empty CA file, it trusts every CA that the system trusts.
+ * Reads the files of `--tls-cert`, `--tls-key` and `--peer-ca`. Throws BusError `bad_option` if a file is empty or has
+ * the wrong content. This check is needed because Node.js accepts such files: given an empty CA file, it trusts all of
+ * the system's CAs.
  */
 const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Promise<Tls | undefined> => {
   if (tlsCert === '') return undefined
@@ -89,8 +93,8 @@ const refuseRepeatedKeys = (lines: readonly string[], file: string): void => {
 }
 
 /**
- * True if the text is a certificate or key in PEM format. It must not be used as a secret: its first line is the same
- * in every such file.
+ * True if the text is a certificate or key in PEM format. Such a file must not be used as a secrets file, where each
+ * line is a secret: the `-----BEGIN` line would be a secret that everyone knows.
  */
 const isPem = (text: string): boolean => text.trimStart().startsWith('-----BEGIN ')
 
@@ -105,8 +109,8 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   const lines = (await read(file)).split('\n').map((line) => line.trim())
   const found = lines.filter((line) => line !== '')
   if (found.length === 0) refuse(name, file, 'is missing')
-  // Comments are refused: a comment line would be accepted as a guessable secret, and a trailing comment would change
-  // the secret.
+  // Refuse a file with `#` comments. A comment line would be accepted as a guessable secret, and a trailing comment
+  // would become part of the secret.
   if (found.some((line) => /(?:^|\s)#/.test(line)))
     throw new BusError(
       'bad_option',
@@ -122,7 +126,7 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   return found
 }
 
-/** The time limit of a request for the key set, and the minimum time between two requests. */
+/** The timeout of a request for the token issuer's JSON Web Key Set, and the minimum time between two such requests. */
 const keySetLimits = { timeoutMs: 5000, pauseMs: 30_000 }
 
 const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | undefined> => {
@@ -175,8 +179,8 @@ export const readSecrets = async (options: Options, readFile: ReadFile = readTex
 }
 
 /**
- * Reads the secret files again for a reload. Rejects if the node would replace a valid certificate with an expired one,
- * or lose its token keys.
+ * Reads the secret files again for a reload. Rejects if a valid certificate would be replaced by an expired one, or if
+ * the keys that verify tokens cannot be fetched from a new `--jwks-url`.
  */
 export const rereadSecrets = async (options: Options, before: Secrets): Promise<Secrets> => {
   const secrets = await readSecrets(options)
@@ -188,7 +192,8 @@ export const rereadSecrets = async (options: Options, before: Secrets): Promise<
   if (!(jwt instanceof RemoteKeys)) return secrets
   const old = before.jwt instanceof RemoteKeys ? before.jwt : undefined
   jwt.adopt(old?.known)
-  // Fetch from a new key URL now, so that a working source of keys is never replaced by one that fails.
+  // If the JWKS URL is new, fetch its keys now. A failure then aborts the reload, instead of replacing working keys
+  // with none.
   if (!jwt.known && (!old || old.known)) await jwt.fetch()
   return secrets
 }

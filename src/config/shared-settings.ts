@@ -1,28 +1,34 @@
 // The settings that must be equal on all nodes of a cluster, because any node may get any request. Each node sends a
-// digest of each setting to the others (`NodeInfo.settings`), and warns if theirs differ.
+// digest of each setting to the other nodes (`NodeInfo.settings`), and warns if their digests differ from its own.
 import { createHash } from 'node:crypto'
 import type { Secrets } from '../auth/secrets.js'
 import type { Options } from './options.js'
 
-/** The digest of a setting that has no effect on a node. It equals every other digest. */
+/**
+ * The placeholder digest for a setting that has no effect on a node. Comparisons skip it, so it never causes a warning.
+ */
 const irrelevant = 0
 
 /**
- * Sixteen bits reveal a difference in all but one of 65,535 cases, and are far too few to recover a secret from them.
- * Even so, the digests go to other nodes only, and the status never shows them.
+ * Hashes a setting to 16 bits. That is enough to detect a difference in all but one of 65,535 cases, and far too little
+ * to recover a secret. Even so, the digests are sent only to other nodes, and never appear in the status.
  */
 const digest = (value: unknown): number =>
   1 + (createHash('sha256').update(JSON.stringify(value)).digest().readUInt32BE() % 0xffff)
 
-/** Returns the entries of a file, or else of the variable that replaces it. Their order and comments do not matter. */
+/**
+ * Returns the lines of a file or, if there is no file, of the option value `variable`. The lines are sorted and
+ * comments are dropped, so that neither affects the comparison between nodes.
+ */
 const readEntries = ({ files }: Secrets, file: string, variable = ''): readonly string[] => {
   const lines = (files?.get(file) ?? variable).split('\n').map((line) => line.trim())
   return lines.filter((line) => line !== '' && !line.startsWith('#')).sort()
 }
 
 /**
- * Returns the digest of each shared setting by its name, always in the same order. New settings go last, so that nodes
- * of different versions can still compare the others. `checksAccess`: the node serves clients by its options for access.
+ * Returns the digest of each setting that must be equal on all nodes, by name. Nodes compare the digests by position,
+ * so add new settings at the end to stay compatible with older versions. If `checksAccess` is false, this node does not
+ * apply the access-control options, and they are not compared.
  */
 export const digestSettings = (options: Options, secrets: Secrets, checksAccess: boolean): Map<string, number> => {
   const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl } = options
@@ -30,7 +36,8 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
   const jwt = (value: unknown): number => (auth === 'jwt' ? access(value) : irrelevant)
   const apiKeys = secrets.apiKeys.map((line) => line.split(/\s+/).sort()).sort()
   return new Map([
-    // Only the kind of authentication is compared, because each node may use the URL of a different trytond.
+    // Compare only the kind of authentication and not its URL, because each node may use a different Tryton server
+    // (trytond).
     ['--auth', access(auth.split('=')[0])],
     ['the keys that verify tokens', jwt([readEntries(secrets, jwtKeyFile || jwtSecretFile, jwtSecret), jwksUrl])],
     ['--jwt-issuer', jwt(options.jwtIssuer)],
@@ -47,7 +54,10 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
   ])
 }
 
-/** Returns a warning for each group of nodes that differs from `own` in the same settings. */
+/**
+ * Compares this node's setting digests (`own`) with those of other nodes, and returns warnings about the differences.
+ * Nodes that differ in the same settings share one warning.
+ */
 export const compareSettings = (
   own: ReadonlyMap<string, number>,
   others: readonly { readonly name: string; readonly settings?: readonly number[] }[],

@@ -18,7 +18,10 @@ export const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) =
 /** Returns an option's environment variable: `retentionCount` becomes `CARILLON_RETENTION_COUNT`. */
 export const toVariableName = (name: OptionName): string => `CARILLON_${kebab(name).replaceAll('-', '_').toUpperCase()}`
 
-/** True for options that must not be arguments, because every user can read the arguments of a process. */
+/**
+ * True for options that may contain secrets. They must not be passed as command-line arguments, because every user of
+ * the machine can read a process's arguments.
+ */
 export const isPrivate = (name: OptionName): boolean => specOf(name).secret === true || specOf(name).masked === true
 
 /** Converts options to command-line arguments for a child process. Secret options are left out; see `asVariables`. */
@@ -79,8 +82,8 @@ const findLine = (key: string, text: string): string => {
 const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
 
 /**
- * Returns the option that a key of the configuration file names, or throws an error that begins with `place`, the file
- * and line.
+ * Returns the option that a key of the configuration file names. Throws if the key is unknown or names a secret.
+ * `place` is the file and line for the error message.
  */
 const findOption = (key: string, place: string): OptionName => {
   const name = byKey.get(key)
@@ -89,7 +92,7 @@ const findOption = (key: string, place: string): OptionName => {
   throw badOption(`${place} ${key} does not belong here, where many may read it: use ${key}-file`)
 }
 
-/** Loads the TOML parser only when a TOML file is read, so that other nodes start sooner. */
+/** Loads the TOML parser on first use, so that a node without a TOML file starts sooner. */
 const toml = (): typeof import('smol-toml') => createRequire(import.meta.url)('smol-toml')
 
 /**
@@ -140,8 +143,8 @@ interface Layer {
 }
 
 /**
- * Pairs of options that give the same secret, directly or in a file. A source with higher priority that sets either
- * overrides both.
+ * Pairs of options that supply the same secret, one directly and one as a file. If a source with higher priority (such
+ * as a flag) sets either option of a pair, lower sources are ignored for both.
  */
 const ways: readonly (readonly [OptionName, OptionName])[] = [
   ['secret', 'secretFile'],
@@ -208,8 +211,8 @@ export interface Reload {
 const certificateGroups: readonly (readonly OptionName[])[] = [['tlsCert', 'tlsKey', 'peerCa'], ['jetstreamTlsCa']]
 
 /**
- * Options that protect the node. A reload refuses to turn them off, because the configuration file may have been
- * truncated by accident.
+ * Groups of security options. A reload must not leave all options of a group empty if one was set, because that may
+ * just mean that the configuration file was truncated by accident.
  */
 const protections: readonly (readonly OptionName[])[] = [['secretFile', 'secret'], ['revokedTokens']]
 
@@ -217,7 +220,8 @@ const withoutLogins = (servers: string): string => servers.replace(/[^/,]*@/g, '
 
 /**
  * Compares the old and the new options, and returns which changes a running node can apply. Throws BusError
- * `bad_option` if the resulting mix of old and new options is invalid, or if a protection would be turned off.
+ * `bad_option` if the resulting mix of old and new options is invalid, or if the cluster secret or the list of revoked
+ * tokens would be removed.
  */
 export const planReload = (before: Options, after: Options): Reload => {
   const changed = optionNames.filter((name) => JSON.stringify(before[name]) !== JSON.stringify(after[name]))

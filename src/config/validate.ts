@@ -88,8 +88,8 @@ interface KindRules {
   /** The word that `--help` shows in place of the option's value. */
   readonly placeholder: string
   /**
-   * Converts the text of a flag or environment variable to a value. Invalid text must yield a value that `holds`
-   * rejects.
+   * Converts the text of a flag or environment variable to a value. It does not throw: invalid text must yield a value
+   * that the validator `holds` then rejects.
    */
   parse?(text: string): unknown
   holds(value: unknown, spec: Spec): boolean
@@ -240,8 +240,8 @@ const refuseOpenAccess = (options: Options): void => {
   if (options.auth === 'none' && (options.token !== '' || options.tokenFile !== '')) {
     refuse('tokenFile', 'and token (CARILLON_TOKEN) have no effect without --auth: everyone may publish')
   }
-  // `carillon publish` reads a user's token from the same variable. If a node took that token as an API key, it would
-  // permit everything forever.
+  // Refuse an API key that looks like a JWT. `carillon publish` reads a user's token from the same variable,
+  // CARILLON_TOKEN, and a node that took that token as an API key would grant it full access forever.
   if (/^eyJ[\w-]+\.[\w-]+\.[\w-]+$/.test(options.token))
     refuse('token', "is a user's token, not an API key: unset CARILLON_TOKEN before you start a node")
   if (options.token !== '' && options.tokenFile !== '') refuse('tokenFile', 'and token exclude each other')

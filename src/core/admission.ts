@@ -59,8 +59,8 @@ export class PendingPublish {
   }
 
   /**
-   * Records the commit of the `index`-th new message. `first` is set if it has turned out to be a duplicate, and
-   * describes the original.
+   * Records that the `index`-th new message of this publish was committed. If the message turned out to be a duplicate,
+   * `first` describes the original message.
    */
   confirm(index: number, entry: Entry, first: Repeat | undefined): void {
     const message = this.fresh[index] ?? 0
@@ -166,19 +166,21 @@ const outOfOrder = overloaded(
 )
 
 /**
- * Limits for a request that arrives before the previous request of its producer is stored: how long it waits, and how
- * many such requests may wait.
+ * Limits for "early" requests, which arrive before the same producer's previous request is stored: how long each may
+ * wait, how many may wait, and which share of `unacknowledgedBytes` they may take.
  */
 export const earlyLimits = { waitMs: 1000, count: 256, bytesShare: 0.125 }
 
 /** Refuses a publish, queues it until the log is open, or appends it. */
 export class Publishing {
   readonly queue: RequestQueue
-  /** Requests that have overtaken the previous request of their producer, and wait until that one is stored. */
+  /**
+   * Publish requests that arrived before the same producer's previous request was stored. They wait here until it is.
+   */
   readonly #early = new RequestQueue(earlyLimits.waitMs)
   /**
-   * The node's count of committed records when the early requests were last checked. They need no new check until it
-   * changes.
+   * The number of records that this node had committed when the requests in `#early` were last checked. Only a new
+   * commit can unblock those requests, so they are not checked again until the number changes.
    */
   #checkedAt = 0
   readonly #context: PublishingContext
@@ -250,8 +252,8 @@ export class Publishing {
     const room = max - this.#context.unconfirmedBytes()
     if (bytes > room || (room < max * reserve.share && bytes > max * reserve.smallShare))
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
-    // Presence leases and lists skip the check for channels: they were admitted when their users joined, and a refusal
-    // would hit every user in the batch.
+    // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked
+    // when each user joined the room, and a refusal here would affect every user in the batch.
     const [{ database = '', channel = '' } = {}] = messages
     if (isLeaseDatabase(database) || isPresenceName(channel)) return undefined
     return channels.reserve(database, messages, undefined, results.nowMs)
@@ -272,8 +274,8 @@ export class Publishing {
   }
 
   /**
-   * Ends the requests that have waited too long, and resumes those whose predecessor is now stored. Returns true if it
-   * resumed any.
+   * Fails the publishes that have waited too long, and resumes those that were waiting for their producer's previous
+   * request, if that request is now stored. Returns true if any publish was resumed.
    */
   expire(nowMs: number): boolean {
     const { log, results } = this.#context
@@ -295,10 +297,14 @@ interface QueuedRequest {
 
 /** Requests that wait until the log can take them, in order of arrival, each with a time limit. */
 class RequestQueue {
-  /** A poll is stored under its subscriber, so that the subscriber can cancel it. A publish is its own key. */
+  /**
+   * The queued requests. The key of a poll is its subscriber, so that a disconnect can find and remove the poll. The
+   * key of a publish is the request object itself.
+   */
   readonly #requests = new Map<Subscriber | Publish, QueuedRequest>()
-  /** The number of queued publishes. `bytes` is the size of their messages. */
+  /** The number of queued publishes. */
   publishes = 0
+  /** The total size of the messages in the queued publishes. */
   bytes = 0
 
   constructor(readonly timeoutMs: number) {}

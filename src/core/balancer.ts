@@ -1,9 +1,9 @@
-// The one rule that evens out subscribers, between the nodes of a cluster and between the workers of a node.
+// The algorithm that spreads subscribers evenly over the nodes of a cluster, and over the workers of a node.
 //
-// A cursor lets a client continue at any node, so a node with more than its share simply ends some connections. It
-// cannot choose where those clients go: a proxy or the client library decides. So it moves them in rounds, and checks
-// after each round that the emptier nodes have gained. If they have not, the clients are coming straight back, and the
-// node backs off. `node/monitor.ts` and `node/workers.ts` call the rule once a second.
+// A client can resume at any node, so an overloaded node "moves" subscribers simply by closing their connections. It
+// cannot choose where they reconnect: a proxy or the client library decides. So it moves them in rounds, and checks
+// after each round that the less loaded nodes have gained subscribers. If they have not, the clients are coming
+// straight back, and the node backs off. `node/monitor.ts` and `node/workers.ts` run the algorithm once a second.
 
 /** The load of a node, or of a worker. */
 export interface Load {
@@ -23,21 +23,27 @@ export const balancerLimits = {
    */
   startSkew: 0.1,
   stopSkew: 0.05,
-  /** A node that differs from its share by no more than this many subscribers counts as even. */
+  /** A node counts as balanced if its number of subscribers differs from its fair share by no more than this. */
   slack: 3,
   /**
-   * How long a skew must last before a node acts on it, because the counts of different nodes are up to a few seconds
-   * apart.
+   * How long an imbalance must last before a node acts on it. The subscriber counts that other nodes report can be a
+   * few seconds old, so a short imbalance may not be real.
    */
   settleMs: 4000,
-  /** The wait after a node has joined or left. In a rolling restart, the next node is about to send its clients away. */
+  /**
+   * How long balancing pauses after a node has joined or left. In a rolling restart, the next node is about to
+   * disconnect its clients, which changes the load again.
+   */
   afterChangeMs: 10_000,
   /**
    * The length of one round of moves: long enough for most clients to reconnect, and for their new nodes to report
    * them.
    */
   roundMs: 6000,
-  /** The part of its subscribers that a node may move in one round. It triples after a round that has helped. */
+  /**
+   * The fraction of its subscribers that a node may move in one round: the initial value and its bounds. The fraction
+   * triples after a round that has reduced the imbalance.
+   */
   part: { first: 0.15, min: 0.005, max: 0.4 },
   /** How long a node pauses after a round that has not reduced the skew. The pause triples with each such round. */
   pauseMs: { first: 10_000, max: 300_000 },
@@ -47,9 +53,9 @@ export const balancerLimits = {
    */
   movesPerSecond: 200,
   /**
-   * A node moves at most `shares` times its fair number of subscribers, and regains half of the used allowance every
-   * `halfLifeMs`. Otherwise an attacker who carries many connections from node to node could keep all other clients
-   * moving.
+   * A long-term cap on moves: a node may move at most `shares` times its fair number of subscribers, and its count of
+   * past moves halves every `halfLifeMs`. Without the cap, an attacker could shift many connections from node to node,
+   * and so force other clients to reconnect endlessly.
    */
   allowance: { shares: 4, halfLifeMs: 600_000 },
   /** After the load has been even for this long, a node resets its back-off. */
@@ -58,7 +64,7 @@ export const balancerLimits = {
 
 const countAll = (loads: readonly Load[]): number => loads.reduce((sum, { subscribers }) => sum + subscribers, 0)
 
-/** Returns the fair number of subscribers for one of the loads. */
+/** Returns how many subscribers the given node would have if `total` were divided among `loads` by weight. */
 const shareOf = ({ weight }: Load, loads: readonly Load[], total = countAll(loads)): number =>
   (total * weight) / loads.reduce((sum, load) => sum + load.weight, 0)
 
@@ -75,7 +81,8 @@ export const measureSkew = (loads: readonly Load[]): number =>
  * not counting their part of any growth in the total.
  */
 const measureGain = (before: readonly Load[], loads: readonly Load[]): number => {
-  // Clients that are still reconnecting lower the total. That alone must not look like a gain.
+  // Treat a drop in the total as zero growth. The total drops while moved clients are still reconnecting, and
+  // subtracting a negative growth would look like a gain.
   const growth = Math.max(0, countAll(loads) - countAll(before))
   const emptier = before.filter((load) => load.subscribers < shareOf(load, before))
   const now = loads.filter(({ id }) => emptier.some((load) => load.id === id))
@@ -102,8 +109,8 @@ export class Balancer {
   #pauseMs = 0
   #pausedUntilMs = 0
   /**
-   * The moves that count against this node's allowance. They decay with time, and are reset when a node joins or
-   * leaves.
+   * The number of subscribers that this node has recently moved, which `balancerLimits.allowance` caps. It decays over
+   * time, and is reset when a node joins or leaves.
    */
   #spent = 0
 
@@ -123,8 +130,8 @@ export class Balancer {
     if (this.#spent >= allowance.shares * shareOf(own, loads)) return 0
     this.#round ??= { endMs: nowMs + roundMs, loads, budget: Math.ceil(own.subscribers * this.#part), moved: 0 }
     const { budget, moved } = this.#round
-    // Move at most a third of the excess, because the clients that were moved in the last seconds are not counted
-    // elsewhere yet.
+    // Move at most a third of the excess per second. Clients that were moved in the last few seconds do not appear in
+    // the other nodes' counts yet, so the excess is only an estimate.
     const count = Math.ceil(
       Math.min(excess / 3, (budget * 1000) / roundMs, budget - moved, movesPerSecond * own.weight),
     )
@@ -149,8 +156,8 @@ export class Balancer {
   #judge({ loads: before, moved }: Round, loads: readonly Load[], nowMs: number): void {
     const { part, pauseMs } = balancerLimits
     this.#round = undefined
-    // A round robin sends one in N moved clients to an emptier node. A quarter of that counts as success, since some
-    // are still reconnecting.
+    // Count the round as a success if the underloaded nodes have gained at least 1/(4N) of the moved clients, for N
+    // nodes. A round-robin proxy would give such a node 1/N, but some clients are still reconnecting.
     if (measureGain(before, loads) >= moved / (4 * loads.length)) this.#part = Math.min(part.max, this.#part * 3)
     else {
       this.#part = Math.max(part.min, this.#part / 5)

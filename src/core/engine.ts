@@ -51,8 +51,8 @@ export interface ReplicatedLog {
   /** The messages that this node keeps. The mesh has one store, JetStream one for each database. */
   readonly stores: readonly MessageStore[]
   /**
-   * The stores that the current step may have changed. Only a log with many stores sets this, and its `nextMs` must
-   * then include the deadlines of all subscribers.
+   * The message stores that the current step may have changed, so that the engine can skip the others. Only a log with
+   * many stores provides this. The engine then relies on `nextMs` to cover the timeouts of all subscribers too.
    */
   readonly touchedStores?: readonly MessageStore[]
   /** True while the node stops. The engine then refuses all requests. */
@@ -68,21 +68,21 @@ export interface ReplicatedLog {
   /** When the log next needs a call of `tick`, on the monotonic clock. */
   readonly nextMs: number
   /**
-   * Set only on the announcer, the one node that publishes the member lists of rooms. The value changes with each new
-   * view.
+   * Defined only if this node is the announcer, the one node that publishes the member lists of presence rooms. The
+   * value changes whenever the cluster's membership does.
    */
   readonly announcerTerm: string | undefined
   /**
-   * True if this node publishes the member lists of this database. Only JetStream has this, where each database has its
-   * own announcer.
+   * True if this node is the one that publishes the presence member lists of this database. Only the JetStream log
+   * implements this, because there a node is chosen separately for each database.
    */
   announces?(database: string): boolean
   /**
-   * Returns the message store of a database, if this node has it open. With `open`, the node starts reading the
-   * database, and charges that to `payer`.
+   * Returns the message store of a database, or undefined if the database is not open at this node. If `open` is true,
+   * the database is opened when necessary, at the expense of the account `payer`.
    */
   storeOf(database: string, open?: boolean, payer?: string): MessageStore | undefined
-  /** Starts a step. */
+  /** Called at the start of every engine step, with the current time. */
   begin(now: Now): void
   publish(publish: Publish): void
   poll(poll: Poll): void
@@ -91,7 +91,10 @@ export interface ReplicatedLog {
   refreshCursors(subscribers: readonly Subscriber[]): void
   receive(input: LogInput): void
   tick(): void
-  /** Ends the requests that are waiting for something other than a message, because the node is stopping. */
+  /**
+   * Called when the node begins to stop. Ends the queued requests, such as those that wait for the log to become
+   * available. The engine itself ends the polls that wait for a message.
+   */
   drain(): void
   /** Answers all pending publishes, and tells the other nodes that this node is leaving the cluster. */
   leave(): void
@@ -105,7 +108,7 @@ export interface ReplicatedLog {
   audit(): readonly string[]
 }
 
-/** The shared empty list of effects, which saves an allocation in steps without effects. It must never be modified. */
+/** A shared empty list that steps without effects return, which saves an allocation. It must never be modified. */
 const nothing: Effect[] = []
 
 /**
@@ -165,7 +168,9 @@ export class Engine {
     return this.#log.stores.reduce((sum, { subscribers }) => sum + subscribers.waiting, 0)
   }
 
-  /** How much work the last step did for subscribers, in the units of `Results.work`. */
+  /**
+   * How much work the last step did for subscribers, counted in records skipped and names compared. See `Results.work`.
+   */
   get work(): number {
     return this.#results.work
   }
@@ -184,9 +189,11 @@ export class Engine {
   }
 
   /**
-   * Processes one input and returns its effects. Errors of clients and peers are answered or refused, and a bug that
-   * one request or message triggers is contained (see `Results.contain`). Any other bug throws or reports
-   * `invariant_broken`; the state may then be inconsistent, so the engine must take no further step.
+   * Processes one input, and returns the effects that the caller must carry out.
+   *
+   * Invalid input from a client or peer does not throw, and neither does a bug that affects only one request or message
+   * (see `Results.contain`). Any other bug throws or reports `invariant_broken`. The state may then be inconsistent, so
+   * `step` must not be called again.
    */
   step(input: Input, now: Now): readonly Effect[] {
     this.#effects = nothing
@@ -243,8 +250,8 @@ export class Engine {
   }
 
   /**
-   * Charges the publisher's memory budget at this node, even if it is an observer, and then passes the publish to the
-   * log, which never learns who pays.
+   * Checks a publish against the publisher's memory budget, and passes it to the log. The budget is charged here, at
+   * the node that the client is connected to, because the log does not know which account published a message.
    */
   #publish(publish: Publish): void {
     const refusal = this.#log.draining ? stopping : this.#admit(publish)
@@ -254,8 +261,8 @@ export class Engine {
   }
 
   /**
-   * Checks a publish against the quotas and reserves its channels. For a presence state, the publisher is also charged
-   * for the copy that the announcer will make.
+   * Checks a publish against the quotas, and reserves memory for its channels. An update of a user's presence state
+   * also reserves a second channel, to which the cluster will later copy that state.
    */
   #admit({ messages, payer }: Publish): Refusal | undefined {
     const database = messages[0]?.database ?? ''
@@ -267,8 +274,8 @@ export class Engine {
   }
 
   /**
-   * Refuses presence leases and states that an observer has forwarded, if this node has just woken from a long pause.
-   * They may be outdated, and would bring back a member that has left.
+   * If this node has just woken from a long pause, refuses presence messages that an observer has forwarded, and
+   * returns true. Such messages may be outdated, and could put a user who has left back into a room.
    */
   #refusesForward(input: LogInput): boolean {
     if (input.type !== 'received' || input.message.type !== 'forward') return false
@@ -320,8 +327,8 @@ export class Engine {
 
   #publishPresence(nowMs: number): void {
     this.#leases.check(nowMs, this.#ownPublishes)
-    // Do not publish member lists just after a long pause. Another node has probably taken over, and this node's lists
-    // would bring back members that have left.
+    // Do not publish presence member lists just after this process was paused for long. Another node has probably taken
+    // over that job, and this node's outdated lists would show users who have left.
     const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.announcerTerm
     this.#rooms.announce(term, nowMs, this.#ownPublishes)
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)

@@ -146,7 +146,10 @@ export class BusError extends Error {
   }
 }
 
-/** Added to the errors of shared limits, to explain why a client can be refused before the whole limit is used. */
+/**
+ * A hint that is appended to the error text when a node-wide limit is hit. It explains why a client can be refused
+ * before the whole limit is used.
+ */
 export const shareHint = 'each database and each subject has a share of this limit'
 
 /**

@@ -13,8 +13,8 @@ export interface StreamBatch {
   /** Identifies the publish. It stays the same when the request is repeated. */
   readonly token: string
   /**
-   * The sequence number of the last stream message that the sender had read. The sender had checked idempotency keys up
-   * to there.
+   * The sequence number of the last stream message that the publishing node had read. That node has checked the batch's
+   * idempotency keys against all messages up to this number.
    */
   readonly seen: number
   readonly messages: readonly OwnedMessage[]
@@ -38,7 +38,10 @@ export interface Delivery extends StreamMessage {
   readonly delivery: number
 }
 
-/** Where a read begins: at a sequence number, or at the first message since a time of the servers' clock. */
+/**
+ * Where a read begins: at a sequence number, or at the first message stored since `sinceMs`, by the clock of the NATS
+ * servers.
+ */
 export type StreamStart = number | { readonly sinceMs: number }
 
 /** The part of a stream that a subscriber wants next. */
@@ -48,13 +51,16 @@ export interface PageRange {
   readonly until: number
   /** If present, the page may leave out stream messages that are on none of these channels. */
   readonly channels: readonly string[] | undefined
-  /** If present, a hint for the maximum size of the page, because this many bytes may already fill the answer. */
+  /**
+   * An optional hint that the page need not be larger than this, because the subscriber's response has no room for
+   * more.
+   */
   readonly bytes?: number | undefined
 }
 
 /**
- * The first part of a requested range. The stream has all messages from `start` to `end`, and has deleted those of the
- * range before `start`.
+ * One page of a requested range of stream messages, covering the sequence numbers from `start` to `end`. If `start` is
+ * later than requested, the stream has deleted the messages before it.
  */
 export interface StreamPage {
   readonly start: number
@@ -80,7 +86,7 @@ export interface StreamDescription {
   readonly duplicateMs: number
 }
 
-/** What a node announces to the others on the same log. */
+/** What a node broadcasts about itself to the other nodes that use the same JetStream log. */
 export interface Announcement {
   readonly id: NodeId
   readonly name: string
@@ -94,13 +100,22 @@ export interface Announcement {
 /** A database that a node has open. */
 export interface OpenDatabase {
   readonly name: string
-  /** True if the database's stream exists. This wakes the nodes whose subscribers are waiting for the first publish. */
+  /**
+   * True if the database's stream exists. The first publish creates the stream, and this flag tells other nodes that
+   * they can start reading it.
+   */
   readonly hasStream: boolean
-  /** True if the node knows the current leases, so that it could publish the lists of presence. */
+  /**
+   * True if the node has read the database's current presence leases (the records of who is in which room), and so is
+   * able to publish the rooms' member lists.
+   */
   readonly knowsLeases: boolean
 }
 
-/** Requests of the core to JetStream. Each is answered by one event, named in its comment. `close` and `announce` have none. */
+/**
+ * Requests from the core to JetStream. The comment on each request names the events that answer it. `close` and
+ * `announce` get no answer.
+ */
 export type LogRequest =
   /**
    * Looks up the database's stream, and creates a missing one only if `creates` is set. Answered by `opened` or
@@ -116,7 +131,7 @@ export type LogRequest =
   | {
       readonly type: 'read'
       readonly database: string
-      /** A number that identifies this reading, so that late events of earlier readings can be ignored. */
+      /** Identifies this `read` request, so that late events from earlier `read` requests can be ignored. */
       readonly epoch: number
       readonly from: StreamStart
     }
@@ -144,8 +159,8 @@ export type DatabaseEvent = { readonly database: string } /** `stream` is undefi
   | { readonly type: 'opened'; readonly stream: StreamDescription | undefined }
   | { readonly type: 'open_failed'; readonly reason: string }
   /**
-   * A reading has begun at `from`, or at the next message that exists. `pending` messages were already stored at that
-   * moment.
+   * Answers a `read` request: delivery starts at sequence number `from`, or at the next message that exists. `pending`
+   * is the number of messages that were already waiting to be delivered.
    */
   | {
       readonly type: 'reading'
@@ -178,18 +193,19 @@ export type DatabaseEvent = { readonly database: string } /** `stream` is undefi
   | { readonly type: 'fetch_failed'; readonly fetch: number; readonly reason: string }
 )
 
-// A NATS replica may serve a consumer before it has all messages. See
+// A NATS replica may serve a consumer before the replica has received all messages of the stream. See
 // `findings/nats-consumer-misses-confirmed-messages.sh`.
 
 /**
- * Returns the highest sequence number that the stream may have deleted. A later message that does not arrive
- * immediately is merely delayed.
+ * Returns the highest sequence number that the stream may have deleted. If a message with a higher number has not
+ * arrived, it is delayed and not lost.
  */
 export const deletedUpTo = ({ first, last, messages }: StreamDescription): number =>
   messages > last - first ? first - 1 : last
 
 /**
- * Returns the first stream message that the publishing node had not read when it checked this message's idempotency
- * key. The messages from there up to this one may carry the same key. Equals `seq` if there are none.
+ * Returns the sequence number of the first stream message that the publishing node had not yet read when it checked
+ * this message for duplicates. Any message from that number up to this message may have the same idempotency key. If
+ * the node had read everything, the result is this message's own `seq`.
  */
 export const unseenFrom = ({ seq, batch }: StreamMessage): number => (batch ? batch.seen + 1 : seq)

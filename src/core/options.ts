@@ -11,31 +11,31 @@ export const coreDefaults = {
   /** Base URL for clients. */
   url: 'http://127.0.0.1:7400',
   /**
-   * An observer that lags behind the members by more than this refuses clients. So does a database that lags behind its
-   * JetStream stream.
+   * An observer (a node that only copies messages) refuses clients while it lags behind the cluster by more than this.
+   * On JetStream, the same limit applies to a node's lag behind a database's stream.
    */
   observerLagMs: 10_000,
   /**
-   * True if the node has no other node to join, and so is ready immediately. Otherwise it waits up to `bootstrapMs` for
-   * a ready node before it founds a cluster.
+   * True if no other nodes are configured, so that this node starts a new cluster immediately. If false, it first waits
+   * up to `bootstrapMs` to find an existing cluster.
    */
   founder: true,
-  /** The minimum number of members in a view. A node that reaches fewer serves no clients. */
+  /** The minimum size of the cluster. A node that can reach fewer members than this serves no clients. */
   minMembers: 1,
   bootstrapMs: 2000,
   heartbeatMs: 250,
   /** A peer that has been silent for this long is suspected to have failed. */
   suspectMs: 3000,
   /**
-   * A node that has been silent for this long is forgotten. Until then, it may merely be cut off, and still be serving
-   * clients.
+   * A node that has been silent for this long is forgotten. Until then, the cluster assumes that the node may be
+   * running behind a network partition, and still serving clients.
    */
   goneMs: 86_400_000,
   /** How long the status shows a node that has stopped cleanly. */
   leftMs: 180_000,
   /**
-   * After an acknowledgement, how long new records wait for further ones, so that they share a frame. A record on an
-   * idle node is sent without delay.
+   * After the peers have acknowledged a frame, how long this node collects new records before it sends the next frame.
+   * An idle node sends a new record without this delay.
    */
   coalesceMs: 1.5,
   /** The longest time that new records are held back while earlier ones are still unacknowledged. */
@@ -46,8 +46,8 @@ export const coreDefaults = {
   /** How far the wall clocks of nodes may differ before it is reported. */
   clockToleranceMs: 30_000,
   /**
-   * How long a view change waits for an answer from a new or dead node. A member that is known to be alive gets
-   * `suspectMs`.
+   * How long a membership change waits for an answer from a node that is new or believed dead. For a member that is
+   * known to be alive, it waits `suspectMs` instead.
    */
   proposeMs: 1000,
   publishTimeoutMs: 10_000,
@@ -60,7 +60,10 @@ export const coreDefaults = {
    * Publishes are refused while more than this many bytes of messages wait for acknowledgement by the other members.
    */
   unacknowledgedBytes: 64 * 2 ** 20,
-  /** The maximum number of publishes that may wait while the node has no view, or the view is changing. */
+  /**
+   * The maximum number of publishes that may be queued while the node is joining the cluster, or while the cluster's
+   * membership is changing.
+   */
   queueMax: 10_000,
   /** The heap memory that channels, polls and streams may use before new ones are refused. 0 means no limit. */
   memoryBytes: 0,
@@ -69,16 +72,18 @@ export const coreDefaults = {
   subscriptionsMax: 10_000_000,
   channelsMax: 1_000_000,
   /**
-   * The percentage of a shared limit that one database may use, measured against what the other databases leave free.
+   * The percentage of a node-wide limit that one database may use. It applies to what remains of the limit after
+   * subtracting the usage of all other databases.
    */
   databaseShare: 90,
-  /** The percentage of a database's room for polls and streams that one token subject may use. */
+  /** The percentage of a database's quota of polls and streams that one user (the subject of a token) may use. */
   subjectShare: 90,
   keysMax: 1_000_000,
   membersMax: 64,
   cursorOriginsMax: 256,
-  /** Maximum size of the messages in one answer, and in one frame between nodes. One message always fits. */
+  /** The maximum total size of the messages in one response to a subscriber. A single larger message is still sent. */
   answerBytes: 2 ** 18,
+  /** The maximum total size of the messages in one frame between nodes. A single larger message is still sent. */
   frameBytes: 256 * 1024,
   /** The maximum number of messages in one batch to a stream. Further messages follow immediately in the next batch. */
   streamBatchMax: 1000,
@@ -88,8 +93,8 @@ export const coreDefaults = {
    */
   stepWorkMax: 10_000,
   /**
-   * If a subscriber's patterns match more channels than this, it reads by scanning the log, which is then faster than
-   * merging the channels' rings.
+   * If a subscriber's patterns match more channels than this, its messages are found by scanning the whole log. That is
+   * then faster than merging the message lists of all matching channels.
    */
   patternChannelsMax: 256,
   /** The maximum number of channels from which one request with `from=last` may take messages. */

@@ -8,8 +8,8 @@ import type { NodeId } from './log/node-id.js'
 import type { BorrowedRecord, LogEnd, OwnedMessage, Record, ReplicatedRecord } from './log/record.js'
 
 /**
- * Identifies a view. A higher ballot is newer, and equal ballots are ordered by their proposer. A node starts alone, in
- * the view with ballot 0 and its own id.
+ * Identifies a view, which is an agreed list of the cluster's members. Views are ordered by `ballot`, and then by
+ * `proposer`. A node starts in a view of its own, with ballot 0 and itself as the proposer.
  */
 export interface ViewId {
   readonly ballot: number
@@ -36,23 +36,30 @@ export interface ClockTimes {
   readonly clusterMs: number
 }
 
-/** One incarnation of a node: a restart keeps the name and changes the id. */
+/** The id and name of one run of a node. A restart keeps the name and changes the id. */
 export type NamedNode = Pick<KnownMember, 'id' | 'name'>
 
 /**
- * The nodes that have a vote under `--min-members`: the latest incarnation of every node that was admitted to a view
- * and has not left or been removed. A node adopts the roster of a view as soon as it holds that view's messages.
+ * The nodes that may vote on membership changes when `--min-members` is set: the latest run of every node that was
+ * admitted to the cluster, and has neither left nor been removed. Each view has a roster, which a node adopts as soon
+ * as it holds all messages that the view starts with.
  */
 export interface Roster {
-  /** The proposer of the cluster's first view. Clusters that were founded separately have different founders. */
+  /** The node that proposed the cluster's first membership. It tells apart clusters that were started separately. */
   readonly founder: NodeId
-  /** Empty at a node that has just started, and without `--min-members`. */
+  /** The voting nodes. The list is empty at a node that has just started, and if `--min-members` is not set. */
   readonly nodes: readonly NamedNode[]
-  /** True if acknowledged messages may be lost, and no view has been installed yet that reports the gap. */
+  /**
+   * True if acknowledged messages may have been lost, and subscribers have not been told yet. They are told with a gap
+   * event when the next view is installed.
+   */
   readonly hasLoss: boolean
 }
 
-/** What a node tells the others for operators and for load balancing. The core only passes it on, except `removed`. */
+/**
+ * Figures that a node shares with the other nodes, for status pages and load balancing. The core only passes them on,
+ * and reads no field except `removed`.
+ */
 export interface NodeInfo {
   readonly version: string
   readonly uptimeSeconds: number
@@ -81,7 +88,10 @@ export interface MemberState extends KnownMember {
   readonly members: readonly NodeId[]
   /** The nodes from which this node has received a message on a direct link within the suspect timeout. */
   readonly hears: readonly NodeId[]
-  /** How far this node holds the log of each origin, including records that it has fetched for a view change. */
+  /**
+   * For each origin (a node that has accepted messages), the last sequence number that this node holds. It includes
+   * records that were fetched for a view change and are not in the log yet.
+   */
   readonly have: readonly LogEnd[]
   readonly roster: Roster
   readonly info: NodeInfo
@@ -90,7 +100,10 @@ export interface MemberState extends KnownMember {
   readonly clocks: ClockTimes
 }
 
-/** An eviction mark: `channel` has evicted all messages of one origin up to `seq`. A cursor below it receives a gap. */
+/**
+ * A low-water mark: `channel` has evicted its messages from one origin node up to sequence number `seq`. A subscriber
+ * whose cursor is below the mark is told that it has missed messages.
+ */
 export interface Floor {
   readonly database: string
   readonly channel: string
@@ -107,8 +120,8 @@ export interface Heartbeat {
 }
 
 /**
- * The sender's new records, starting at sequence number `first`. `row` confirms how far the sender holds the log of
- * each member of the view.
+ * Carries the sender's new records, starting at sequence number `first`. `row` is the acknowledgement: for each member
+ * of the view, the last sequence number that the sender holds of that member's log.
  */
 export interface RecordBatch {
   readonly type: 'batch'
@@ -119,8 +132,8 @@ export interface RecordBatch {
 }
 
 /**
- * View change, step 1: the proposer asks these members to stop accepting messages and to report what they hold. The ids
- * ascend.
+ * View change, step 1: the proposer asks the nodes in `members` (sorted by id) to stop accepting publishes, and to
+ * report which records they hold.
  */
 export interface Propose {
   readonly type: 'propose'
@@ -129,8 +142,8 @@ export interface Propose {
 }
 
 /**
- * Rejects a proposal. If `ballot` is higher than the proposal's, the sender has promised that one. Otherwise it does
- * not want this view now.
+ * Rejects a proposed view. If `ballot` is higher than the proposal's, the sender has already promised to join a view
+ * with that higher ballot. Otherwise the sender is not willing to join the proposed view at present.
  */
 export interface Nack {
   readonly type: 'nack'
@@ -139,8 +152,8 @@ export interface Nack {
 }
 
 /**
- * View change, step 2: a member reports how far it holds each log, its Lamport time, and the dead origins that it could
- * forget.
+ * View change, step 2: a member replies to the proposer with how much of each node's log it holds, its Lamport time,
+ * and which dead nodes' logs it is ready to discard.
  */
 export interface State {
   readonly type: 'state'
@@ -153,25 +166,29 @@ export interface State {
   readonly time: number
   readonly ready: boolean
   /**
-   * The dead origins that the sender could forget. Here the number is the Lamport time of each origin's last record.
+   * The dead nodes whose logs the sender is ready to discard. Each is paired with the Lamport time of its last record,
+   * not with a sequence number.
    */
   readonly expired: readonly LogEnd[]
-  /** The latest Lamport time of any origin that the sender has forgotten. */
+  /** The Lamport time of the newest record in any dead node's log that the sender has discarded. */
   readonly horizon: number
   /**
-   * The origins that the sender has forgotten, each with its last sequence number. Some of them may have returned
-   * since.
+   * The nodes whose logs the sender has discarded, each with its last sequence number. A node that was only cut off may
+   * have returned since.
    */
   readonly forgotten: readonly LogEnd[]
-  /** The last view whose target the sender has held. `closed` and `roster` are those of that view. */
+  /**
+   * The last view for which the sender held all required records (the view's `target`). The fields `closed` and
+   * `roster` belong to that view.
+   */
   readonly accepted: ViewId
   readonly closed: readonly ClosedLog[]
   readonly roster: Roster
 }
 
 /**
- * Records that the majority has gone on without the records of `origin` after `seq`. No member of `view`, or of an
- * earlier view, can have committed them.
+ * Says that a majority of the cluster has continued without the records of node `origin` that come after `seq`. No
+ * member of `view`, or of an earlier view, can have committed those records.
  */
 export interface ClosedLog {
   readonly origin: NodeId
@@ -180,15 +197,15 @@ export interface ClosedLog {
 }
 
 /**
- * View change, step 3: the proposer announces what every member must hold before the view begins, and where to fetch
- * it.
+ * View change, step 3: the proposer announces which records every member must hold before the view begins (`target`),
+ * and from which members to fetch them.
  */
 export interface Sync {
   readonly type: 'sync'
   readonly id: ViewId
   readonly members: readonly NodeId[]
   readonly target: readonly LogEnd[]
-  /** For each log in `target`, a member that holds it up to the target. */
+  /** For each log in `target`, a member that holds all required records of that log. */
   readonly holders: readonly NodeId[]
   /**
    * For each log in `target`, the highest sequence number that any member has committed. `deciders` names those
@@ -200,29 +217,38 @@ export interface Sync {
   readonly views: readonly ViewId[]
   readonly time: number
   readonly ready: boolean
-  /** The dead origins that all members forget with this view, each with its last sequence number. */
+  /** The dead nodes whose logs all members discard when this view begins, each with its last sequence number. */
   readonly forget: readonly LogEnd[]
-  /** The latest Lamport time of any forgotten origin. Older cursors may have missed messages that no node remembers. */
+  /**
+   * The Lamport time of the newest record in any discarded log. A cursor older than this may have missed messages of
+   * which no node has any trace.
+   */
   readonly horizon: number
   /**
-   * Origins in the target that some member had already forgotten, each with the last forgotten number. All members
-   * forget that part.
+   * The nodes in `target` whose logs some member had already discarded, each with the last discarded sequence number.
+   * All members discard those logs up to that number.
    */
   readonly returned: readonly LogEnd[]
-  /** Where the logs of dead origins end. Joining nodes need this, because they have not seen the earlier views. */
+  /**
+   * The last sequence number of each dead node's log. Joining nodes need these, because they did not see the view
+   * changes that fixed them.
+   */
   readonly ends: readonly DeadEnd[]
-  /** Used only with `--min-members`: records beyond these ends are dropped, unless some member has committed them. */
+  /**
+   * Used only with `--min-members`: the sequence numbers at which a majority has cut off the logs of absent nodes.
+   * Later records in those logs are dropped, unless some member has committed them.
+   */
   readonly closed: readonly ClosedLog[]
   readonly roster: Roster
 }
 
-/** View change, step 4: a member tells the proposer that it holds the whole target. */
+/** View change, step 4: a member tells the proposer that it now holds all records that `Sync.target` requires. */
 export interface Synced {
   readonly type: 'synced'
   readonly id: ViewId
 }
 
-/** View change, step 5: the proposer tells all members that everyone holds the target, and the view begins. */
+/** View change, step 5: the proposer announces that every member holds the required records, so the new view begins. */
 export interface Install {
   readonly type: 'install'
   readonly id: ViewId
@@ -235,8 +261,8 @@ export interface FetchRequest {
 }
 
 /**
- * The records of one origin whose numbers are above `after` and at most `to`. A missing record was evicted, as `floors`
- * or `lost` say.
+ * Answers a `FetchRequest` with the records of one origin whose sequence numbers are above `after` and at most `to`.
+ * Records missing from that range were evicted, and `floors` and `lost` describe the evictions.
  */
 export interface FetchResponse {
   readonly type: 'copies'
@@ -247,9 +273,15 @@ export interface FetchResponse {
   readonly time: number
   readonly records: readonly ReplicatedRecord[]
   readonly floors: readonly Floor[]
-  /** Records up to this sequence number may have been evicted from any channel, without a floor that says so. */
+  /**
+   * Records up to this sequence number may have been evicted from any channel, even from channels that `floors` does
+   * not list.
+   */
   readonly lost: number
-  /** True in the last frame of a response. The sender may have further records, which need a new request. */
+  /**
+   * True in the last frame of a response. The response may not cover the whole requested range, in which case the rest
+   * must be requested again.
+   */
   readonly last: boolean
 }
 
@@ -292,8 +324,8 @@ export type PeerMessage = MemberMessage | ObserverMessage
 export interface Follow {
   readonly type: 'follow'
   /**
-   * Numbers the request. The source repeats it in `Following`, so that the observer can ignore answers to earlier
-   * requests.
+   * A serial number for this request. The reply, `Following`, echoes it, so that the observer can ignore replies to its
+   * earlier `Follow` requests.
    */
   readonly number: number
   readonly have: readonly LogEnd[]
@@ -315,8 +347,8 @@ export interface Pulse {
 }
 
 /**
- * Where the log of a dead origin ends. `after` has the ends of the members' own logs when they had committed all of it.
- * See `Tombstones`.
+ * The last sequence number (`seq`) in the log of a dead node. `after` says how long each member's own log was when that
+ * member had committed all of the dead node's records. See `Tombstones`.
  */
 export interface DeadEnd {
   readonly id: NodeId
@@ -341,19 +373,21 @@ export const knownMember = (id: NodeId, { name, address, url }: Omit<KnownMember
   url,
 })
 
-/** The clocks that a source reports to its observers, in milliseconds since 1970. */
+/** The clock readings that a node sends to the observers that follow it, in milliseconds since 1970. */
 export interface SourceClocks {
   /** The current time of the cluster's clock. */
   readonly clusterMs: number
-  /** When the source's view began, by the earliest clock of all nodes. */
+  /**
+   * When the sender's current view (cluster membership) began, measured by whichever node's clock is furthest behind.
+   */
   readonly viewSinceMs: number
-  /** The latest time that the clock of any node shows. */
+  /** The current time on whichever node's clock is furthest ahead. */
   readonly latestMs: number
 }
 
 /**
- * Sent by a source to end its answer to `Follow`. With the copies before this message, the observer has all that the
- * source has committed.
+ * The last message of the reply to `Follow`. It comes after the records that the observer lacked, so the observer now
+ * has everything that the sender has committed.
  */
 export interface Following {
   readonly type: 'following'
@@ -362,8 +396,8 @@ export interface Following {
   /** The sequence number up to which the source has committed each origin. */
   readonly committed: readonly LogEnd[]
   /**
-   * For each origin in `committed`, the number up to which records may be evicted without a floor. See
-   * `OriginLog.evictedUpTo`.
+   * For each origin in `committed`, the sequence number up to which records may have been evicted without any
+   * per-channel record of the eviction. See `OriginLog.evictedUpTo`.
    */
   readonly lost: readonly number[]
   /** The Lamport time of the latest record that the source has committed. */
@@ -419,15 +453,16 @@ export interface Committed {
   readonly type: 'committed'
   readonly pulse: Pulse
   /**
-   * The member's committed position before the first of these records. Observers compute the same message ids from it.
+   * The sequence number up to which each origin was committed before the first record in `runs`. From it, observers
+   * compute the same message ids as the members.
    */
   readonly before: readonly LogEnd[]
   readonly runs: readonly CommittedRun[]
 }
 
 /**
- * Sent by a source when it stops sending commits. If it is still `ready`, the observer follows it anew, and otherwise
- * it chooses another node.
+ * Tells an observer that the sender has stopped sending it commits. If `ready` is true, the observer sends a new
+ * `Follow` to the same node. Otherwise it chooses another node to follow.
  */
 export interface Unfollowed {
   readonly type: 'unfollowed'

@@ -85,9 +85,9 @@ export class Results {
   }
 
   /**
-   * Logs an exception that one request or message has caused, and fails the requests of these subscribers. Such a bug
-   * must not stop the node: clients fail over and all members apply the same messages, so it would stop every node in
-   * turn.
+   * Logs an exception that one request or message has caused, and fails the requests of these subscribers, instead of
+   * crashing the node. A crash would spread through the cluster, because clients retry at other nodes and all nodes
+   * process the same messages.
    */
   contain(error: unknown, subscribers: readonly Subscriber[] = []): void {
     this.report('request_failed', { error: error instanceof Error ? error.stack : String(error) })
@@ -121,8 +121,8 @@ export class Results {
   }
 
   /**
-   * Creates an answer for subscribers, and counts its gap if it has one. `oldest` is the id of the oldest message that
-   * can still be read.
+   * Creates an answer for subscribers. If `reason` is given, the answer reports a gap (missed messages), which is also
+   * counted for the metrics. `oldest` is the id of the oldest message that can still be read.
    */
   makeAnswer(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Answer {
     if (reason === undefined) return { messages, cursor }

@@ -14,7 +14,7 @@ export interface Status {
   readonly state: 'joining' | 'ready' | 'frozen' | 'draining'
   readonly view: { readonly id: string; readonly members: readonly string[] }
   readonly members: readonly MemberStatus[]
-  /** The peer addresses at which another node answers but refuses this one. */
+  /** The peer addresses at which a node is running but rejects connections from this node, each with the reason. */
   readonly refusals?: readonly DialRefusal[]
   /** Problems with the configuration, each as a sentence that includes the remedy. */
   readonly warnings?: readonly string[]
@@ -84,17 +84,18 @@ export interface StreamStatus {
   readonly state: 'opening' | 'absent' | 'loading' | 'following' | 'lost'
   /** False while the stream is interrupted, as during an election of its leader, and for some seconds after that. */
   readonly steady: boolean
-  /** The stream at its last check: first and last number, messages, bytes, and servers that keep it. */
+  /**
+   * This and the next four fields describe the stream when it was last checked: its first and last sequence numbers,
+   * its size in messages and in bytes, and its number of replicas.
+   */
   readonly first: number
   readonly last: number
   readonly messages: number
   readonly bytes: number
   readonly replicas: number
-  /**
-   * The sequence number of the last message that this node has read from the stream, and how many are known to follow
-   * it.
-   */
+  /** The sequence number of the last message that this node has read from the stream. */
   readonly committed: number
+  /** The number of messages in the stream that this node has not read yet. */
   readonly lag: number
 }
 
@@ -102,7 +103,10 @@ export interface StreamStatus {
 export interface FeedStatus {
   readonly database: string
   readonly state: 'connecting' | 'listening' | 'waiting'
-  /** The number of PostgreSQL notifications that were received, and how many of them were invalid or published. */
+  /**
+   * The number of PostgreSQL notifications received. `refused` counts the invalid ones, and `published` those that were
+   * published.
+   */
   readonly heard: number
   readonly refused: number
   readonly published: number
@@ -110,7 +114,7 @@ export interface FeedStatus {
   readonly duplicates: number
   readonly dropped: number
   readonly waiting: number
-  /** How often the connection has failed or been lost, and the reason for the last time. */
+  /** How often the database connection has failed or been lost. `lastLoss` is the most recent reason. */
   readonly losses: number
   readonly lastLoss?: string
 }
@@ -136,10 +140,10 @@ export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
   readonly unheard: readonly NodeId[]
 }
 
-/** The fixed fields of the entry with which a member describes itself in its status. */
+/** The constant fields of the `MemberStatus` that a node reports for itself. */
 export const ownStatus = { self: true, state: 'alive', inView: true, lag: 0, heardMs: 0, unheard: [] } as const
 
-/** The figures that a node announces about itself until the shell has sent its first `info` input. */
+/** The placeholder that a node announces about itself until the engine receives its first `info` input. */
 export const noInfo: NodeInfo = {
   version: '',
   uptimeSeconds: 0,

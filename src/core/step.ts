@@ -44,8 +44,8 @@ export interface Subscriber {
 export type { Outcome } from './errors.js'
 
 /**
- * Where reading starts: at a cursor, now, at the oldest message, at the `last` messages of each channel, or at the
- * oldest that is younger than `recentMs`.
+ * Where a subscriber starts reading: at a cursor, at new messages only (`now`), at the oldest retained message
+ * (`earliest`), at the last N messages of each channel, or at the messages of the last `recentMs` milliseconds.
  */
 export type From =
   | { readonly cursor: string }
@@ -59,11 +59,13 @@ export interface Membership {
   readonly channel: string
   readonly id: string
   /**
-   * Identifies one stay of the member in the room, such as one tab, across reconnects. All of a member's clients
-   * without a session share one lease.
+   * Identifies one session of the user in the room, such as a browser tab, across reconnects. All of a user's clients
+   * that give no session count as one session.
    */
   readonly session?: string | undefined
-  /** The member as lists show it: a JSON object with one character for each byte. */
+  /**
+   * The JSON object that represents this user in the room's member list, as a latin1 string (one character per byte).
+   */
   readonly entry: string
 }
 
@@ -83,9 +85,9 @@ export interface Poll {
   /** How long the poll waits for a message, in milliseconds. With 0, it is answered immediately. */
   readonly waitMs: number
   /**
-   * Set for Tryton's clients, which cannot handle errors. An invalid cursor then reads the messages of the last
-   * `lenientMs`, and a gap is reported only together with the next message, because these clients repeat an empty poll
-   * without a pause.
+   * Set for Tryton's clients, which cannot handle errors. If the cursor is invalid, the poll then returns the messages
+   * of the last `lenientMs` milliseconds instead of failing. A gap is also held back until there is a message to send
+   * with it, because these clients would repeat an empty poll in a tight loop.
    */
   readonly lenientMs?: number | undefined
   /** Maximum size of the messages in the answer, instead of the option `answerBytes`. One message always fits. */
@@ -98,7 +100,10 @@ export interface Poll {
   readonly isStream?: true
 }
 
-/** A peer address at which another node answers but refuses this node, with the reason, such as a different secret. */
+/**
+ * A peer address at which a node is running but rejects connections from this node, and the reason, such as a different
+ * cluster secret.
+ */
 export interface DialRefusal {
   readonly address: string
   readonly reason: string
@@ -203,13 +208,13 @@ export type Effect =
       readonly channels: readonly string[]
     }
   /**
-   * The stream must first read the messages that it has missed. The shell should keep this `channels` array, which the
-   * core shares between subscribers.
+   * The stream is behind, and must read the messages that it has missed before it goes live. The caller should keep
+   * this `channels` array in place of its own copy, because subscribers with the same channels share the array.
    */
   | { readonly type: 'catching_up'; readonly subscriber: Subscriber; readonly channels: readonly string[] }
   /**
-   * The step has used up its work budget before it could serve these subscribers. Each must poll again in its next
-   * turn, from `cursor` if that is given, and receives nothing until then.
+   * These subscribers were not served, because the step had used up its work budget. Each receives nothing until the
+   * caller submits its poll again, from `cursor` if that is given.
    */
   | { readonly type: 'deferred'; readonly subscribers: readonly Subscriber[]; readonly cursor?: string }
   /** Refuse this subscriber's poll, with the given error code and reason. */

@@ -1,7 +1,8 @@
-// Serves the routes of the client port below a path of a program's own HTTP server.
+// Serves the node's client API below a path of the HTTP server of a program that embeds the node.
 //
-// The program's server keeps its connections and parses their requests. Each request for the node is passed on with its
-// parsed head to an `HttpSession`, which then treats it like any other. A WebSocket is handed over with its socket.
+// The program's server keeps its connections and parses their requests. Each request for the node is passed, already
+// parsed, to an `HttpSession`, which treats it like any other request. For a WebSocket, the node takes over the whole
+// socket.
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { Duplex } from 'node:stream'
@@ -26,13 +27,13 @@ const parseHead = (text: string): typeof lastHead => {
 }
 
 /**
- * Takes the place of a socket for the client port. It reads the head of each response that the node writes, and sends
- * that response through the `ServerResponse` of the program's server. It serves one request at a time.
+ * A fake socket that connects the node to the HTTP server of the embedding program. The node writes raw HTTP responses
+ * to it, and it parses them and sends them through that server's `ServerResponse`. It serves one request at a time.
  */
 class ResponseRelay extends Duplex {
-  /** Undefined if the port has refused the connection. */
+  /** The session that handles this relay's requests. Undefined if the node has refused the connection. */
   session: HttpSession | undefined
-  /** The response to the open request, until it is complete. */
+  /** The response to the request in progress. Undefined once that response is complete. */
   response: ServerResponse | undefined
 
   constructor() {
@@ -52,13 +53,16 @@ class ResponseRelay extends Duplex {
     else response.once(response.writableEnded ? 'finish' : 'drain', done)
   }
 
-  /** Returns false if the client has not read enough yet. The node writes a complete response in one piece. */
+  /**
+   * Forwards the node's output to the `ServerResponse`. Returns false if the send buffer is full. The first chunk holds
+   * the whole response, unless the response is a stream.
+   */
   #relay(response: ServerResponse, chunk: string | Buffer): boolean {
     if (response.headersSent) return response.write(chunk, 'latin1')
     const end = chunk.indexOf('\r\n\r\n')
     const { status, headers } = parseHead(chunk.slice(0, end).toString('latin1'))
-    // Like the node's own port, send no chunks to a client that wants its connection closed. Vite's proxy is one, and
-    // would not tell its own client that a chunked response has broken off.
+    // Turn off chunked encoding if the client has asked to close the connection, as the node's own port does. Vite's
+    // proxy is such a client, and would not tell the browser when a chunked response is cut off.
     if (!response.shouldKeepAlive) response.useChunkedEncodingByDefault = false
     response.writeHead(status, headers)
     const body = chunk.slice(end + 4)
@@ -71,7 +75,9 @@ class ResponseRelay extends Duplex {
     return response.writableLength < response.writableHighWaterMark
   }
 
-  /** An event stream breaks off after its last event. Its client must get that event, and then notice the break. */
+  /**
+   * Ends an event stream: flushes the last event, and then closes the connection so that the client notices the end.
+   */
   override _final(done: () => void): void {
     this.response?.req.socket.destroySoon()
     this.response = undefined
@@ -91,7 +97,10 @@ class ResponseRelay extends Duplex {
 
 const isEncrypted = ({ socket }: IncomingMessage): boolean => 'encrypted' in socket
 
-/** A client on a Unix socket or a named pipe has no IP address. It runs on this machine, and is usually a proxy. */
+/**
+ * Returns the client's IP address. A client on a Unix socket or a named pipe has none, and counts as 127.0.0.1 because
+ * it runs on this machine.
+ */
 const addressOf = ({ remoteAddress, destroyed }: Socket): string | undefined =>
   remoteAddress ?? (destroyed ? undefined : '127.0.0.1')
 
@@ -105,7 +114,10 @@ const unread = ({ socket, method, url, httpVersion, headers }: IncomingMessage, 
   socket.unshift(Buffer.concat([Buffer.from(head, 'latin1'), rest]))
 }
 
-/** Serves one request whose path has lost its prefix. `output` is its response, or its socket for a WebSocket. */
+/**
+ * Serves one request, after the mount prefix has been removed from its path. `output` is the response, or the socket
+ * for a WebSocket upgrade.
+ */
 type Serve = (incoming: IncomingMessage, output: ServerResponse | Socket, rest?: Buffer) => void
 
 const servePort = (port: HttpServer): Serve => {
@@ -124,14 +136,16 @@ const servePort = (port: HttpServer): Serve => {
   }
   return (incoming, output, rest) => {
     const { socket, headers } = incoming
-    // These are the headers that a proxy would add. With `Via`, the node reveals no addresses of other nodes.
+    // Add the headers that a proxy would add. When a request has `Via`, the node does not reveal the addresses of other
+    // nodes.
     headers.via = '1.1 carillon'
     if (isEncrypted(incoming)) headers['x-forwarded-proto'] ??= 'https'
     if (rest) {
       unread(incoming, rest)
       port.adopt(socket, addressOf(socket))
     } else {
-      // The server has kept the socket, for example because of its `shouldUpgradeCallback`, so no WebSocket can open.
+      // Remove the `Upgrade` header, because no WebSocket can be opened: the program's server has not handed over the
+      // socket, for example because of its `shouldUpgradeCallback`.
       if (headers.upgrade) delete headers.upgrade
       openRelay(socket, output as ServerResponse).session?.take(incoming)
     }
@@ -141,7 +155,10 @@ const servePort = (port: HttpServer): Serve => {
 /** The events by which node:http passes on a request. It emits the last two only if the program listens to them. */
 const requestEvents = new Set(['request', 'upgrade', 'checkContinue', 'checkExpectation'])
 
-/** Makes a server pass requests to the entries of the returned map, by the prefix of their path. */
+/**
+ * Patches a server so that it diverts requests by path prefix. Returns the map from prefixes to handlers, which the
+ * caller fills.
+ */
 const intercept = (server: Server): Map<string, Serve> => {
   const mounts = new Map<string, Serve>()
   /** Treats an upgrade as an ordinary request, like a server without a listener for upgrades. */
@@ -150,7 +167,7 @@ const intercept = (server: Server): Map<string, Serve> => {
     unread(incoming, rest)
     server.emit(isEncrypted(incoming) ? 'secureConnection' : 'connection', socket)
   }
-  // node:http reports upgrades only if they have a listener.
+  // Register a listener, because node:http emits `upgrade` only if there is one.
   server.on('upgrade', (incoming, socket, rest) => {
     if (server.listenerCount('upgrade') === 1) ignoreUpgrade(incoming, socket as Socket, rest)
   })
@@ -168,13 +185,14 @@ const intercept = (server: Server): Map<string, Serve> => {
   server.emit = (event: string, ...given: unknown[]): boolean => {
     const [incoming, output, rest] = given as [IncomingMessage, ServerResponse | Socket, Buffer?]
     const url = requestEvents.has(event) ? (incoming.url ?? '') : ''
-    // Of two nested paths, the longer one sorts last.
+    // Find the longest prefix that matches. Of two nested prefixes, the longer one sorts last.
     const prefix = url && [...mounts.keys()].sort().findLast((each) => url.startsWith(`${each}/`))
     if (!prefix) return emit(event, ...given)
     const { socket } = incoming
     if (!outputs.has(socket)) socket.once('close', () => outputs.delete(socket))
     outputs.set(socket, output)
-    // The program's limit for idle sockets would end long polls and quiet streams. The node has limits of its own.
+    // Turn off the idle timeout that the embedding program has set, because it would end long polls and quiet streams.
+    // The node enforces its own timeouts.
     if (socket.timeout) socket.setTimeout(0)
     if (event === 'checkContinue') (output as ServerResponse).writeContinue()
     if (wasClosed && !server.listening) socket.destroy()
@@ -189,9 +207,9 @@ const intercept = (server: Server): Map<string, Serve> => {
 const mountsKey = Symbol.for('carillon.mounts')
 
 /**
- * Serves the routes of the client port below a path of another server. The listeners of that server never see these
- * requests, whenever they are added. Closing the server ends them. A closed node keeps its path and answers 503 there,
- * until another node is attached at the same path.
+ * Serves the node's client API below a path of another HTTP server. That server's own listeners never see these
+ * requests, even listeners that are added later. Closing the server ends the open requests. After the node is closed,
+ * the path answers 503 until another node is attached there.
  */
 export const attach = (
   port: HttpServer,

@@ -45,7 +45,7 @@ export interface BusContext {
 /** Formats the body of the response to a successful publish, as latin1 text with one character for each byte. */
 export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => string
 
-/** A publish as the core takes it, and the format of the response. */
+/** A publish request in the form that the core expects, plus the function that formats its response. */
 export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'payer'> {
   readonly format: PublishFormat
 }
@@ -85,16 +85,16 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * The account that is charged for memory. There is none for API keys, which are trusted, or without access control,
-   * where all users may share one address.
+   * The account that is charged for this request's memory. Undefined for API keys, which are trusted. Also undefined
+   * without access control, because many users may then share one address.
    */
   get payer(): string | undefined {
     return isUnnamed(this.identity) ? undefined : this.client
   }
 
   /**
-   * Runs the work now and returns true, unless this client must wait for its turn. Further input on the connection is
-   * charged to the same client.
+   * Runs `work` now and returns true, or returns false if this client must wait for its turn. It also makes this client
+   * the one that is charged for the connection's further input.
    */
   tryNow(work: () => void): boolean {
     const { client } = this
@@ -124,9 +124,9 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Authenticates an open connection again, with a new token or else with its original credentials. The subject, and
-   * the `info` of a room member, must stay the same, and the client must still be allowed what it has subscribed to
-   * (`wanted`). Otherwise this rejects with a BusError, and nothing changes.
+   * Authenticates an open connection again, with a new token or else with its original credentials. Rejects with a
+   * BusError and changes nothing if the subject has changed, if a room member's `info` has changed, or if the client
+   * may no longer read its current subscriptions (`wanted`).
    */
   async readmit(right: Right, token: string | undefined, wanted: Authorized & { hasMember: boolean }): Promise<void> {
     const { authenticator } = this.context
@@ -143,8 +143,8 @@ export abstract class BusRequest implements ResultHandler {
       })
       if (identity.subject !== this.identity.subject)
         throw new BusError('forbidden', 'this token is for another subject: open a new connection with it')
-      // A member whose `info` has changed must reconnect, because member lists show the `info` with which it
-      // subscribed.
+      // Refuse the token if it changes a room member's `info`. Member lists show the `info` from the time of
+      // subscribing, so the member must reconnect.
       if (wanted.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
         throw new BusError('forbidden', 'this token has another claim info: open a new connection with it')
       checkAccess(identity, wanted)
@@ -156,7 +156,10 @@ export abstract class BusRequest implements ResultHandler {
     }
   }
 
-  /** Returns the channels that the client gets when it asks for these. Throws BusError if it may not have them. */
+  /**
+   * Checks that the client may subscribe to the `wanted` channels, and returns the channels to subscribe it to. Throws
+   * BusError if it may not.
+   */
   authorizeChannels(wanted: readonly string[], memberships?: readonly Membership[]): readonly string[] {
     let channels = wanted
     try {
@@ -182,8 +185,8 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Throws BusError unless the client may publish these messages. Updating or ending a presence needs the same rights
-   * as joining the room.
+   * Throws BusError unless the client may publish these messages. A message that updates a room member's state, or
+   * leaves the room, needs the same rights as joining that room.
    */
   #authorizePublish(messages: Publish['messages']): void {
     const names = messages.flatMap(({ channel }) => namesIn(channel))
@@ -248,7 +251,10 @@ const checkSubject = (identity: Identity, member: string): void => {
     throw new BusError('forbidden', 'member must be the subject of the token: its claim sub')
 }
 
-/** Returns the channels that a client gets when it asks for these. Throws BusError if it lacks a right. */
+/**
+ * Checks that a client may read these channels and join these rooms, and returns the channels to subscribe it to.
+ * Throws BusError if it may not.
+ */
 export const checkAccess = (identity: Identity, { channels, memberships }: Authorized): readonly string[] => {
   if (!identity.readsPatterns && channels.some(isPatternName))
     throw new BusError(

@@ -11,13 +11,13 @@ export interface NodeHandle {
   step(input: Input): void
   readonly ready: boolean
   /**
-   * True if the node takes requests. That can be so although it is not ready, because it may still be able to answer
-   * polls.
+   * True if the node accepts requests. This can be true while `ready` is false, because a node that is not ready may
+   * still be able to answer polls.
    */
   readonly serves: boolean
   readonly draining: boolean
   status(): Status
-  /** Lists the first channels whose names contain `match`. */
+  /** Lists the channels whose names contain `match`, up to a maximum number. */
   listChannels(match: string): ChannelList
   /**
    * Returns how many of these room memberships are new, as opposed to renewals or reconnects. Only new ones count
@@ -30,8 +30,8 @@ export interface NodeHandle {
 /** Receives the results of a request from the core. Every subscriber and publisher of the client port implements it. */
 export interface ResultHandler extends Subscriber {
   /**
-   * Delivers a result of the core to the request that waits for it: an effect of type `answer`, `push`, `subscribed`,
-   * `deferred`, `refuse` or `published`.
+   * Delivers a result from the core to the request that is waiting for it. The result's type is `answer`, `push`,
+   * `subscribed`, `deferred`, `refuse` or `published`.
    */
   settle(effect: Effect): void
 }

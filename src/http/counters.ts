@@ -6,8 +6,8 @@ import type { Report } from '../core/step.js'
 import type { ErrorResponse } from './errors.js'
 
 /**
- * The most pairs of address and error whose last log entry is remembered. Errors beyond that are counted, but not
- * logged.
+ * To log repeated errors only once, the node remembers up to this many pairs of client address and error. Errors of
+ * further pairs are counted, but not logged.
  */
 const reportsMax = 1024
 
@@ -33,14 +33,18 @@ const lacksDescriptors = (): boolean => {
  */
 export class Counters {
   requests = 0
-  /** The number of requests whose head the fast path has recognized. */
+  /** The number of requests that were parsed by the fast path, the node's own parser for common requests. */
   fastPath = 0
-  /** The number of requests with a JSON body that missed the fast path, so that node:http had to parse them. */
+  /**
+   * The number of requests with a JSON body that the node's own fast parser could not handle, so that node:http had to
+   * parse them.
+   */
   slowPath = 0
   refused = 0
   cut = 0
-  /** Error responses by their code. `cuts` has the connections that were closed without a response, by reason. */
+  /** The number of error responses, by error code. */
   readonly refusals = new Map<string, number>()
+  /** The number of connections that were closed without a response, by reason. */
   readonly cuts = new Map<string, number>()
   /** Error responses by the name of the limit that was reached. */
   readonly limits = new Map<Limit, number>()
@@ -56,7 +60,8 @@ export class Counters {
 
   /** Counts an error response, and logs it if the client has caused it or a limit was reached. */
   refuse({ code, status, limit }: Pick<ErrorResponse, 'code' | 'status' | 'limit'>, address: string): void {
-    // A stream that is moved for load balancing ends with an error frame, but nothing has gone wrong.
+    // Do not count `moved`. It is sent as an error when a stream is closed for load balancing, but nothing has gone
+    // wrong.
     if (code === 'moved') return
     this.refused++
     count(this.refusals, code)

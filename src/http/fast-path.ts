@@ -27,9 +27,10 @@ const upgradeLine = /^GET (\/\w[\w.~-]*\/[\w/]+(?:\?[\w.~%&=:*+,/@-]*)?) HTTP\/1
 const lengths = /^(?:0|[1-9]\d{0,8})$/
 
 /**
- * Headers that may change where a request ends or what its connection does, and one that node:http turns into an array.
- * Except for the plain forms below, a request with one of them is left to node:http. So are names with `_`, because
- * some proxies take `Transfer_Encoding` for `Transfer-Encoding`.
+ * Headers that make the fast path leave a request to node:http, unless they have one of the simple values accepted
+ * below. They can change where the request ends or how the connection behaves, except for `Set-Cookie`, which node:http
+ * turns into an array. Names with `_` are also left to node:http, because some proxies treat `Transfer_Encoding` as
+ * `Transfer-Encoding`.
  */
 const critical = /^(?:transfer-encoding|content-.*|(?:proxy-)?connection|upgrade|expect|te|trailer|set-cookie)$/
 
@@ -49,8 +50,8 @@ const isFitForUpgrade = (name: string, value: string): boolean => {
 }
 
 /**
- * Parses header lines. Returns undefined, which leaves the request to node:http, if a header is critical, repeated or
- * written in an unusual way.
+ * Parses header lines. Returns undefined, which leaves the request to node:http, if a header is repeated, written in an
+ * unusual way, or rejected by `fits`.
  */
 const parseHeaders = (lines: readonly string[], fits: typeof isFit): IncomingHttpHeaders | undefined => {
   const headers: IncomingHttpHeaders = {}
@@ -92,8 +93,8 @@ const parseHead = (text: string, context: Context, generation: number): KnownHea
 }
 
 /**
- * Recognizes the most frequent requests. It accepts only heads that are written exactly as common clients write them,
- * so no input can be read differently here and by a proxy (request smuggling).
+ * A fast parser for the most frequent requests. To prevent request smuggling, it accepts only heads that are written
+ * exactly as common clients write them, which a proxy cannot interpret differently.
  */
 export class FastPath {
   readonly #lengthMax: number
@@ -114,8 +115,8 @@ export class FastPath {
   }
 
   /**
-   * Parses the head of a POST, or returns undefined if node:http must do that. Clients repeat their heads, so the
-   * connection's `last` head is compared first.
+   * Parses the head of a POST request, or returns undefined if node:http must parse it. Clients usually repeat the same
+   * head, so the input is first compared with `last`, the connection's previous head.
    */
   headAt(bytes: Buffer, at: number, size: number, last: KnownHead | undefined): KnownHead | undefined {
     const isCurrent = last?.generation === this.#generation

@@ -14,35 +14,35 @@ export const httpDefaults = {
    */
   inboundBytes: 128 * 2 ** 20,
   /**
-   * The heap for large request heads and fragments of WebSocket messages. A node uses a quarter of `--max-memory` if
-   * that is more. Beyond it, requests get status 503.
+   * The most heap memory for large request heads and fragments of WebSocket messages. A node raises this to a quarter
+   * of `--max-memory` if that is larger. When the memory is used up, requests get status 503.
    */
   requestMemoryBytes: 16 * 2 ** 20,
   /**
-   * The most bytes of unread responses on all connections. Beyond them, the clients that leave most unread are
-   * disconnected.
+   * The most bytes of unread responses on all connections together. Above this limit, the clients with the most unread
+   * bytes are disconnected.
    */
   outboundTotalBytes: 256 * 2 ** 20,
   /** The most messages in one publish, where a message counts once for each of its channels. More get status 400. */
   messagesPerRequest: 1000,
   /** The most channels in one poll or subscription. More get status 400. */
   channelsPerRequest: 1000,
-  /** The most patterns in one subscription, and below it the most stars in one pattern. More get status 400. */
+  /** The most channel patterns in one subscription. More get status 400. */
   patternsPerRequest: 32,
+  /** The most `*` wildcards in one channel pattern. More get status 400. */
   starsPerPattern: 8,
-  /** The most bytes in the id of a room member, and below it in the member's `info` as JSON. More get status 400. */
+  /** The most bytes in the id of a room member. More get status 400. */
   memberBytes: 128,
+  /** The most bytes in a room member's `info`, as JSON. More get status 400. */
   infoBytes: 512,
   /**
-   * How long a room member stays present without a sign of life. A member's poll waits at most half as long, and its
-   * event stream ends after twice as long.
+   * How long a room member stays listed as present without a sign of life. To get such signs, the node answers a
+   * member's long poll after at most half this time, and makes its event stream reconnect after twice this time.
    */
   presenceTimeoutMs: 60_000,
-  /**
-   * The most subscriptions on one connection, and below it the most channels in all of them. More get the error
-   * `bad_request`.
-   */
+  /** The most subscriptions on one connection. More get the error `bad_request`. */
   subscriptionsPerConnection: 1000,
+  /** The most channels in all subscriptions of one connection together. More get the error `bad_request`. */
   channelsPerConnection: 10_000,
   /** The largest `limit` that a poll may ask for. A larger one gets status 400. */
   pollLimitMax: 1000,
@@ -53,7 +53,8 @@ export const httpDefaults = {
   /** The deepest nesting of objects and arrays in a body, counting the outermost. A deeper body gets status 400. */
   jsonDepth: 64,
   /**
-   * The most properties, array elements and escapes in a body. No message of 1 MiB has this many. More get status 413.
+   * The most JSON properties, array elements and string escapes in a body. More get status 413. The default is high
+   * enough for any message of 1 MiB.
    */
   jsonValues: 600_000,
   /** The most bytes in the request line and the headers together. More get status 431. */
@@ -63,8 +64,8 @@ export const httpDefaults = {
   /** The most bytes in a request's URL. More get status 431. */
   urlBytes: 8 * 1024,
   /**
-   * The time limit for a request's headers, from its first byte, or for a new connection from when it opened. After it,
-   * the client gets status 408.
+   * The time limit for receiving a request's headers. It starts with the request's first byte, or when a new connection
+   * opens. A slower client gets status 408.
    */
   headerTimeoutMs: 10_000,
   /**
@@ -78,11 +79,12 @@ export const httpDefaults = {
    * must be the one that closes first.
    */
   keepAliveMs: 65_000,
-  /**
-   * The time that a client has to read a response, plus its length divided by `writeBytesPerSecond`. A slower client is
-   * disconnected.
-   */
+  /** The base time that a client has to read a response. A slower client is disconnected. */
   writeTimeoutMs: 10_000,
+  /**
+   * The lowest reading speed that is accepted. A client gets one extra second to read a response for each this many
+   * bytes.
+   */
   writeBytesPerSecond: 64 * 1024,
   /**
    * How long the node keeps reading after it has closed its side of a connection. A client that is still sending would
@@ -90,8 +92,8 @@ export const httpDefaults = {
    */
   lingerMs: 2000,
   /**
-   * The most closed connections that linger at the same time. Any further one is closed as soon as its last bytes are
-   * sent.
+   * The most connections that the node keeps reading from after it has closed its side (see `lingerMs`). Any further
+   * connection is closed fully as soon as its last bytes are sent.
    */
   lingerMax: 256,
   /**
@@ -141,26 +143,29 @@ export const httpDefaults = {
   /** The most messages in the response to a poll of the native interface that names no `limit`. */
   pollLimit: 100,
   /**
-   * The percentage of the limits on streams and `inboundBytes` that one database may use, of what the other databases
-   * leave free.
+   * Limits one database to this percentage of the capacity that the other databases leave free. It applies to
+   * `streamsMax` and `inboundBytes`.
    */
   databaseShare: 90,
-  /** The percentage of its database's share that one token subject may use, of what the other subjects leave free. */
+  /** Limits one user (token subject) to this percentage of the database's capacity that the other users leave free. */
   subjectShare: 90,
   /** The most open event streams and WebSockets. Further ones get status 503. */
   streamsMax: 12_000,
   /** The longest time without data on a stream. After it, the node sends a heartbeat. */
   heartbeatMs: 25_000,
   /**
-   * How long a stream may have unsent bytes, plus their number divided by `writeBytesPerSecond`. A slower subscriber is
-   * disconnected.
+   * How long a stream may have unsent bytes before its subscriber is disconnected as too slow. The time to read those
+   * bytes at `writeBytesPerSecond` is added.
    */
   slowMs: 10_000,
-  /** A stream whose socket is full is closed once it has missed this many bytes of messages. */
+  /**
+   * Messages are skipped while a stream's send buffer is full. Once more than this many bytes have been skipped, the
+   * stream is closed.
+   */
   slowBytes: 2 ** 20,
   /**
-   * The bytes of messages that a stream reads at a time while it catches up. A larger message is still sent, on its
-   * own.
+   * How many bytes of stored messages are fetched at a time for a stream that is catching up. A larger message is still
+   * sent, on its own.
    */
   pageBytes: 64 * 1024,
   /**
@@ -177,7 +182,10 @@ export const httpDefaults = {
   retryMs: 1000,
   /** How often all streams are checked for heartbeats, slow clients and expired tokens. */
   streamCheckMs: 1000,
-  /** A Tryton client that polls without a known message id gets the messages of this many recent milliseconds. */
+  /**
+   * A Tryton client that polls without a known message id gets the messages that were published within this many
+   * milliseconds before its poll.
+   */
   firstPollWindowMs: 5000,
   /** Whether common requests are parsed without node:http. Only tests turn this off. */
   fastPath: true,

@@ -1,9 +1,9 @@
 // A long poll: one request that waits until one of its subscriptions has a result.
 //
-// The poll routes of the front ends extend `LongPoll`, and provide only the format of the response. Once one
-// subscription has a result, the others are read without waiting, which gives each a fresh cursor. Subscriptions go to
-// the core in slices, between which other clients are served. If the core defers one, it is sent again, and the client
-// does not notice.
+// Each protocol extends `LongPoll`, and provides only the format of the response. Once one subscription has a result,
+// the others are read without waiting, so that each gets a fresh cursor. Subscriptions are passed to the core a few at
+// a time, and other clients are served in between. If the core postpones a subscription, it is passed in again later,
+// unnoticed by the client.
 import { performance } from 'node:perf_hooks'
 import { parseCursor } from '../core/log/cursor.js'
 import { coreDefaults } from '../core/options.js'
@@ -66,13 +66,13 @@ export abstract class LongPoll<Wanted extends Asked> {
     request.session.hasPolled = true
     if (workQueue.isBusy && connections.isBacklogged(request.client)) request.refuse(backlogged)
     else this.#send(this.terms.waitMs)
-    // If the client has already closed its side of the connection, this ends the poll.
+    // Let the connection check its input. If the client has already closed its sending side, that check ends the poll.
     request.connection.proceed()
   }
 
   /**
-   * True for the poll of a Tryton client that has no valid message id. It must not be moved, because an empty response
-   * would give it no cursor to continue from.
+   * True for the poll of a Tryton client that has no valid message id. Load balancing must not end such a poll early,
+   * because the empty response would give the client no cursor to continue from.
    */
   get hasNoPosition(): boolean {
     const from = this.#parts[0]?.wanted.from
@@ -80,7 +80,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     return this.terms.lenientMs !== undefined && !(hasCursor && parseCursor(from.cursor, coreDefaults.cursorOriginsMax))
   }
 
-  /** Sends the due subscriptions to the core for one time slice, and schedules the rest for later. */
+  /** Passes pending subscriptions to the core until the time slice is used up, and schedules the rest for later. */
   #send(waitMs: number): void {
     const sliceEndMs = this.#due.length > 1 ? performance.now() + this.request.context.options.turnMs : 0
     for (let part = this.#due.pop(); part; part = this.#due.pop()) {
@@ -103,8 +103,8 @@ export abstract class LongPoll<Wanted extends Asked> {
   }
 
   /**
-   * Sends one subscription to the core. The fields are listed one by one, because an object spread would be a large
-   * part of a poll's cost.
+   * Passes one subscription to the core. The fields of the input are listed one by one, because an object spread would
+   * be a large part of a poll's CPU cost.
    */
   #poll(part: PollPart<Wanted>, waitMs: number): void {
     const { request, terms } = this
@@ -199,7 +199,10 @@ export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorize
 /** One subscription of a poll. The core sees it as a subscriber of its own. */
 class PollPart<Wanted extends Asked> implements ResultHandler {
   #subscription: object | undefined
-  /** True if the core has registered this subscription as waiting since it was last sent, and has not deferred it. */
+  /**
+   * True if the core has made this subscription wait for messages. It is reset when the core postpones the
+   * subscription, and when the subscription is passed to the core again.
+   */
   hasWaited = false
   isSettled = false
   from: From
@@ -226,8 +229,8 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
   }
 
   /**
-   * False if this subscription has its result, or is about to get it. The answers of a large fan-out are handed over in
-   * slices, so there can be a delay.
+   * False if this subscription has its result, or if the core has produced the result but not delivered it yet. That
+   * delay occurs when a message has many subscribers, because their results are delivered in batches.
    */
   get isOpen(): boolean {
     return !this.isSettled && !(this.hasWaited && this.#subscription === undefined)

@@ -3,8 +3,8 @@ import { BusError } from '../core/errors.js'
 import { refuse } from '../json/fields.js'
 
 /**
- * Matches the characters that names must not contain: control characters, and lone surrogates, which UTF-8 would turn
- * into one and the same character.
+ * Matches the characters that names must not contain: control characters and lone surrogates. UTF-8 encodes every lone
+ * surrogate as U+FFFD, so different names would collide.
  */
 const forbidden = /[\p{Cc}\p{Cs}]/u
 

@@ -1,4 +1,5 @@
-// Parses the requests that miss the fast path with node:http, while the connection and the response stay in our hands.
+// Uses node:http to parse the requests that the fast path cannot handle. node:http only parses: the node still manages
+// the connection and writes the response.
 import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Server } from 'node:http'
 import { Duplex } from 'node:stream'
 import { BusError } from '../core/errors.js'
@@ -32,8 +33,8 @@ export const toRequestHead = ({
   const { connection = '', upgrade = '', 'transfer-encoding': encoding, 'content-length': length = 0 } = headers
   const isHttp10 = httpVersion !== '1.1'
   const staysOpen = isHttp10 ? /\bkeep-alive\b/i.test(connection) && !encoding : !/\bclose\b/i.test(connection)
-  // After a refused WebSocket or tunnel, further bytes may be meant for that protocol, and must not be read as another
-  // request.
+  // Close the connection if a WebSocket upgrade or a CONNECT is refused. Further bytes may be meant for the other
+  // protocol, and must not be read as an HTTP request.
   const switches = method === 'CONNECT' || /^websocket$/i.test(upgrade)
   return {
     method,
@@ -58,11 +59,12 @@ export const findFault = (request: IncomingMessage, { headersMax, urlBytes }: Ht
     const message = `the target is longer than ${urlBytes} bytes (--max-url-bytes). ${manyChannelsAdvice}`
     return new BusError('headers_too_large', message)
   }
-  // With any other `Transfer-Encoding`, node:http and this node could disagree about where the body ends.
+  // Accept only `chunked`. With any other `Transfer-Encoding`, node:http and this node could disagree about where the
+  // body ends.
   if (!/^chunked$/i.test(headers['transfer-encoding'] ?? 'chunked'))
     return new BusError('bad_request', 'Transfer-Encoding must be chunked')
-  // A request needs exactly one `Host`, or a proxy could take it to be for another host than we do (RFC 9112, section
-  // 3.2).
+  // Require exactly one `Host` header. Otherwise a proxy and this node could disagree about which host the request is
+  // for (RFC 9112, section 3.2).
   const hosts = rawHeaders.filter((text, i) => i % 2 === 0 && text.length === 4 && text.toLowerCase() === 'host').length
   if (hosts === 0 && httpVersion === '1.1') return new BusError('bad_request', 'the Host header is missing')
   return hosts > 1 ? new BusError('bad_request', 'there are two Host headers') : undefined
@@ -89,8 +91,8 @@ export const carriageReturn = 0x0d
 const pieceMax = 4096
 
 /**
- * The most empty lines in a chunked body. Each one costs a separate call of the parser, because it could be the end of
- * the request.
+ * The most empty lines allowed in a chunked body. The input is split at every empty line, because the request could end
+ * there, so each costs a separate call of the parser.
  */
 export const emptyLinesMax = 10_000
 
@@ -107,8 +109,8 @@ const pieceLength = (bytes: Buffer): number => {
 }
 
 /**
- * Lets node:http parse exactly one request: its head, and its body if that is chunked. node:http takes this stream for
- * a connection, but never sees the next request, and neither sends the response nor applies time limits.
+ * A fake connection through which node:http parses exactly one request: its head, and its body if the body is chunked.
+ * node:http never sees the next request, sends no response, and applies no time limits.
  */
 export class RequestParser extends Duplex {
   /** The parsed request head, once it is complete. */

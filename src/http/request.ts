@@ -23,12 +23,12 @@ export interface RequestContext extends BusContext {
   readonly router: Router<Route>
 }
 
-/** One path that a front end serves, with its methods and its handler. */
+/** One URL path that a protocol serves, with its HTTP methods and its handler. */
 export interface Route extends Routable {
   readonly methods: readonly string[]
   /**
-   * The right that a client needs for this route, which also requires a ready node. Without it, the handler itself
-   * decides who gets a response.
+   * The permission that a client needs for this route. If it is set, the node must also be ready to serve. If it is not
+   * set, the handler does its own access checks.
    */
   readonly right?: Right
   /** Set if a POST to this route has a JSON body. It names the option that limits the size of that body. */
@@ -36,8 +36,8 @@ export interface Route extends Routable {
   /** Handles a request whose whole body has arrived. It may throw BusError to refuse the request. */
   handle(request: HttpRequest, body: JsonReader): void
   /**
-   * Lets a route format its refusals itself. Returns a complete response after which the connection ends, or undefined
-   * for the usual JSON error.
+   * Lets a route format its own error responses. Returns a complete response, after which the connection is closed, or
+   * undefined to send the usual JSON error.
    */
   formatRefusal?(request: HttpRequest, refusal: ErrorResponse): Output | undefined
 }
@@ -46,8 +46,8 @@ const jsonType = /^application\/(?:[\w.-]+\+)?json\s*(?:;|$)/i
 const otherCharset = /;\s*charset\s*=\s*(?!"?utf-?8"?\s*(?:;|$))/i
 
 /**
- * A request head up to this size is not charged to its client. Most are smaller, and the limit on connections allows
- * for one on each.
+ * A request head up to this size is not charged to its client's memory quota. Most heads are smaller, and the
+ * connection limit already budgets this much for each connection.
  */
 const freeHeadBytes = 2048
 
@@ -57,7 +57,7 @@ const allMethods = 'GET, HEAD, POST, OPTIONS'
 const noBody = Buffer.alloc(0)
 
 /**
- * What waits for messages on behalf of a request: a stream, or a long poll. Only a poll has the optional properties.
+ * A stream or a long poll that waits for messages on behalf of a request. Only a long poll has the optional properties.
  */
 interface WaitingRequest {
   close(): void
@@ -65,13 +65,16 @@ interface WaitingRequest {
   readonly hasNoPosition?: boolean
 }
 
-/** The part of `HttpSession` that a request needs. An in-process request has a stand-in for it. */
+/**
+ * The part of `HttpSession` that a request needs. Requests from a client in the same process use a stub instead of a
+ * session.
+ */
 interface RequestReader {
   readonly connection: Connection
   hasPolled: boolean
   /**
-   * Called when the operating system has taken the whole response and the whole request has arrived, so that the next
-   * request can be read.
+   * Called when the whole request has arrived and the whole response has been flushed to the operating system, so that
+   * the next request can be read.
    */
   finished(nowMs: number): void
 }
@@ -87,7 +90,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   answered = false
   /** The complete response, including its status line, while it waits to be written. */
   reply: Output | undefined
-  /** What waits for messages on behalf of this request: a stream, or a long poll. */
+  /** The stream or long poll that waits for messages on behalf of this request. */
   stream: WaitingRequest | undefined
   #target: RouteMatch<Route> | undefined
   #body: RequestBody | undefined
@@ -111,8 +114,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   }
 
   /**
-   * The size of this request's head. The core charges it to the subscriber, because the head stays in memory while a
-   * poll waits.
+   * The size of this request's head. It counts towards the subscriber's memory quota, because the head stays in memory
+   * while a poll waits.
    */
   get headBytes(): number {
     return this.head.size
@@ -128,14 +131,15 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   }
 
   /**
-   * Routes and authenticates the request. `known` is its route if the fast path has already checked the head. `before`
-   * is the client that was admitted with an identical head on this connection, whose token need not be checked again.
+   * Routes and authenticates the request. `known` is the route, if the fast path has already found it. `before` is the
+   * identity from the connection's previous request, if that had an identical head, so that the token need not be
+   * verified again.
    */
   begin(known?: RouteMatch<Route>, before = anonymous): void {
     try {
       const hasRoom = known !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
-      // If there is no memory for this head, close the connection after the refusal instead of keeping the head until
-      // its body has arrived.
+      // If the memory quota has no room for this head, close the connection after the error response. Keeping it open
+      // would mean holding the head until the body has arrived.
       this.#isLast = !hasRoom
       const target = known ?? this.#route()
       if (!target) return
@@ -185,8 +189,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.identity = before
       return
     }
-    // A ticket in the query is accepted only for requests without a body, which are those that browsers cannot give a
-    // header.
+    // Accept a ticket (a short-lived credential) in the query only for requests without a body. Only those need one,
+    // because browsers cannot set headers for an EventSource or a WebSocket.
     const pending = this.authenticate(right, { path: route.path, query: this.#bodyLimit ? undefined : query })
     if (!pending) return
     this.#isAuthenticating = true
@@ -290,7 +294,10 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     else this.context.writeBatch.add(this, performance.now())
   }
 
-  /** Refuses a request whose rest is malformed or will not arrive. The connection is closed after the response. */
+  /**
+   * Refuses a request whose remaining bytes are malformed or will never arrive. The connection is closed after the
+   * response.
+   */
   breakOff(refusal: ErrorResponse): void {
     this.missingBytes = Number.POSITIVE_INFINITY
     this.#isLast = true
@@ -299,8 +306,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   }
 
   /**
-   * Refuses the request because its client has lost its rights. A publish that the core has already taken still gets
-   * its real outcome.
+   * Refuses the request because its client has lost its rights. A publish that was already passed to the core is not
+   * refused, so that the client learns whether it succeeded.
    */
   revoke(refusal: ErrorResponse): void {
     if (!this.#isPublishing) this.refuse(refusal)
@@ -332,8 +339,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   #buildResponse(status: number, own: readonly string[], body: Output): Output {
     const { cors, responses, options } = this.context
-    // A refused client that sent `Expect: 100-continue` may or may not send its body. The next request cannot be found
-    // then, so the connection must close.
+    // Close the connection if the client sent `Expect: 100-continue` and its body is still missing. It may or may not
+    // send the body after an error, so the start of the next request could not be found.
     const dropBytes = this.headers.expect === undefined ? options.dropBytes : 0
     this.#isLast ||= this.#mustClose || this.missingBytes > dropBytes
     const headers = own.includes('Access-Control-Allow-Origin') ? own : [...own, ...cors.headers(this.headers)]
@@ -349,8 +356,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   write(nowMs: number): void {
     const { connection, reply } = this
-    // Drop the reference now. This request may be in the old generation, which would keep the response alive until the
-    // next full garbage collection.
+    // Clear the reference now. If this request object has reached V8's old generation, it would keep the response in
+    // memory until the next full garbage collection.
     this.reply = undefined
     if (reply === undefined || connection.ended) return
     connection.socket.write(plain(reply), 'latin1')
@@ -362,8 +369,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     const { connection } = this
     this.#isSent = true
     if (!this.#isLast && !this.context.connections.isClosing) this.#finishIfDue(nowMs)
-    // Keep reading for a while, so that further input does not reset the connection. Only a client that has asked to
-    // close it is known to send nothing more.
+    // Close gracefully and keep reading for a while if the client may still send data, which would otherwise cause a
+    // TCP reset. Only a client that has itself asked to close is known to send nothing more.
     else if (!this.head.isLast || this.missingBytes > 0 || connection.hasInput) connection.end()
     else connection.close()
   }

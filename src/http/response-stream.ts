@@ -52,11 +52,15 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
     this.stream = new Stream(streams, request, this)
     streams.add(this.stream)
     request.stream = this.stream
-    // The client may have closed its side already, in which case this ends the stream.
+    // Let the connection check its input. If the client has already closed its sending side, that check ends the
+    // stream.
     request.connection.proceed()
   }
 
-  /** Sends the response's head, followed by `first`. A stream that calls `started` need not call this. */
+  /**
+   * Sends the response's head, followed by `first`. `started` calls this, so only a stream that never calls `started`
+   * must call it directly.
+   */
   begin(first: Output): void {
     this.#hasBegun = true
     this.request.connection.protocol = this
@@ -73,8 +77,8 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
   }
 
   /**
-   * Ends the stream of a room member from time to time. A response has no ping, so only a reconnect proves that its
-   * client is still there.
+   * Ends the stream of a room member periodically, to make the client reconnect. An HTTP response has no ping, so only
+   * a reconnect proves that the client is still there.
    */
   checkClient(): void {
     const { presenceTimeoutMs, heartbeatMs } = this.request.context.options

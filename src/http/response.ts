@@ -47,12 +47,13 @@ interface ResponseParts {
 /** Formats the core's answer to a poll as the body of the response. */
 export type PollFormat = (answer: Answer) => Output
 
-/** The most recent answer to polls in one format, with its formatted body. */
+/** A cache entry: the latest poll result that was formatted in one format, with the resulting body. */
 interface SharedResponse {
   readonly answer: Answer
   readonly body: Output
-  /** The complete response without CORS headers, once it is needed. `subscribers` counts how many have been sent it. */
+  /** The complete HTTP response without CORS headers. It is built when first needed. */
   text: Output | undefined
+  /** The number of subscribers that have been sent `text`. */
   subscribers: number
 }
 
@@ -62,8 +63,9 @@ interface SharedResponse {
  */
 export class Responses {
   readonly #keepAlive: string
-  /** The cached `Date` header. `#second` is the second for which it is valid. */
+  /** The cached `Date` header. */
   #date = ''
+  /** The Unix time, in seconds, for which `#date` is valid. */
   #second = -1
   readonly #shared = new Map<PollFormat, SharedResponse>()
 

@@ -82,8 +82,8 @@ export class Router<Route extends Routable> {
   }
 
   /**
-   * Returns the error text for an unknown path. If only the beginning is wrong, as in `/bus/publish`, it suggests the
-   * right path.
+   * Returns the error text for an unknown path. If the path ends like a known route, such as `/bus/publish` without a
+   * database, the text suggests the right path.
    */
   describeUnknown(url: string): string {
     const name = split(url).path.split('/').filter(Boolean).at(-1)

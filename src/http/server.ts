@@ -39,14 +39,17 @@ export interface HttpServerOptions {
   readonly authenticator?: Authenticator | undefined
   readonly tls?: Tls | undefined
   /**
-   * Set for the admin port, which pages of other origins may not use. It shares these counters with the client port.
+   * Set only for the admin port: the client port's counters, which the admin port shares. Setting this also keeps the
+   * pages of other nodes from using the port through CORS.
    */
   readonly privateCounters?: Counters
 }
 
 /** The waiting polls are counted at most this often, because counting visits every connection. */
 const recountMs = 500
-/** For how long the highest recent number of polls counts as this port's load. See `subscribers`. */
+/**
+ * The port reports its load as the highest number of long polls that it has had within this time. See `subscribers`.
+ */
 const peakMs = 4500
 
 /** Accepts connections on one port, and serves the routes that are added to `context.router`. */
@@ -65,7 +68,8 @@ export class HttpServer {
   readonly #sessions: SessionContext
   readonly #handshakes: Handshakes | undefined
   /**
-   * The number of refused connections that are still in their TLS handshake, after which they get the error response.
+   * The number of connections that were refused because of a limit, but must finish their TLS handshake before they can
+   * be sent the error.
    */
   #refusedHandshakes = 0
   readonly #socketOf: ((handle: AcceptedHandle) => Socket | undefined) | undefined
@@ -131,16 +135,16 @@ export class HttpServer {
   }
 
   /**
-   * Serves a connection that another server has accepted, and whose TLS that server has dealt with. Returns its session,
-   * or undefined if a limit refuses it.
+   * Serves a connection that another server has accepted. That server has also handled TLS, if any. Returns the
+   * connection's session, or undefined if a connection limit is reached.
    */
   adopt(socket: Socket, address = socket.remoteAddress): HttpSession | undefined {
     return this.#accept(socket, undefined, address)
   }
 
   /**
-   * Admits or refuses a new connection. It counts against the limits from here on, because one that never finishes its
-   * TLS handshake takes as much memory as any other.
+   * Admits or refuses a new connection. It counts against the connection limits even before its TLS handshake, because
+   * a connection that never finishes the handshake still takes memory.
    */
   #accept(socket: Socket, handshakes: Handshakes | undefined, remoteAddress = socket.remoteAddress) {
     const { connections, context } = this
@@ -211,9 +215,9 @@ export class HttpServer {
   }
 
   /**
-   * The number of connections that hold a stream or are polling. One message ends many polls together, and their
-   * clients return within a moment. So the highest recent number of polls counts, or each message would look like a
-   * skew between the nodes.
+   * The number of connections that hold a stream or are long polling, for load balancing. For polls, the highest recent
+   * count is used. One message ends many polls at once, and until their clients poll again, the node would wrongly seem
+   * to have less load than the others.
    */
   get subscribers(): number {
     const ms = performance.now()
@@ -232,8 +236,8 @@ export class HttpServer {
   }
 
   /**
-   * Ends up to `count` of the oldest connections whose clients will resume from their cursor, most likely at another
-   * node or worker.
+   * Sheds load by ending up to `count` of the oldest connections. It picks only clients that will reconnect and resume
+   * from their cursor, most likely at another node or worker process.
    */
   move(count: number): void {
     if (count === 0) return

@@ -29,8 +29,8 @@ export interface SessionContext {
 }
 
 /**
- * A polling client sends its next request within this time. A connection that stays idle for longer is taken to be in a
- * proxy's pool.
+ * A long-polling client is expected to send its next poll within this time. A connection that stays idle for longer is
+ * assumed to be a proxy's pooled connection, and no longer counts as polling.
  */
 const nextPollMs = 500
 
@@ -62,8 +62,8 @@ export class HttpSession implements ConnectionHandler {
   /** The client that was authenticated with `#lastHead`. If the head repeats, its token need not be verified again. */
   #lastIdentity: Identity | undefined
   /**
-   * The start of the current time limit: when the connection opened, a request began, or the last response was sent. It
-   * is rounded, because V8 stores a fraction in a separate heap object.
+   * When the current timeout began: when the connection opened, a request began, or the last response was sent. The
+   * time is rounded to an integer, because V8 would allocate a heap object for a fractional number.
    */
   #sinceMs = Math.ceil(performance.now())
   #isNew = true
@@ -105,8 +105,8 @@ export class HttpSession implements ConnectionHandler {
   }
 
   /**
-   * Moves the client to another node: answers its poll with a cursor, and closes the connection so that even a TCP
-   * balancer chooses anew.
+   * Makes the client reconnect, for load balancing. Its poll is answered with the current cursor, and the connection is
+   * closed so that even a TCP load balancer picks a node again.
    */
   move(): void {
     this.connection.isLeaving = true
@@ -138,8 +138,9 @@ export class HttpSession implements ConnectionHandler {
   }
 
   /**
-   * Handles a request that another server has parsed, while this session is idle. That server also frames the response
-   * and keeps the connection. So the request counts as HTTP/1.0, which gets neither chunks nor `100 Continue`.
+   * Handles a request that the embedding program's HTTP server has parsed. The session must be idle. The request is
+   * treated as HTTP/1.0, so that the node sends neither chunks nor `100 Continue`: the program's server takes care of
+   * both.
    */
   take(incoming: IncomingMessage): void {
     const request = this.#open({ ...toRequestHead(incoming), isHttp10: true, isLast: false }, false)
@@ -163,7 +164,8 @@ export class HttpSession implements ConnectionHandler {
     this.#isNew = false
     this.#sinceMs = Math.ceil(performance.now())
     if (mustWait) {
-      // Hundreds of new connections may need the costly parser at the same moment, so this one waits for its turn.
+      // Make this new connection wait for its turn, because hundreds of them may need the expensive node:http parser at
+      // the same moment.
       this.connection.pause()
       workQueue.deferConnection(() => this.connection.resume())
       return at
@@ -193,7 +195,8 @@ export class HttpSession implements ConnectionHandler {
       if (!isChunked) this.#dropParser()
       const request = this.#open(head, false)
       request.begin()
-      // The body often arrives together with its head. A request without a body may already be finished, though.
+      // Read the body now, because it often arrives together with the head. Skip this if the request is already
+      // finished, which can happen when it has no body.
       if (!isChunked && this.request === request) return this.#receive(request, bytes, end, size)
     }
     return end

@@ -1,6 +1,7 @@
-// Streams: subscribers that stay connected, by server-sent events or a WebSocket. A `Stream` turns the engine's effects
-// into writes to its socket; `Streams` runs heartbeats, limits and access checks for all of them. A slow client never
-// makes the node buffer: messages are skipped while its socket is full, and read from the rings again afterwards.
+// Streams: subscribers that stay connected, by server-sent events or a WebSocket. A `Stream` writes the engine's
+// results to its socket. `Streams` runs heartbeats, limits and access checks for all streams. The node does not buffer
+// for a slow client: messages are skipped while the socket's send buffer is full, and later read again from the
+// channels' stored messages.
 import type { Socket } from 'node:net'
 import { Quota } from '../core/channels/usage.js'
 import { BusError, shareHint } from '../core/errors.js'
@@ -18,11 +19,14 @@ import type { HttpRequest, RequestContext } from './request.js'
 export type StreamEnd = ErrorResponse | 'slow'
 
 /**
- * Encodes answers and heartbeats for one transport. An answer's text is the same for all its subscribers, so it is
- * built only once.
+ * Encodes messages and heartbeats for one transport. All subscribers that get the same batch of messages (an `Answer`)
+ * get the same text, so the text is built only once.
  */
 export interface Format {
-  /** Encodes an answer's gap, if any, and its messages. `at` is the subscriber's cursor before this answer. */
+  /**
+   * Encodes a batch of messages, preceded by a gap event if the subscriber has missed some. `at` is the subscriber's
+   * cursor before this batch.
+   */
   answer(answer: Answer, at: string): Output
   /** Encodes a heartbeat. `moved` is true if the cursor differs from the last one that the subscriber was sent. */
   heartbeat(cursor: string, moved: boolean): Output
@@ -60,13 +64,13 @@ const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: 
 
 /**
  * One subscriber that stays connected, and its socket.
- * 1. Every message up to `cursor` was written to the socket, and none after it.
- * 2. Nothing is written to a full socket. Missed messages are read from the channels when it has drained, so a slow
- * client never has more than one batch in memory.
+ * 1. Every message up to `cursor` has been written to the socket, and no later message has.
+ * 2. No message is written while the socket's send buffer is full. Skipped messages are fetched again once the buffer
+ *    has drained, so a slow client never has more than one batch in memory.
  */
 export class Stream implements ResultHandler {
-  // The fields needed for each message are declared first, and copied from other objects. With thousands of streams,
-  // every further object touched is a CPU cache miss.
+  // The client's socket. This and the next fields are used for every message, so they are declared together and copied
+  // here from other objects. With thousands of streams, each extra object that is touched costs a CPU cache miss.
   readonly socket: Socket
   readonly #format: Format
   readonly #streams: Streams
@@ -81,8 +85,8 @@ export class Stream implements ResultHandler {
   /** The rooms among the stream's channels in which the client is a member, if any. */
   memberships: readonly Membership[] | undefined
   /**
-   * If the client is a room member, when its connection was last tested for liveness. Writing messages to it does not
-   * prove that it is still there.
+   * When the node last checked that the client is still connected. Set only for room members, whose presence must be
+   * accurate. A successful write does not prove that the client is still there.
    */
   probedMs: number | undefined
   checkedMs: number
@@ -95,7 +99,10 @@ export class Stream implements ResultHandler {
   isDue = false
   readonly request: HttpRequest
   readonly owner: StreamTransport
-  /** If this stream is one numbered subscription, the stream that represents the whole connection. */
+  /**
+   * A connection can carry several subscriptions, each with its own `Stream`. For such a stream, this is the stream
+   * that represents the whole connection.
+   */
   readonly parent: Stream | undefined
   #children: Set<Stream> | undefined
   #hasStarted = false
@@ -103,8 +110,8 @@ export class Stream implements ResultHandler {
   #isSubscribed = false
 
   /**
-   * Creates a stream for the HTTP request that opened it. A numbered subscription passes its connection's stream as
-   * `parent`.
+   * Creates a stream for the HTTP request that opened it. If the stream is one of several subscriptions on a
+   * connection, `parent` is the stream of that connection.
    */
   constructor(streams: Streams, request: HttpRequest, owner: StreamTransport, parent?: Stream) {
     this.socket = request.connection.socket
@@ -124,8 +131,8 @@ export class Stream implements ResultHandler {
   }
 
   /**
-   * True if the balancer may close this stream. A stream with a ticket must stay, because the ticket may have expired
-   * when the client reconnects.
+   * True if this stream may be closed for load balancing. A stream that was opened with a ticket (a short-lived
+   * credential) may not, because the ticket may have expired by the time the client reconnects.
    */
   get canMove(): boolean {
     return this.owner.resumes === true && this.identity.ticketKey === undefined
@@ -162,7 +169,7 @@ export class Stream implements ResultHandler {
     return this.#isSubscribed && !this.#isBehind
   }
 
-  /** Subscribes to these channels. A stream does that at most once. */
+  /** Subscribes to these channels. It may be called at most once for each stream. */
   follow({ channels, memberships }: Authorized, from: From = 'now'): void {
     this.channels = channels
     this.memberships = memberships
@@ -192,8 +199,8 @@ export class Stream implements ResultHandler {
       case 'answer':
         this.#isSubscribed = false
         this.#start(this.#cursor)
-        // Skip the messages if the socket is full, which another subscription on the same connection may have caused
-        // meanwhile.
+        // Skip the messages if the socket's send buffer is full. Another subscription on the same connection may have
+        // filled it since they were requested.
         this.#isBehind ||= effect.answer.messages.length > 0 && this.socket.writableNeedDrain
         if (!this.#isBehind) this.#deliver(effect.answer)
         // Report that the stream has caught up now, instead of waiting for an empty page, which may never come on a
@@ -233,7 +240,10 @@ export class Stream implements ResultHandler {
     for (const child of this.#children ?? []) child.drained()
   }
 
-  /** Sends a heartbeat. For a stream that has all messages, the engine supplies a fresh cursor. */
+  /**
+   * Sends a heartbeat with a cursor. If the stream has received all messages, the caller passes a fresh cursor from the
+   * engine.
+   */
   heartbeat(cursor = this.#cursor): void {
     if (!this.#hasStarted || this.#isBehind || this.socket.writableNeedDrain) return
     this.write(this.#format.heartbeat(cursor, cursor !== this.#cursor))
@@ -258,8 +268,8 @@ export class Stream implements ResultHandler {
   }
 
   /**
-   * Asks the engine for the messages after `#cursor`, which may still be a word such as `earliest` until the first page
-   * has been written.
+   * Asks the engine for the messages after `#cursor`. Until the first messages have been written, `#cursor` may be a
+   * keyword such as `earliest`.
    */
   #poll(): void {
     const { bus, options } = this.#streams
@@ -345,7 +355,7 @@ export class Streams {
     this.#quota = new Quota(context.options.streamsMax, context.options)
   }
 
-  /** The stream of each connection, without the streams of numbered subscriptions. */
+  /** One stream for each connection. The child streams of a connection's individual subscriptions are left out. */
   get all(): readonly Stream[] {
     return [...this.#all].filter(({ parent }) => !parent)
   }
@@ -354,7 +364,10 @@ export class Streams {
     return [...this.counts.values()].reduce((sum, { open }) => sum + open, 0)
   }
 
-  /** Returns the counters of a transport, such as `sse`. Metrics list it from the first call on. */
+  /**
+   * Returns the counters of a transport, such as `sse`. The first call creates them, which adds the transport to the
+   * metrics.
+   */
   countsOf(transport: string): TransportCounts {
     const counts = this.counts.get(transport) ?? { open: 0, delivered: 0 }
     this.counts.set(transport, counts)
@@ -395,7 +408,7 @@ export class Streams {
     owner.counts.open += count
   }
 
-  /** True if the client of this stream leaves too much unread, on all its connections together. */
+  /** True if this stream's client has too many unread bytes, summed over all of its connections. */
   isBacklogged({ request }: Stream): boolean {
     const { connections } = this.context
     return connections.unsent.used > 0 && connections.isBacklogged(request.client)
@@ -458,7 +471,9 @@ export class Streams {
     return { streams_opened: this.#opened, streams_slow: this.#slow }
   }
 
-  /** True if the client reads too slowly, or misses too much while its socket is full. */
+  /**
+   * True if the client reads too slowly, or if too many messages were skipped while its socket's send buffer was full.
+   */
   #isSlow(stream: Stream): boolean {
     const { options, nowMs } = this
     const { writableLength } = stream.socket

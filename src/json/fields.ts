@@ -9,8 +9,8 @@ export const refuse = (message: string): never => {
 type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 
 /**
- * Describes a JSON object by a function for each known property, which reads the property's value. Each function also gets
- * `source`.
+ * A parser for a JSON object, defined by one reader function for each known property. Each function gets the
+ * `JsonReader` and `source`, a context value that the caller supplies.
  */
 export class Fields<Values extends object, Source> {
   readonly names: readonly string[]
@@ -35,7 +35,8 @@ export class Fields<Values extends object, Source> {
     let seen = 0
     reader.open()
     while (reader.nextMember()) {
-      // Comparing bytes is faster than creating a string for each key.
+      // Find the property by comparing the key's bytes with each known name, which is faster than creating a string for
+      // the key.
       let index = 0
       while (index < names.length && !reader.keyIs(names[index] ?? '')) index++
       const name = names[index] as keyof Values
@@ -60,7 +61,8 @@ export class Fields<Values extends object, Source> {
 }
 
 /**
- * Refuses the next value with this message. If the value is not even valid JSON, the syntax error is thrown instead.
+ * Throws `bad_request` with this message, for a value of the wrong type. If the value is not even valid JSON, the
+ * syntax error is thrown instead.
  */
 export const wrongType = (reader: JsonReader, message: string): never => {
   reader.skip()

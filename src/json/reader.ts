@@ -12,8 +12,8 @@ const escapes = new Set(Buffer.from('"\\/bfnrt'))
 export interface JsonLimits {
   readonly jsonDepth: number
   /**
-   * The maximum number of members, elements and escapes in one text. Parsing time depends on this count, and hardly on
-   * the size.
+   * The maximum number of object properties, array elements and string escapes in one text. Parsing time depends mainly
+   * on this count, not on the size in bytes.
    */
   readonly jsonValues: number
 }
@@ -30,10 +30,9 @@ const openBrace = 0x7b
 const closeBrace = 0x7d
 
 /**
- * Reads a JSON text (RFC 8259, UTF-8, no byte order mark) from the received bytes, once and without building objects.
- * Payloads are checked and skipped. It throws BusError `bad_json` at the first byte that JSON.parse would refuse,
- * and for deep nesting. It throws `too_large` for too many values.
- * The text is valid only after `end` has returned.
+ * A pull parser that reads JSON (RFC 8259, UTF-8, no byte order mark) straight from the received bytes, in one pass and
+ * without building objects. It throws BusError `bad_json` for invalid or too deeply nested JSON, and `too_large` for
+ * too many values. The whole text is known to be valid only after `end` has returned.
  *
  *     reader.open()
  *     while (reader.nextMember()) if (reader.keyIs('a')) value = reader.string(); else reader.skip()
@@ -41,18 +40,23 @@ const closeBrace = 0x7d
 export class JsonReader {
   /** The byte offset at which the next value starts, or at which the last value ended. */
   at: number
-  /** The byte offsets of the start and the end of the string that was read last, including its quotes. */
+  /** The byte offset of the opening quote of the string that was read last. */
   from = 0
+  /** The byte offset just after the closing quote of the string that was read last. */
   #to = 0
   #isEscaped = false
   #depth = 0
   #valuesLeft: number
   /** True directly after an opening bracket, where no comma is expected. */
   #isFirst = false
-  /** Identifies this reader to `findStringEnd`, which caches a copy of one reader's bytes. */
+  /**
+   * This reader's id for `findStringEnd`. That function keeps a copy of the bytes that it last searched, and uses the
+   * id to tell whose they are.
+   */
   readonly #user: number
-  /** Whether the last string contains a non-ASCII character, and whether any string so far did. */
+  /** True if the string that was read last contains a non-ASCII character. */
   #isWide = false
+  /** True if any string so far has contained a non-ASCII character. */
   #isAnyWide = false
   /** True if the whole text was checked to be valid UTF-8. */
   #isUtf8 = false

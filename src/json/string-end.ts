@@ -1,10 +1,10 @@
 // Finds the end of a JSON string with WebAssembly SIMD, 64 bytes at a time. Most bytes of a payload are inside strings,
-// so this search dominates the time that `JsonReader` takes. The sockets' shared read buffer lies in the module's
-// memory, so most input is searched without a copy.
+// so this search dominates the time that `JsonReader` takes. All sockets read into a buffer inside the WebAssembly
+// memory, so most input can be searched without being copied.
 
 /**
- * The module `string-end.wat`, compiled and in base64. After a change to that file, test/json/string-end.test.ts prints
- * the new text.
+ * The WebAssembly module compiled from `string-end.wat`, in base64. After a change to that file, run
+ * test/json/string-end.test.ts, which prints the new value.
  */
 export const compiled = [
   'AGFzbQEAAAABBwFgAn9/AX8DAgEABQQBAQMDBxECBm1lbW9yeQIABGZpbmQAAArXAgHUAgIHewJ/QR/9DyEGQSL9DyEHQdwA/Q8hCAJAA0Ag',
@@ -87,13 +87,16 @@ export const shared = Buffer.from(memory, 0, sharedBytes)
 
 const scratch = Buffer.from(memory, sharedBytes, scratchBytes)
 
-/** The id of the reader whose bytes are in the scratch area, and the range of that reader's text that was copied. */
+/** What the scratch area currently holds: a copy of the bytes `from` to `to` of the JSON reader whose id is `user`. */
 let user = 0
 let from = 0
 let to = 0
 let users = 0
 
-/** Returns the id of a new reader of these bytes. The id is 0 for the shared read buffer, whose bytes need no copy. */
+/**
+ * Returns an id for a new JSON reader of these bytes, to be passed to `findStringEnd`. The id is 0 if the bytes are the
+ * shared read buffer, which is searched without copying.
+ */
 export const registerReader = (bytes: Buffer): number => (bytes === shared ? 0 : ++users)
 
 /** Copies the bytes from `at` on to the scratch memory, unless they are there already. */
@@ -120,8 +123,8 @@ const findInCopy = (bytes: Buffer, start: number, end: number, by: number): numb
 
 /**
  * Returns the offset of the next quote, backslash or control character in a JSON string, or `end` if there is none. The
- * result's sign bit is set if a non-ASCII byte came first; `decodeIndex` removes the bit. `by` is the reader's id from
- * `registerReader`. The bytes must not change while that id is in use.
+ * result's sign bit is set if the search passed a non-ASCII byte; `decodeIndex` clears that bit. `by` is the reader's
+ * id from `registerReader`. The bytes must not change while that id is in use.
  */
 export const findStringEnd = (bytes: Buffer, start: number, end: number, by: number): number =>
   by === 0 ? find(start, end) : findInCopy(bytes, start, end, by)

@@ -22,7 +22,8 @@ export interface ClientPortOptions {
 }
 
 /**
- * The admin port allows few connections, because only operators use it, and no requests from pages of other origins.
+ * The settings in which the admin port differs from the client port. It allows only a few connections, because only
+ * operators use it, and no cross-origin requests.
  */
 const adminLimits: Partial<HttpOptions> = { connectionsMax: 64, corsOrigins: [] }
 
@@ -31,8 +32,8 @@ export class ClientPort {
   readonly server: HttpServer
   readonly admin: Admin
   /**
-   * With workers, the combined state of all processes of the node. Status requests show this instead of one process's
-   * state.
+   * The combined state of all processes, if the node has worker processes. Status requests then show it instead of this
+   * process's own state.
    */
   wholeNode: Snapshot | undefined
   /** The port on which the server actually listens, which matters if the options ask for port 0. */
@@ -59,8 +60,8 @@ export class ClientPort {
   }
 
   /**
-   * Listens on the port at each address. With workers, `addresses` is empty here, because each worker opens the port
-   * later.
+   * Listens on the port at each address. If the node has worker processes, `addresses` is empty, because each worker
+   * opens the port itself later.
    */
   async listen(addresses: readonly string[], port: number): Promise<{ readonly port: number }> {
     this.port = addresses.length === 0 ? port : await this.server.listen(addresses, { port })

@@ -29,7 +29,10 @@ const backendFor = async (options: Options, limits: Limits, role?: ProcessRole):
   return loadJetStream({ ...options, ...limits.jetStream })
 }
 
-/** Returns the backend of a worker, which follows the main process of its node like an observer. */
+/**
+ * Returns the backend of a worker process. The worker copies messages from its node's main process, without being a
+ * cluster member itself.
+ */
 const workerBackend =
   (mesh: MeshOptions, member: string): CreateBackend =>
   (parts) => {
@@ -59,8 +62,8 @@ export const startWith = async (
 }
 
 /**
- * Validates the options and starts a node, or one process of a node. Only a worker passes `secrets`, because it reads
- * no files itself.
+ * Validates the options and starts a node, or one process of a node. `secrets` is passed only for a worker process,
+ * which gets them from the main process instead of reading files.
  */
 export const startNode = async (
   given: Partial<Options>,

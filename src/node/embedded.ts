@@ -38,14 +38,14 @@ interface EmbeddedDefaults {
 }
 
 /**
- * The options of `carillon start` in camel case, and those of a client that apply without a network. Times are in
- * seconds unless the name ends with `Ms`, and sizes are in bytes. The node opens a port only for a given address:
- * `listen` for clients, `peerListen` for other nodes.
+ * The options of an embedded node: the options of `carillon start` in camel case, plus a few client options. Times are
+ * in seconds unless the name ends with `Ms`, and sizes are in bytes. By default the node opens no ports. Set `listen`
+ * to open one for clients, and `peerListen` for other nodes.
  */
 export interface NodeOptions extends GivenOptions, Pick<ConnectOptions, 'database' | 'publishMs' | 'onError'> {
   /**
-   * Looks up a client's session and returns its claims, instead of the `auth` option. The program's own calls are never
-   * checked.
+   * A function that looks up a client's login session and returns its claims. It replaces the `auth` option. The
+   * program's own calls to the node are never checked.
    */
   readonly authenticate?: Authenticate | undefined
   /**
@@ -63,10 +63,13 @@ export interface NodeEvents {
   memberLeft: [name: string]
 }
 
-/** A node inside the program. It publishes and subscribes like a client, without a connection or a token. */
+/**
+ * A node that runs inside your program. You publish and subscribe through it as through a client, but need no
+ * connection or token.
+ */
 export interface Node<Channels extends object = AnyChannels> extends Bus<Channels> {
   readonly name: string
-  /** Base URL for clients. Empty without `listen` and `url`. */
+  /** The base URL at which clients reach this node. Empty if neither the `listen` nor the `url` option is set. */
   readonly url: string
   /** The node's peer address, which other nodes list in `join` or `observe`. Empty without `peerListen`. */
   readonly address: string
@@ -212,7 +215,8 @@ const resolveEmbeddedOptions = (given: GivenOptions & Partial<Pick<Options, 'wor
   const options = resolveOptions({
     ...(given as Partial<Options>),
     logLevel: given.logLevel ?? (own.logger ? 'info' : 'warn'),
-    // With `authenticate`, every client is checked, so the node may listen on a public address without `auth`.
+    // Set `insecure` so that the node may listen on a public address without the `auth` option. That is safe, because
+    // `authenticate` checks every client.
     ...(own.authenticate && { insecure: true }),
   })
   const name = options.name || (peerListen ? '' : `${hostname()}-${randomBytes(3).toString('hex')}`)

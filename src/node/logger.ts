@@ -97,9 +97,8 @@ const retryMs = 50
 const bufferBytes = 2 ** 20
 
 /**
- * Writes log lines to standard error synchronously, so that a crashing process loses none.
- * Lines are dropped if standard error is closed or its disk is full. For a slow reader, up to `bufferBytes` are
- * buffered.
+ * Writes log lines to standard error synchronously, so that none are lost in a crash. If standard error is read too
+ * slowly, up to `bufferBytes` are buffered. Lines are dropped if it is closed or its disk is full.
  */
 class LogOutput {
   #waiting: Buffer = Buffer.alloc(0)
@@ -125,8 +124,8 @@ class LogOutput {
 }
 
 /**
- * Removes JSON Web Tokens, which begin with `eyJ`, from a log line. A client may send its token by mistake as a name,
- * and names are logged.
+ * Removes JSON Web Tokens, which begin with `eyJ`, from a log line. A client may by mistake send its token in a field
+ * that is logged, such as a channel name.
  */
 const withoutTokens = (line: string): string => line.replace(/\beyJ[\w-]{10,500}\.[\w.-]+/g, '[token]')
 
@@ -146,8 +145,8 @@ const passOn = (line: string, logger: ProgramLogger): void => {
 }
 
 /**
- * Creates the node's logger. If the program has its own logger, entries go there asynchronously, so that its code never
- * runs inside a step of the engine.
+ * Creates the node's logger. If the embedding program has its own logger, entries are passed to it asynchronously, so
+ * that the program's code never runs in the middle of a call to the engine.
  */
 export const createLogger = ({ logLevel, logFormat }: LoggerOptions, own?: ProgramLogger): Logger => {
   const output = new LogOutput()

@@ -14,8 +14,9 @@ export interface ProcessMemory {
 }
 
 /**
- * Returns the size of V8's old space. V8's heap limit also includes the young generation (48 MiB in Node.js 20, 96 MiB
- * in 26), which holds nothing for long. So an explicit `--max-old-space-size` is used if there is one.
+ * Returns the size of V8's old space: the value of `--max-old-space-size` if it is given, and otherwise an estimate.
+ * The estimate subtracts 48 MiB from V8's heap limit for the young generation, whose real size depends on the version
+ * (48 MiB in Node.js 20, 96 MiB in 26).
  */
 const oldSpaceBytes = (): number => {
   const flags = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ')
@@ -38,11 +39,14 @@ const mib = 2 ** 20
 const ownBytes = 64 * mib
 
 /**
- * The largest fraction of the heap that each limit may use; the rest is for requests in progress and for garbage.
- * Unacknowledged messages are on the heap while they wait for a view, for JetStream or for an observer's source.
+ * The largest fraction of the heap that each limit may use. The rest is for requests in progress and for garbage.
+ * `unacknowledged` covers published messages that wait on the heap until the cluster or JetStream can take them.
  */
 const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connections: 0.3 }
-/** When the connection limit is lowered, one client address may still use at least this fraction of it. */
+/**
+ * When the total connection limit is lowered, the limit per client address is lowered with it, but not below this
+ * fraction of the total.
+ */
 const addressShare = 0.25
 /** The largest fraction of the memory outside the heap that each limit may use. Retained messages are stored there. */
 const outsideShares = { retention: 0.6, inbound: 0.2, unacknowledged: 0.15 }
@@ -53,7 +57,7 @@ export interface MemoryBudget {
   readonly report: Report | undefined
 }
 
-/** Lowers limits that the memory of this process has no room for. */
+/** Returns the limits, lowered where necessary to fit the memory of this process. */
 export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMemory): MemoryBudget => {
   const heap = Math.min(heapBytes, totalBytes / 2)
   const outside = Math.max(0, totalBytes - heap - ownBytes)

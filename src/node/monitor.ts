@@ -17,7 +17,10 @@ interface MonitoredNode extends NodeHandle {
   readonly settings: ReadonlyMap<string, number>
 }
 
-/** Returns the loads that this node compares itself with. Observers compare among themselves, and so do members. */
+/**
+ * Returns the subscriber counts of the nodes with which this node balances its load. A cluster member is compared with
+ * the other members, and an observer with the other observers.
+ */
 const loadsIn = ({ members, observers = [], observer }: Status): readonly (Load & { readonly name: string })[] => {
   const nodes = observer ? observers : members.filter(({ state }) => state === 'alive')
   return nodes.flatMap(({ id, name, ready, subscribers = 0, weight = 0 }) =>
@@ -27,11 +30,11 @@ const loadsIn = ({ members, observers = [], observer }: Status): readonly (Load 
 
 export class Monitor {
   /**
-   * Closes `count` subscriber connections, so that their clients reconnect elsewhere. A node with workers replaces this
-   * function.
+   * Closes `count` subscriber connections, so that their clients reconnect elsewhere. In a node with worker processes,
+   * this is replaced by a function that has the workers do it.
    */
   move = (count: number): void => this.node.http.server.move(count)
-  /** Differences between the settings of this node and those of others. */
+  /** A warning for each setting that differs between this node and others. */
   warnings: readonly string[] = []
   /** How unevenly subscribers are spread over the nodes, from 0 (evenly) upwards, as computed by `measureSkew`. */
   skew = 0

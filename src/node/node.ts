@@ -1,6 +1,7 @@
-// The shell around the pure engine. A `NodeRuntime` owns the engine, the backend that connects it to other nodes, and the
-// client port. It feeds their events to the engine as inputs, one at a time, and carries out the effects. It also
-// starts, reloads and drains the node. `create-node.ts` builds it for the commands and for `createNode`.
+// Connects the engine, which does no I/O, to the outside world. A `NodeRuntime` owns the engine, the backend that links
+// it to other nodes, and the client port. It passes network events to the engine one at a time, and carries out the
+// actions (effects) that the engine returns. It also starts, reloads and stops the node. `create-node.ts` constructs
+// it.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
 import { ApiKeyAuthenticator } from '../auth/api-keys.js'
@@ -35,31 +36,30 @@ import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.j
 import { Monitor } from './monitor.js'
 
 /**
- * The role of one process in a node with `--workers`. The main process is the cluster member, and serves no clients.
- * Each worker follows the main process as an observer, and shares the client port with the other workers.
+ * The role of one process in a node with `--workers`. The main process (`member`) takes part in the cluster, and serves
+ * no clients. Each `worker` copies messages from the main process, and serves clients on a port that all workers share.
  */
 export type ProcessRole =
   | { readonly part: 'member'; readonly processes: number }
   | {
       readonly part: 'worker'
       readonly processes: number
-      /** The peer address of the main process, which this worker follows. */
+      /** The peer address of the main process, from which this worker copies messages. */
       readonly member: string
     }
 
 const checkMs = 20
 
-/**
- * A stopping node ends its polls and streams at a rate of one per `subscriberMs`, in groups that are `groupMs` apart.
- */
+/** A stopping node ends its polls and streams gradually, on average one in this many milliseconds. */
 const subscriberMs = 5
+/** A stopping node ends its polls and streams in groups that are this many milliseconds apart. */
 const groupMs = 50
 
-/** The status of an engine, with what its node knows about its own configuration. */
+/** The engine's status, plus details of the node's configuration. */
 export interface NodeStatus extends Status {
   /**
-   * A short hash of the secret that this node uses with its peers. Operators compare it between nodes during a
-   * rotation.
+   * A short hash of the secret that this node uses with its peers. Operators compare it between nodes while they rotate
+   * the secret.
    */
   readonly secretFingerprint?: string
   readonly minMembers?: number
@@ -70,12 +70,13 @@ const fingerprintLength = 6
 const gauges = { '--tls-cert': 'tls_cert_seconds', '--peer-ca': 'peer_ca_seconds' } as const
 
 /**
- * The number of long polls that are answered in one go, which takes a few milliseconds, before other work gets a turn.
+ * The most long polls that are answered before other work gets a turn. Answering this many takes a few milliseconds.
  */
 const answersMax = 500
 
 /**
- * How long a stopping node keeps confirming its peers' messages while it waits for them to install a view without it.
+ * How long a stopping node waits for the other nodes to agree on a membership without it. Until then, it keeps
+ * acknowledging their messages.
  */
 const releaseMs = 2000
 
@@ -92,15 +93,16 @@ export interface NodeParts {
   readonly createBackend: CreateBackend
   readonly role?: ProcessRole | undefined
   readonly logger?: ProgramLogger | undefined
-  /** The program's function that checks sessions. It replaces the `auth` option. */
+  /** The embedding program's function that looks up clients' login sessions. It replaces the `auth` option. */
   readonly authenticate?: Authenticate | undefined
 }
 
 /**
- * Runs one engine: turns events on sockets into inputs, and carries out the engine's effects.
- * 1. Steps never nest. Inputs that arise during a step are queued until it ends.
+ * Runs one engine: passes it socket events as inputs, and carries out the actions (effects) that it returns.
+ * 1. The engine is never re-entered. Inputs that arise during a call (a step) are queued until that call ends.
  * 2. Inputs that arrive before the engine exists are queued, too.
- * 3. A handler that throws does not prevent the effects for others. A step that throws ends the node: see `failed`.
+ * 3. If a request's handler throws, the other effects are still carried out. If the engine throws, the node stops: see
+ *    `failed`.
  */
 export class NodeRuntime implements NodeHandle {
   #options: Options
@@ -120,7 +122,7 @@ export class NodeRuntime implements NodeHandle {
   readonly monitor: Monitor
   readonly #role: ProcessRole | undefined
   readonly #hasOwnAuthentication: boolean
-  /** True after the engine has thrown, which means a bug. The engine then takes no further step. */
+  /** True after the engine has thrown an error, which means a bug. The engine is not called again after that. */
   hasFailed = false
   #certificateEnds: readonly CertificateEnd[] = []
   /** The number of publishes that have not been answered yet. A stopping node waits for it to reach zero. */
@@ -168,7 +170,8 @@ export class NodeRuntime implements NodeHandle {
     this.http.admin.removeNode = (id) => this.monitor.remove(id)
     const bridged = { bus: this, report, http, random }
     this.#bridges = createBridges(options.trytonListen, options.retentionSeconds * 1000, bridged)
-    // The id and address are set when the peer port is bound, before any peer can connect.
+    // The id and address are placeholders here. They are filled in when the peer port is bound, before any peer can
+    // connect.
     this.#self = { id: '' as NodeId, name: options.name, address: options.advertise }
     this.#backend = createBackend({
       self: this.#self,
@@ -216,8 +219,8 @@ export class NodeRuntime implements NodeHandle {
 
   get settings(): ReadonlyMap<string, number> {
     const checksAccess = this.http.isReachable && !this.#hasOwnAuthentication
-    // The digests are cached, because the monitor asks every second and the list of revoked tokens may be megabytes
-    // long.
+    // Cache the hashes of the settings. The monitor asks for them every second, and one setting, the list of revoked
+    // tokens, may be megabytes long.
     if (this.#settings?.checksAccess !== checksAccess)
       this.#settings = { checksAccess, digests: digestSettings(this.#options, this.#secrets, checksAccess) }
     return this.#settings.digests
@@ -311,8 +314,8 @@ export class NodeRuntime implements NodeHandle {
   }
 
   /**
-   * Reads the secret files again, and applies those of the given options that can change at run time. If it rejects,
-   * nothing has changed. Reloads run one after another, so that older files never replace newer ones.
+   * Reads the secret files again, and applies those options that can change at run time. If the promise rejects,
+   * nothing has changed. Reloads run one at a time, so that an earlier reload cannot overwrite a later one.
    */
   reload(given: Options): Promise<void> {
     const reloaded = this.#reloading.then(async () => {
@@ -350,8 +353,8 @@ export class NodeRuntime implements NodeHandle {
   }
 
   step(input: Input): void {
-    // Sockets still report their closing after the node has closed. Ignore those inputs, or they would restart the
-    // timer.
+    // Ignore inputs after the node has closed. Sockets still report their closing then, and handling that would restart
+    // the engine's timer.
     if (this.#closed) return
     if (input.type === 'publish') this.#publishing++
     if (this.#engine && !this.#stepping) this.#run(this.#engine, input)
@@ -359,8 +362,8 @@ export class NodeRuntime implements NodeHandle {
   }
 
   /**
-   * Makes `/readyz` fail while the node keeps serving. Returns how many milliseconds health checks still need to
-   * notice.
+   * Makes `/readyz` fail while the node keeps serving. Returns how many more milliseconds the node should keep serving,
+   * so that health checks can notice the failure.
    */
   announceStop(): number {
     const { admin } = this.http
@@ -416,13 +419,14 @@ export class NodeRuntime implements NodeHandle {
     return members?.find((member) => member.id === id)?.name ?? id
   }
 
-  /** Runs one input and then all inputs that were queued meanwhile, in order. */
+  /** Passes one input to the engine, and then, in order, all inputs that were queued meanwhile. */
   #run(engine: Engine, first: Input): void {
     let now = clock.now()
     this.#stepping = true
     try {
       for (const effect of engine.step(first, now)) this.#execute(effect)
-      // An effect may queue further inputs, which this loop then also reaches.
+      // Handle the queued inputs. Carrying out their effects may append more to the array, and this loop handles those
+      // too.
       for (const input of this.#queuedInputs) {
         now = clock.now()
         for (const effect of engine.step(input, now)) this.#execute(effect)
@@ -475,8 +479,8 @@ export class NodeRuntime implements NodeHandle {
   }
 
   /**
-   * Passes an effect to the subscriber or publisher that it concerns. The cast is safe: the client port only creates
-   * `ResultHandler`s.
+   * Delivers a result of the engine to the subscriber or publisher that waits for it. The cast is safe, because all
+   * subscribers and publishers implement `ResultHandler`.
    */
   #settle(handler: object, effect: Effect): void {
     try {
@@ -487,7 +491,7 @@ export class NodeRuntime implements NodeHandle {
   }
 
   /**
-   * Answers long polls in slices. Thousands may wait for the same message, and other requests must be served in
+   * Answers long polls in batches. Thousands may wait for the same message, and other requests must be served in
    * between.
    */
   #answer(effect: Extract<Effect, { type: 'answer' }>, from = 0): void {
@@ -498,8 +502,8 @@ export class NodeRuntime implements NodeHandle {
   }
 
   /**
-   * Sends messages to streams. This is separate from `#settle` so that the call sees only one class, which lets V8
-   * inline it.
+   * Sends messages to streams. This duplicates `#settle` on purpose: here the call to `settle` only ever gets `Stream`
+   * objects, so it stays monomorphic and V8 can inline it.
    */
   #push(effect: Extract<Effect, { type: 'push' | 'deferred' }>): void {
     for (const subscriber of effect.subscribers)
@@ -537,7 +541,8 @@ const waitUntil = async (condition: () => boolean, limitMs: number): Promise<voi
 }
 
 /**
- * Returns the name, address and URL that other nodes see. Replaces a wildcard host such as 0.0.0.0 by the peer host.
+ * Returns the name, peer address and client URL that this node advertises. If the client port listens on a wildcard
+ * such as 0.0.0.0, the URL uses the host of the peer address.
  */
 const advertisedAddressOf = (
   options: Options,
@@ -565,8 +570,8 @@ const endSubscribers = async (count: number, step: (input: Input) => void, limit
 }
 
 /**
- * Returns an input that can be queued. The messages of a publish are copied, because the read buffer is reused after
- * the call.
+ * Returns a version of an input that is safe to queue. The messages of a publish are copied, because they point into
+ * the socket's read buffer, which is about to be reused.
  */
 export const keepable = (input: Input): Input =>
   input.type === 'publish' ? { ...input, messages: input.messages.map(detachMessage) } : input
@@ -576,7 +581,8 @@ const processGauges = (): Status['gauges'] => {
   try {
     return { ...uptime, resident_bytes: process.memoryUsage.rss() }
   } catch {
-    // On Linux, `memoryUsage` reads a file, which fails when the process has run out of file descriptors.
+    // Leave out the memory size if it is unavailable. On Linux, `memoryUsage` reads a file, which fails when the
+    // process has run out of file descriptors.
     return uptime
   }
 }

@@ -16,12 +16,12 @@ import type { NodeRuntime, ProcessRole } from './node.js'
 /** How often each worker and the main process send each other a report, in milliseconds. */
 export const reportMs = 1000
 
-/** A process counts as silent after this many missing reports. */
+/** A process counts as unresponsive after this many of its periodic reports have failed to arrive. */
 export const silentReports = 3
 
 /**
- * Returns after how many missing reports a process is considered hung: once it has been silent for a further
- * `--observer-lag`.
+ * Returns how many periodic reports a process must miss to be considered hung: `silentReports`, plus as many as are due
+ * within `--observer-lag`.
  */
 export const hungReports = ({ observerLag }: Options): number => silentReports + (observerLag * 1000) / reportMs
 
@@ -37,8 +37,8 @@ export interface WorkerConfiguration {
 }
 
 /**
- * A request for process metrics, or the answer as JSON texts. A worker answers with its own metrics, the main process
- * with those of all processes.
+ * A request for process metrics (`'wanted'`), or the reply as a list of JSON texts. A worker replies with its own
+ * metrics, and the main process with the metrics of all processes.
  */
 interface MetricsMessage {
   readonly metrics: 'wanted' | readonly string[]
@@ -108,7 +108,7 @@ export class ProcessMetrics {
 }
 
 const send = (message: WorkerMessage): void => {
-  // Without a callback, sending to a main process that has just died would raise an uncaught error.
+  // Pass an empty callback. Without one, sending to a main process that has just died would raise an uncaught error.
   if (process.connected) process.send?.(message, () => {})
 }
 
@@ -131,7 +131,8 @@ const followMember = (node: NodeRuntime, listening: () => void): void => {
   const ownMetrics = async (): Promise<readonly string[]> => [await admin.metrics.ofProcess(name)]
   const member = new ProcessMetrics(send, ownMetrics)
   admin.metrics.ofAllProcesses = async () => {
-    // Wait twice as long as the main process itself waits for the other workers.
+    // Ask the main process for all metrics. Allow twice the timeout that it uses itself to collect them from the
+    // workers.
     const all = await member.ask(2 * reportMs)
     return all.length > 0 ? all : ownMetrics()
   }
@@ -147,8 +148,8 @@ const followMember = (node: NodeRuntime, listening: () => void): void => {
     admin.isMemberHung = false
     server.move(move)
     node.remoteKeys?.adopt(keys)
-    // A worker that is not ready stops listening, so that clients reach the ready ones. If none is ready, all listen
-    // and return the reason.
+    // Stop listening if this worker is not ready but another one is, so that clients reach the ready workers. If no
+    // worker is ready, all of them listen, so that clients get an error with the reason.
     if (admin.unready && whole.status.ready) server.stopListening()
     else if (!server.isListening && !node.draining) {
       const { host, port } = checkAddress(node.configuration.options.listen)
@@ -166,7 +167,7 @@ const followMember = (node: NodeRuntime, listening: () => void): void => {
   setInterval(() => {
     report()
     if (++missed <= silentReports) return
-    // While the main process is silent, status requests show only this worker's own state.
+    // The main process has stopped reporting, so drop its data. Status requests now show only this worker's own state.
     http.wholeNode = undefined
     admin.othersUnready = silent
     admin.isMemberHung = missed > hungReports(node.configuration.options)

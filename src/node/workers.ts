@@ -32,8 +32,8 @@ interface RunningWorker {
   options?: Options
   report?: Snapshot
   /**
-   * The number of checks since the worker's last report. Checks are counted instead of time, so that a pause of the
-   * main process kills no worker.
+   * The number of periodic checks since the worker's last report. Counting checks instead of elapsed time prevents
+   * workers from being killed as hung after the main process itself was paused.
    */
   missed: number
 }
@@ -41,8 +41,8 @@ interface RunningWorker {
 const noWorker: Refusal = { code: 'not_ready', reason: 'no worker is ready; the log of the node says why' }
 
 /**
- * Starts and supervises the worker processes that serve a node's clients. Each worker follows this process as an
- * observer, and accepts connections itself on the shared port.
+ * Starts and supervises the worker processes that serve a node's clients. Each worker copies messages from this
+ * process, and accepts connections itself on the shared port.
  */
 export class Workers {
   readonly #ticketSecret = randomBytes(32)
@@ -50,7 +50,7 @@ export class Workers {
   readonly #processes: readonly SupervisedProcess[]
   /** The counters of workers that have exited, so that the node's totals never decrease. */
   #past: Snapshot | undefined
-  /** Subscribers that the node as a whole should move to other nodes at the next check. */
+  /** How many subscribers the workers together should disconnect at the next check, to shift load to other nodes. */
   #surplus = 0
   readonly #timer = setInterval(() => this.#check(), reportMs)
   #fail: (why: string) => void = () => {}
@@ -137,7 +137,8 @@ export class Workers {
     if (!running || running.options === options) return
     running.options = options
     const member = localAddressOf(node, checkAddress(options.peerListen))
-    // The node's name may already have the maximum length, so the worker's name is cut to fit.
+    // Name the worker after its node. Cut the result to the maximum length, which the node's name alone may already
+    // have.
     const name = `${node.name} ${worker.name}`.slice(-(specOf('name').max ?? 0))
     const listen = formatAddress({ ...checkAddress(options.listen), port: node.http.port })
     // Only the main process opens the admin port and connects to Tryton's databases.
@@ -200,7 +201,10 @@ export class Workers {
     return moves
   }
 
-  /** Combines the reports of all processes, and sends the result to each worker, preceded by any new configuration. */
+  /**
+   * Combines the status reports of all processes, and sends the result to each worker. If the configuration has
+   * changed, the worker is sent that first.
+   */
   #tell(moves?: ReadonlyMap<SupervisedProcess, number>): void {
     const { http, remoteKeys } = this.node
     const { unready } = http.admin
@@ -234,9 +238,9 @@ const localAddressOf = (node: NodeRuntime, { host, port }: Address): string =>
   formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port: port || checkAddress(node.address).port })
 
 /**
- * Ensures that a worker dies with the main process. A stopped or hung worker cannot exit by itself and would keep the
- * port, so a small shell process kills it when our pipe to that shell closes. On systems without a shell this does
- * nothing.
+ * Ensures that a worker is killed when the main process dies. A suspended or hung worker cannot exit by itself, and
+ * would keep the port open. So a small shell script waits for its pipe from the main process to close, and then kills
+ * the worker. On systems without `sh` this does nothing.
  */
 const killWithThisProcess = (worker: ChildProcess): void => {
   const script = `trap '' HUP INT TERM; read line; kill -KILL ${worker.pid}`

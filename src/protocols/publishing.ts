@@ -41,8 +41,8 @@ const readOwnId = (reader: JsonReader): string | undefined => {
 }
 
 /**
- * Reads a message, and keeps its bytes unchanged except for the field `message_id`. The result points into the read
- * buffer, and is valid only during the current step; `detachMessage` makes a copy.
+ * Parses a message, keeping its bytes unchanged except for the field `message_id`. The result points into the socket's
+ * read buffer, so it is valid only until that buffer is reused. `detachMessage` makes a lasting copy.
  */
 export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayload => {
   if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
@@ -79,7 +79,10 @@ export interface ClaimSource {
   readonly database: string
   /** The subject of the publisher's token. */
   readonly subject?: string | undefined
-  /** The attribute that names the subject to subscribers, if the token asks for that. */
+  /**
+   * The JSON text `,"sender":…` that tells subscribers who published the message. Set only if the publisher's token
+   * asks for it.
+   */
   readonly sender?: string | undefined
 }
 
@@ -97,8 +100,8 @@ export const createClaimSource = ({ context, database, identity }: BusRequest): 
 const literalMax = { key: 16, subject: 64 }
 
 /**
- * Returns a short name as it is, and a long one as a hash. A control character marks the hash, so that no client can
- * send a colliding name.
+ * Returns a short name unchanged, and a hash of a long one. The hash is prefixed with a control character, which names
+ * cannot contain, so that a hash never equals another client's name.
  */
 const shorten = (name: string, lengthMax: number): string =>
   detachString(
@@ -108,8 +111,8 @@ const shorten = (name: string, lengthMax: number): string =>
   )
 
 /**
- * Creates the claim that makes a publish idempotent. Keys are scoped to the subject, or one client could suppress or
- * detect the messages of another.
+ * Creates the claim (a user's idempotency key) by which a repeated publish is recognized. Keys are scoped to the
+ * token's subject, or one user could suppress or detect another's messages by guessing their keys.
  */
 export const createClaim = (
   { subject }: Pick<ClaimSource, 'subject'>,
@@ -124,8 +127,8 @@ export const createClaim = (
 })
 
 /**
- * Matches the idempotency key that names one message of a producer. The client libraries return such a key in an
- * `UnknownOutcomeError`.
+ * Matches an idempotency key of the form `carillon:<producer id>:<sequence number>`. The client libraries return such a
+ * key in an `UnknownOutcomeError`, so that the caller can safely retry the message.
  */
 const producerKey = /^carillon:([\w-]{16,64}):(\d{1,15})$/
 
@@ -133,8 +136,8 @@ const producerKey = /^carillon:([\w-]{16,64}):(\d{1,15})$/
 export interface Defaults {
   readonly traceparent?: string | undefined
   /**
-   * The producer that numbers the messages without an idempotency key. `number` is the sequence number of the next such
-   * message.
+   * Set if the client numbers its messages so that retries can be recognized. `claim` identifies the client, and
+   * `number` is the sequence number for the next message that has no idempotency key.
    */
   readonly producer?: { readonly claim: Claim; number: number } | undefined
 }
@@ -174,7 +177,10 @@ const readTtl = (reader: JsonReader): number | undefined => {
     : refuse(`ttl must be above 0 and at most ${ttlMaxSeconds} seconds`)
 }
 
-/** Creates a message for the core. Throws BusError if a part is missing. */
+/**
+ * Converts one item of a publish request to a message for the core. Throws BusError if the channel or the message is
+ * missing.
+ */
 export const toNewMessage = (item: PublishItem, source: ClaimSource, defaults: Defaults = {}): NewMessage => {
   const { message, key, traceparent, ttl } = item
   const channel = isLeaseDatabase(source.database) ? item.channel : resolveChannel(item)

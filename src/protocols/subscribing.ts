@@ -41,11 +41,11 @@ export interface Interest {
   readonly patterns?: readonly string[] | undefined
   readonly member?: string | undefined
   readonly session?: string | undefined
-  /** What other members of the room see of this one, as the text of a JSON object. */
+  /** The member's profile that other members of the room see, such as a display name, as the text of a JSON object. */
   readonly info?: string | undefined
 }
 
-/** Returns the text of a JSON object. */
+/** Reads a JSON object, and returns its source text without parsing it. */
 export const readObjectText = (reader: JsonReader, name: string): string => {
   if (reader.kind !== 'object') wrongType(reader, `${name} must be an object`)
   const { at } = reader
@@ -79,7 +79,7 @@ const parseInfo = (text: string): unknown => {
   }
 }
 
-/** Throws BusError for an invalid name of a member or a session. */
+/** Throws BusError if a room member's id or session id is invalid. */
 export const checkMember = (id: string, session: string | undefined, { memberBytes }: HttpOptions): void => {
   if (!fits(id, memberBytes)) refuse(`member is 1 to ${memberBytes} bytes without control characters`)
   if (session !== undefined && !/^[\w-]{1,64}$/.test(session)) refuse('session is 1 to 64 letters, digits, - or _')
@@ -136,8 +136,8 @@ const unescaped = /^[ !#-[\]-~]*$/
 const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
 
 /**
- * Returns the JSON of a delivered message up to and including its id. The rest of the message, its tail, follows as it
- * was published.
+ * Returns the first part of a delivered message's JSON, up to and including `message_id`. The caller appends the rest
+ * of the message (its `tail`) exactly as it was published.
  */
 export const headText = ({ channel, channels, head, id }: DeliveredMessage): string => {
   const all = channels ? `"channels":[${channels.map(quoted)}],` : ''

@@ -1,4 +1,5 @@
-// Validates the `traceparent` of a publish (W3C Trace Context), which subscribers receive beside the message.
+// Validates the `traceparent` of a publish (W3C Trace Context), which is passed on to subscribers together with the
+// message.
 
 /**
  * Matches a `traceparent` header (W3C Trace Context): version, trace id, parent id and flags. Version ff and all-zero

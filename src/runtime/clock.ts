@@ -1,4 +1,5 @@
-// The impure inputs of the core: the clocks, random numbers, and the timer that wakes a node for its next deadline.
+// The nondeterministic inputs that the core gets from outside: the clocks, random numbers, and the timer for its next
+// deadline.
 import { randomInt } from 'node:crypto'
 import { performance } from 'node:perf_hooks'
 import type { Now } from '../core/log/lamport-order.js'
@@ -24,9 +25,9 @@ export const random = (): number => randomInt(randomRange) / randomRange
 const longestMs = 2 ** 31 - 1
 
 /**
- * A single timer that wakes the node for the earliest deadline of the core. The timer may fire too early but never too
- * late, because the caller checks the time and sets the timer again. Most steps of the core therefore need not touch
- * the timer.
+ * A single timer that wakes the node for the core's earliest deadline. It is moved only to an earlier time, which saves
+ * resetting it after most calls to the core. It may therefore fire early, and the caller must check the time and set it
+ * again.
  */
 export class WakeTimer {
   readonly #onWake: () => void

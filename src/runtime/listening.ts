@@ -31,14 +31,14 @@ const hasReusePort = ((): boolean => {
 })()
 
 /**
- * The `listen` options of a worker's client port. Without `reusePort`, node:cluster gives all workers the same socket,
- * which spreads connections less evenly until the balancer has moved some clients.
+ * The `listen` options for the client port that all worker processes share. Where `reusePort` is unavailable,
+ * node:cluster gives all workers the same socket, which spreads connections less evenly.
  */
 export const sharedPort = hasReusePort ? { reusePort: true } : { exclusive: false }
 
 /**
- * The `listen` options of every other port. Without `exclusive`, node:cluster and pm2 would silently let two nodes
- * share the port.
+ * The `listen` options for a port that is not shared between workers. Without `exclusive`, node:cluster and pm2 would
+ * silently let two nodes share the port.
  */
 export const ownPort = { backlog: 4096, exclusive: true }
 
@@ -91,9 +91,9 @@ export const freePort = async (port: number, address = '127.0.0.1'): Promise<num
 }
 
 /**
- * Checks that a port for workers is free, and locks the port against other nodes with workers for as long as this
- * process runs. Without the lock, `reusePort` would let two nodes share the port. The lock is a Unix socket in the
- * abstract namespace of Linux.
+ * Checks that the port that the worker processes will share is free, and locks it for as long as this process runs.
+ * Without the lock, `reusePort` would let the workers of a second node bind the same port. The lock is a Unix socket in
+ * the abstract namespace of Linux.
  */
 export const reservePort = async (wanted: number, address: string | undefined): Promise<number> => {
   const port = await freePort(wanted, address)

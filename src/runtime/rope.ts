@@ -7,10 +7,9 @@ export type Output = string | Rope
  * Bodies up to this length are sent as strings, because Node.js copies a short string faster than it creates a buffer.
  */
 const stringMax = 16 * 1024
-/**
- * A text of this length or more is kept as a part of its own. Shorter texts are joined into parts of about `partBytes`.
- */
+/** A text of this length or more is kept as a separate part of the body, to avoid copying it. */
 const longText = 2048
+/** Shorter texts are concatenated into parts of about this size. */
 const partBytes = 8192
 
 /**

@@ -1,5 +1,5 @@
-// Every use of undocumented parts of node:net is in this file: a shared read buffer for all sockets, and throttled
-// accepting of connections. Each function falls back to the public API if Node.js lacks what the function needs.
+// All uses of undocumented parts of node:net are in this file. They provide one read buffer for all sockets, and
+// throttle the accepting of connections. If a version of Node.js lacks these internals, the public API is used instead.
 import { type Server, Socket, type SocketConstructorOpts } from 'node:net'
 import { shared } from '../json/string-end.js'
 import type { WorkQueue } from './work-queue.js'
@@ -51,7 +51,8 @@ export const readFrom = (socket: Socket, receiver: Receiver): void => {
 export const createBufferedSocket = (handle: AcceptedHandle, keepAliveMs: number): Socket | undefined => {
   if (!handle.useUserBuffer) return undefined
   handle.setNoDelay(true)
-  // Without keep-alive probes, a client that vanished during a poll would be noticed only at the next write.
+  // Turn on TCP keep-alive. Otherwise a client that vanished during a long poll would be noticed only at the next
+  // write.
   handle.setKeepAlive(true, Math.floor(keepAliveMs / 1000))
   return new BufferedSocket(handle)
 }
@@ -72,8 +73,8 @@ interface ListeningHandle {
 }
 
 /**
- * At most this many accepted connections wait for their turn, because each holds a file descriptor that no limit counts
- * yet. Further connections are opened immediately.
+ * The most accepted connections that may wait in the work queue. Each holds a file descriptor, but does not count
+ * against the connection limit yet. Further connections are opened immediately.
  */
 const waitingMax = 1024
 

@@ -3,8 +3,8 @@ import { type ChildProcess, type Serializable, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 
 /**
- * The command line of a supervised process. The process must send a string on its IPC channel when it is ready, and
- * must exit when the channel closes, which means that its parent has ended.
+ * The command line of a supervised child process. The child must send a string on its IPC channel when it is ready. It
+ * must exit when that channel closes, because its parent has then ended.
  */
 export interface ProcessPlan {
   readonly name: string
@@ -22,7 +22,10 @@ interface Launcher {
 export interface ProcessEvents {
   /** Called when the process has reported that it is ready: after its first start, and after each restart. */
   onReady?(): void
-  /** Called with each IPC message from the process that is an object. A string only signals readiness. */
+  /**
+   * Called for each IPC message from the child that is an object. Strings are not passed on, because they only signal
+   * that the child is ready.
+   */
   onMessage?(message: unknown): void
   /**
    * Called with each line that the process writes to standard error. Without this callback, the process inherits our
@@ -63,8 +66,9 @@ export class SupervisedProcess {
   #restart: NodeJS.Timeout | undefined
   #crashes = 0
   /**
-   * False until the process has been ready once, because an earlier exit means that it cannot start at all. An exit by
-   * SIGKILL or SIGHUP is caused from outside, and allows a restart, too.
+   * True if a crash leads to a restart. It stays false until the process has been ready once, because an earlier exit
+   * means that it cannot start at all. An exit by SIGKILL or SIGHUP also sets it, because that is not the process's
+   * fault.
    */
   #mayRestart = false
   /** False after `kill` and `stop`, so that the exit of the process is not treated as a crash. */
@@ -118,7 +122,7 @@ export class SupervisedProcess {
 
   /** Sends an IPC message to the process. Does nothing if the process has exited. */
   send(message: Serializable): void {
-    // Without a callback, a failed send would emit an `error` event on the child process.
+    // Pass an empty callback. Without one, a failed send would emit an `error` event on the child process.
     if (this.#process?.connected) this.#process.send(message, () => {})
   }
 

@@ -12,8 +12,8 @@ export interface Tls {
    */
   readonly peerCa?: string | undefined
   /**
-   * True for a worker, whose only peer is the main process of its own node. The peer's certificate is then not
-   * verified, because it does not name 127.0.0.1.
+   * True in a worker process, whose only peer is the main process of its own node. The worker does not verify that
+   * peer's certificate, because it connects to 127.0.0.1, which the certificate does not name.
    */
   readonly isLocal?: boolean
 }
@@ -41,8 +41,8 @@ export const peerDial = ({ cert, key, peerCa: ca, isLocal = false }: Tls) => {
 }
 
 /**
- * Returns a text that identifies a connection by its two endpoints. It is equal for a TLS socket and the TCP socket
- * below it.
+ * Returns a key that identifies a connection by its two endpoints. A TLS socket and its underlying TCP socket get the
+ * same key.
  */
 export const describeEndpoints = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
   [remoteAddress, remotePort, localAddress, localPort].join()

@@ -1,10 +1,10 @@
-// Shares the time of the event loop among clients, so that one client's costly requests never hold up the others.
+// Shares the time of the event loop among clients, so that one client's expensive requests never hold up the others.
 //
-// A request is handled immediately, unless such requests have already used up `immediateMs` in this turn of the loop.
-// Otherwise it waits in this queue, as does the remainder of any work that is done in slices. Waiting clients are
-// served by deficit round robin (Shreedhar and Varghese, 1995): each client is charged the time that its work took, and
-// a client that has had more time than the others is skipped until they have caught up. A client that waits alone gets
-// all the time. The work of one client runs in the order in which it was added.
+// Requests are handled immediately until they have used `immediateMs` in one turn of the loop. Further requests wait in
+// this queue, as do the remaining parts of long tasks. Waiting clients are served by deficit round robin (Shreedhar and
+// Varghese, 1995): each client is charged the time that its work took, and a client that has had more time than the
+// others is skipped until they have caught up. A client that waits alone gets all the time. The work of one client runs
+// in the order in which it was added.
 import { performance } from 'node:perf_hooks'
 import { Queue } from './queue.js'
 
@@ -18,21 +18,21 @@ interface WorkAccount {
   debtMs: number
 }
 
-/** The time that each client gets in one round. */
+/** The CPU time that each waiting client gets before it is the next client's turn. */
 const quantumMs = 0.25
 
 /** Requests that bypass the queue may take this many milliseconds in total in one turn of the event loop. */
 export const immediateMs = 1
 
 /**
- * Queued work normally gets `turnMs` in each turn of the event loop. If sockets and timers took longer than that,
- * queued work gets as much time as they took, so that it cannot starve, but at most `stretchMax` times `turnMs`.
+ * The largest factor by which the time for queued work in one event-loop turn may exceed `turnMs`. The time is extended
+ * to match what sockets and timers took, so that queued work cannot starve.
  */
 const stretchMax = 20
 
 /**
- * The accounts for work that no single client has caused, such as handling timeouts. New connections have a separate
- * account, because they may arrive in floods.
+ * The names of two pseudo-clients, which are charged for work that no real client has caused. `node` is for internal
+ * work such as timeouts. `connections` is for opening new connections, which may arrive in floods.
  */
 const ownWork = { node: '\0node', connections: '\0connections' }
 
@@ -40,7 +40,10 @@ export class WorkQueue {
   readonly #options: { readonly turnMs: number }
   readonly #now: () => number
   readonly #accounts = new Map<string, WorkAccount>()
-  /** All accounts in the order in which they are served, except for `#current`. */
+  /**
+   * The clients that have work waiting, in the order in which they will be served. The one being served, `#current`, is
+   * not included.
+   */
   readonly #round = new Queue<WorkAccount>()
   #current: WorkAccount | undefined
   /** The client whose queued work is running right now. */
@@ -50,8 +53,8 @@ export class WorkQueue {
   #untilMs: number | undefined
   #spentMs = 0
   /**
-   * When the queue last stopped running with work left over. The next run measures from here how long other events
-   * took.
+   * When the queue's last run ended, if it left work waiting. The next run uses this to measure how long other events
+   * took in between.
    */
   #endedMs = Number.POSITIVE_INFINITY
 
@@ -88,8 +91,8 @@ export class WorkQueue {
   }
 
   /**
-   * Runs a client's work immediately if the budget allows, and returns true. If it returns false, the caller must pass
-   * the work to `later`.
+   * Runs a client's work immediately and returns true, if there is time left in this turn of the event loop. If it
+   * returns false, the caller must pass the work to `defer`.
    */
   tryNow(client: string, work: Work): boolean {
     if (client === this.#running) work()
@@ -98,7 +101,8 @@ export class WorkQueue {
       const startMs = this.#now()
       work()
       this.#spentMs += this.#now() - startMs
-      // Reset the counter only when it is used up. That saves a quiet node one callback in every turn of the loop.
+      // Schedule a reset of the time budget only once it is used up. Resetting it in every turn of the event loop would
+      // cost a lightly loaded node an extra callback each time.
       if (this.#spentMs >= immediateMs) setImmediate(this.#refill)
     }
     return true
@@ -120,7 +124,9 @@ export class WorkQueue {
     this.#immediate ??= setImmediate(this.#run)
   }
 
-  /** Queues the work of opening a new connection, on the account that all new connections share. */
+  /**
+   * Queues the work of opening a new connection. For fair scheduling, all new connections together count as one client.
+   */
   deferConnection(work: Work): void {
     this.defer(work, ownWork.connections)
   }

@@ -4,24 +4,27 @@ import { Queue } from './queue.js'
 
 /** A response that is ready to be written. */
 export interface PendingWrite {
-  /** Undefined if nothing is left to write. */
+  /** The response to write, or undefined if there is nothing left to write. */
   readonly reply: { readonly length: number } | undefined
   /** Writes the response. `nowMs` is the time at which the batch began. */
   write(nowMs: number): void
 }
 
-/** Responses closer together than this are batched. */
+/** A response is batched if it is ready within this many milliseconds of the previous one. */
 const batchGapMs = 0.05
 
 /** A batch that reaches this size is written immediately, so that its first responses do not wait for the last. */
 const batchMax = 256
-/** Maximum bytes written without a pause, so that large fan-outs do not block other requests. */
+/**
+ * The most bytes that are written before other work gets a turn, so that a message with many subscribers does not block
+ * other requests.
+ */
 const portionBytes = 2 ** 18
 
 /**
- * Decides when responses are written. A single response is written immediately. Under load, many responses are written
- * together after all input is read, because alternating between reading and writing would empty the CPU caches each
- * time.
+ * Decides when responses are written. An isolated response is written immediately. Under load, responses are collected
+ * and written together after all input has been read, because alternating between reading and writing makes poor use of
+ * the CPU caches.
  */
 export class WriteBatch {
   readonly #onError: (error: unknown) => void
@@ -46,7 +49,10 @@ export class WriteBatch {
     else if (length === batchMax) this.#write(portionBytes)
   }
 
-  /** Writes one portion. Small responses fit into one; copying large ones takes as long as hundreds of requests. */
+  /**
+   * Writes up to `portionBytes` of the pending responses, and schedules the rest for the next turn of the event loop.
+   * Writing many large responses at once would hold up other requests.
+   */
   readonly #writePortion = (): void => {
     this.#write(portionBytes)
     if (this.#writes.length > 0) setImmediate(this.#writePortion)

@@ -32,8 +32,8 @@ export interface Shared {
 }
 
 /**
- * A packet that a client has not received yet, because its entry has not been read back from the log. Calling the
- * function sends the packet without waiting any longer.
+ * A packet that is queued for a client until its entry has been read back from the shared log. Calling the function
+ * sends the packet to the socket immediately.
  */
 type Owed = (socket: Socket) => void
 
@@ -49,8 +49,9 @@ interface Local {
 }
 
 /**
- * How long a request waits for the replies of other servers. `requestMs` is Socket.IO's default. `claimMs`, for taking
- * over a session, is longer, because the session's former server may first have to be declared dead.
+ * How long this server waits for the replies of other servers. `requestMs` applies to ordinary requests, and is
+ * Socket.IO's default. `claimMs` applies to taking over a session, and is longer because the session's former server
+ * may first have to be declared dead.
  */
 const timeouts = { requestMs: 5000, claimMs: 30_000 }
 
@@ -58,11 +59,13 @@ const timeouts = { requestMs: 5000, claimMs: 30_000 }
 const noOffset = ''
 
 /**
- * The adapter of one namespace. It keeps three rules:
- * 1. An event is sent to clients only when it is read back from the log, so all servers send events in one order.
- * 2. The local receivers of an event are the sockets that matched when the program called `emit`. Later packets for
- *    those sockets wait behind the event. A disconnect does not wait, but sends the waiting events first.
- * 3. A change of a socket's rooms is written before any later entry of this server, so a replay knows which rooms the
+ * The adapter of one namespace. It follows three rules:
+ * 1. An event is sent to clients only when it is read back from the shared log, so all servers send events in the same
+ *    order.
+ * 2. On the emitting server, an event goes to the sockets that matched when the application called `emit`. Later
+ *    packets for those sockets are queued behind the event. A disconnect is not queued: it first flushes the queued
+ *    events.
+ * 3. A change of a socket's rooms is logged before any later entry of this server, so a recovery knows which rooms the
  *    socket was in at each event.
  */
 export class CarillonAdapter extends Adapter {
@@ -78,7 +81,7 @@ export class CarillonAdapter extends Adapter {
   readonly #leaving = new Map<Local, ReadonlySet<Room>>()
   /** The events that this server has written to the log and has not read back yet. */
   readonly #emits = new Map<Owed, { readonly target: BroadcastTarget; readonly receivers: Set<Local> }>()
-  /** Sessions that were restored, but whose sockets are still passing the program's middlewares, by socket id. */
+  /** Recovered sessions whose sockets are still going through the application's middlewares, by socket id. */
   readonly #restored = new Map<string, Replay>()
   /** The number of reconnecting clients that wait for other servers to hand over their sessions. */
   #claiming = 0
@@ -87,14 +90,14 @@ export class CarillonAdapter extends Adapter {
   constructor(nsp: Namespace, shared: Shared) {
     super(nsp)
     this.#shared = shared
-    // Wait a moment, because Socket.IO installs its cleanup of an empty child namespace only after creating the
-    // adapter.
+    // Wrap the cleanup of an empty child namespace in a microtask, because Socket.IO installs that cleanup only after
+    // it has created the adapter.
     queueMicrotask(() => this.#deferCleanup())
   }
 
   /**
-   * Applies a log entry to the sockets of this namespace. It is called for the entries of other servers, and for this
-   * server's own session claims.
+   * Applies a log entry to the sockets of this namespace. It is called for the entries of other servers, and for the
+   * `claim` entries with which this server takes over a session.
    */
   receive(entry: AdapterEntry, offset: string): void {
     switch (entry.type) {
@@ -132,7 +135,8 @@ export class CarillonAdapter extends Adapter {
   }
 
   override broadcast(packet: Packet, opts: BroadcastOptions): void {
-    // An event with an acknowledgement id stays on this server, because the id has no meaning on the others.
+    // Keep an event that has an acknowledgement id local to this server, because the id has no meaning on other
+    // servers.
     const target = toTarget(packet.id === undefined ? opts : { ...opts, flags: { ...opts.flags, local: true } })
     this.#emit(packet, target, undefined, (receivers, event, offset) => this.#write(receivers, event, offset))
   }
@@ -151,8 +155,9 @@ export class CarillonAdapter extends Adapter {
       packet.id = this.#write(receivers, event, offset, onAck)
       request.expect(target.flags.local ? [] : undefined)
       void request.outcome.then(({ values, error }) => {
-        // Socket.IO expects one client count from each server that `serverCount` reported. Servers may have come or
-        // gone since, so report zero for each of them and then the total once.
+        // Socket.IO expects one `onCount` call per server, as counted when the broadcast began. Servers may have come
+        // or gone since, so report zero for each of the other servers, and the total number of clients in one final
+        // call.
         for (let i = 0; i < others; i++) onCount(0)
         if (!error) onCount(values.reduce((sum: number, count) => sum + Number(count), receivers.size))
       })
@@ -223,31 +228,35 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Returns the session of a reconnecting client, or null if it cannot recover. Both arguments come from an
-   * unauthenticated client, and are validated here. The missed events are sent later, once its socket is connected.
+   * Returns the session of a reconnecting client, or null if the client cannot recover. Both arguments come from an
+   * unauthenticated client, and are validated here. The missed events are sent later, once the client's socket is
+   * connected.
    */
   override async restoreSession(pid: string, offset: string): Promise<Session> {
     const isWellFormed = /^[\w-]{1,64}$/.test(pid) && /^[a-z\d]{1,12}\.\d{1,9}$/.test(offset)
     this.#claiming++
     const replay = isWellFormed ? await this.#claim(pid, offset) : undefined
     this.#claiming--
-    // Refuse a second recovery of the same session, because Socket.IO cannot tell two sockets with one id apart.
-    // Socket.IO accepts null here, although its types do not say so.
+    // Return null if the session cannot be recovered, or if it is already being recovered here: Socket.IO cannot tell
+    // two sockets with the same id apart. Socket.IO accepts null, although its types do not say so.
     if (!replay || this.#restored.has(replay.session.sid)) return null as never
     const { sid, data } = replay.session
     this.#restored.set(sid, replay)
     return { sid, pid, rooms: [...replay.rooms], data: decode(JSON.parse(encode({ data }))).data, missedPackets: [] }
   }
 
-  /** Resolves when the sessions are stored, and the last events are sent. */
+  /**
+   * Closes the adapter. For the server's last namespace, this resolves only when the sessions are saved and the last
+   * events are sent.
+   */
   override async close(): Promise<void> {
     this.#isClosed = true
     await this.#shared.closed(this)
   }
 
   /**
-   * Writes an entry to the log, after any pending changes of rooms, and returns its JSON. Throws if it cannot be
-   * encoded.
+   * Writes an entry to the log, and returns the entry's JSON. Pending changes of sockets' rooms are written first.
+   * Throws if the entry cannot be encoded.
    */
   #append(fields: Fields, returned?: Returned): string {
     this.#storeChanged()
@@ -268,8 +277,8 @@ export class CarillonAdapter extends Adapter {
   }
 
   #applyToSockets(call: Fields & { type: 'join' | 'leave' | 'disconnect' }): void {
-    // This call could change the rooms of a socket that has already disconnected. Stop sending to such a socket: its
-    // client receives the remaining events when it recovers.
+    // Discard the queued events of already disconnected sockets that this join, leave or disconnect targets, because
+    // their recorded rooms are now out of date. Their clients receive the remaining events when they recover.
     for (const [{ owed }, rooms] of this.#leaving) if (isTarget(call.opts, rooms)) owed.clear()
     const opts = { rooms: new Set(call.opts.rooms), except: new Set(call.opts.except) }
     if (call.type === 'disconnect') super.disconnectSockets(opts, call.close)
@@ -278,7 +287,8 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Writes an event to the log. When it is read back, `deliver` is called with the local sockets that still lack it.
+   * Writes an event to the shared log. When the event is read back from the log, `deliver` is called with the local
+   * sockets that have not been sent the event yet.
    */
   #emit(
     packet: Packet,
@@ -302,8 +312,8 @@ export class CarillonAdapter extends Adapter {
     const { opts, request } = event
     const receivers = this.#findReceivers(opts)
     if (request === undefined) {
-      // A disconnecting client that still waits for a later event must receive this one first. Otherwise its offset
-      // would move past this event, and a recovery would not replay it.
+      // Also send this event to disconnecting clients that still have later events queued. Otherwise those later events
+      // would move the client's offset past this one, and a recovery would not replay it.
       for (const [local, rooms] of this.#leaving) if (local.owed.size > 0 && isTarget(opts, rooms)) receivers.add(local)
       this.#write(receivers, event, offset)
       return
@@ -325,8 +335,8 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Sends an event to sockets. With `onAck`, it returns the id under which they wait for their clients'
-   * acknowledgements.
+   * Sends an event to sockets. If `onAck` is given, it is registered on each socket to receive the client's
+   * acknowledgement, and the acknowledgement id is returned.
    */
   #write(
     receivers: Iterable<Pick<Local, 'socket'>>,
@@ -348,9 +358,9 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Builds the packet of an event, with the offset as its last argument if the event can be replayed. A Socket.IO
-   * client treats any last argument that is a string as its offset, so a volatile event that ends with a string needs
-   * one too.
+   * Builds the packet of an event. If the event can be replayed, its recovery offset is appended as the last argument.
+   * A volatile event is never replayed, but also gets an offset if its last argument is a string, because the Socket.IO
+   * client would mistake that string for an offset.
    */
   #toPacket({ packet, opts, request }: AdapterEntry<'event'>, offset: string): Packet {
     const data = this.#shared.writer.unpack(packet.data)
@@ -368,9 +378,9 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Takes over a session: asks the servers that may hold it to close its socket and to write its latest data. Once they
-   * have replied or are dead, this server has read every event that the client can have received, and can build the
-   * replay. Returns undefined if the client cannot recover.
+   * Takes over the session of a reconnecting client. It asks the servers that may own the session to close the old
+   * socket and to log the session's latest data. Once they have replied or are dead, this server has read every event
+   * that the client can have received, and computes the missed events. Returns undefined if the client cannot recover.
    */
   async #claim(pid: string, offset: string): Promise<Replay | undefined> {
     const { log, peers, history, sessions } = this.#shared
@@ -386,7 +396,8 @@ export class CarillonAdapter extends Adapter {
     const { error } = await outcome
     if (error || !isStored) return undefined
     await log.drain()
-    // If the client has made a newer attempt to recover in the meantime, that attempt gets the session.
+    // Return the missed events only if this is still the client's latest recovery attempt. Otherwise the newer attempt
+    // gets the session.
     return history?.findTrail(key)?.claim === id ? history.replay(key, offset) : undefined
   }
 
@@ -407,8 +418,8 @@ export class CarillonAdapter extends Adapter {
     const local: Local = { socket, held: { nsp: this.nsp.name, sid, pid, epoch, source: socket }, owed: new Set() }
     this.#restored.delete(sid)
     if (this.#isClosed || (replay && !this.#catchUp(local, replay))) {
-      // Drop the connection before the client learns that it was accepted. It then reconnects, and finds an open
-      // namespace and the current state of its session.
+      // The namespace is closed or the recovered session is out of date, so suppress all packets and drop the
+      // connection before the client learns that it was accepted. The client then reconnects and starts over.
       socket.packet = () => {}
       process.nextTick(() => socket.conn.close())
       return
@@ -425,8 +436,8 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Extends a replay by the events that arrived while the program's middlewares ran. Returns false if the session has
-   * ended, changed its rooms or been claimed by another server in that time.
+   * Adds to a recovery the events that arrived while the application's middlewares ran. Returns false if, in that time,
+   * the session has ended, changed its rooms or been taken over by another server.
    */
   #catchUp(local: Local, replay: Replay): boolean {
     const stateOf = ({ claims, rooms }: Replay): string => JSON.stringify([claims, ...rooms])
@@ -442,8 +453,9 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Sends a packet to one socket, behind the events that the socket has yet to receive. The packet also waits until the
-   * socket's latest joins are stored, or a client could see a join acknowledged and then recover without that room.
+   * Sends a packet to one socket, after the events that are already queued for that socket. The packet also waits until
+   * the socket's latest room changes are stored in the log. Otherwise a client could see a join acknowledged, and then
+   * recover without that room.
    */
   #sendInOrder(local: Local, packet: Packet, flags?: BroadcastFlags): void {
     const { log, writer } = this.#shared
@@ -455,17 +467,17 @@ export class CarillonAdapter extends Adapter {
     log.afterPending(() => local.owed.delete(send) && send(local.socket))
   }
 
-  /**
-   * Marks a socket's session as changed. All changes within one synchronous run of the program are written as one
-   * entry.
-   */
+  /** Marks a socket's session as changed. All changes made in the same tick are written to the log as one entry. */
   #change(local: Local | undefined): void {
     if (!local || !this.#shared.sessions) return
     if (this.#changed.size === 0) queueMicrotask(() => this.#storeChanged())
     this.#changed.add(local)
   }
 
-  /** Writes the changed sessions, and gives each client the offset of its entry. */
+  /**
+   * Writes each changed session to the log. When the entry is read back, its position is sent to the session's client
+   * as the new recovery offset.
+   */
   #storeChanged(): void {
     for (const local of this.#changed) {
       const { socket, held, owed } = local
@@ -484,7 +496,8 @@ export class CarillonAdapter extends Adapter {
   #release(local: Local, offset?: string): void {
     if (offset !== undefined && this.#shared.history) this.#sendOffset(local.socket, offset)
     local.owed.clear()
-    // Tell the socket directly, because closing a dead connection would only be noticed after the ping timeout.
+    // Close the Socket.IO socket directly. If only the underlying connection were closed and that connection is dead,
+    // the socket would not notice until the ping timeout.
     local.socket._onclose('transport close')
     local.socket.conn.close()
   }
@@ -495,8 +508,8 @@ export class CarillonAdapter extends Adapter {
     clearTimeout(local.timer)
     this.#locals.delete(socket.id)
     this.#byPid.delete(socket.pid)
-    // A client that may recover must wait for its events to return from the log. Sent early, they would have no offset,
-    // and the recovery would fail.
+    // If the client may recover, keep its queued events waiting until they are read back from the log: sent earlier,
+    // they would have no offset, and the recovery would fail. Otherwise send them now.
     if (mayReturn) this.#leaving.set(local, new Set(socket.rooms))
     else sendOwed(local)
     this.#shared.sessions?.write(held, mayReturn ? 'closed' : 'ended', undefined, () => this.#leaving.delete(local))
@@ -509,7 +522,10 @@ const toTarget = ({ rooms, except = new Set(), flags = {} }: BroadcastOptions): 
   flags,
 })
 
-/** Returns what `fetchSockets` tells other servers about a socket. The store of express-session has circular references. */
+/**
+ * Returns the details of a socket that `fetchSockets` sends to other servers. express-session's `sessionStore` is left
+ * out, because it has circular references.
+ */
 const describe = ({ socket: { id, handshake, rooms, data } }: Local): object => ({
   id,
   handshake: { ...handshake, sessionStore: undefined },

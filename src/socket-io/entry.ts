@@ -18,9 +18,11 @@ export interface BroadcastTarget {
 }
 
 /**
- * A log entry that describes one client's session. `open` gives the rooms of its socket from this position on, and
- * `changed` only updates its data. `closed` means that the client has disconnected and may recover. `ended` means that
- * it cannot: it left, was disconnected by the program, or missed an event.
+ * A log entry that describes one client's session. Its `state` is one of:
+ * - `open`: the client is connected, and is in `rooms` from this log position on.
+ * - `changed`: only the session's data has changed.
+ * - `closed`: the client has disconnected and may recover.
+ * - `ended`: the client cannot recover, because it left, was disconnected by the application, or missed an event.
  */
 export interface SessionFields {
   readonly type: 'session'
@@ -46,8 +48,8 @@ export type Fields =
   | { readonly type: 'fetch'; readonly opts: BroadcastTarget; readonly request: string }
   | { readonly type: 'serverEvent'; readonly args: unknown[]; readonly request?: string | undefined }
   /**
-   * A server's reply to a request has `values`. Acknowledgements from that server's clients follow later, each as an
-   * `ack`.
+   * A server's reply to the request with the id `to`. The first reply carries `values`. If the request was a broadcast,
+   * each acknowledgement from that server's clients follows as a further reply with `ack`.
    */
   | { readonly type: 'reply'; readonly to: string; readonly values?: unknown[]; readonly ack?: readonly unknown[] }
   /** Announces that the client of this session has reconnected to the server that writes this entry. */
@@ -55,7 +57,10 @@ export type Fields =
   | { readonly type: 'heartbeat' | 'goodbye' }
   | SessionFields
 
-/** What the servers write into their common log. `uid` names the server, and `nsp` the namespace. */
+/**
+ * An entry in the log that all Socket.IO servers share. `uid` identifies the server that wrote it, and `nsp` is the
+ * namespace.
+ */
 export type AdapterEntry<Type = Fields['type']> = Fields & {
   readonly type: Type
   readonly uid: string
@@ -79,9 +84,9 @@ const toBuffer = (value: unknown): Buffer | undefined => {
 }
 
 /**
- * Encodes an object as JSON. Binary values become base64 strings that begin with a random marker, so that no ordinary
- * string can be mistaken for one. The result is then an array of the marker and the JSON. Pass a constant
- * `createMarker` to get results that can be compared.
+ * Encodes an object as JSON, with support for binary values. Each binary value becomes a base64 string prefixed with a
+ * random marker, so that no ordinary string can be mistaken for one. If there are binary values, the result is the JSON
+ * array `[marker, json]`. Pass a `createMarker` that returns a constant to make the output deterministic.
  */
 export const encode = (object: object, createMarker = randomId): string => {
   let marker: string | undefined
@@ -94,7 +99,10 @@ export const encode = (object: object, createMarker = randomId): string => {
   return marker === undefined ? json : JSON.stringify([marker, json])
 }
 
-/** Reverses `encode`, given its result after `JSON.parse`. */
+/**
+ * Restores an object that `encode` has encoded. The argument is the output of `encode`, already parsed with
+ * `JSON.parse`.
+ */
 export const decode = <Decoded extends object>(parsed: Decoded | [string, string]): Decoded => {
   if (!Array.isArray(parsed)) return parsed
   const [marker, json] = parsed

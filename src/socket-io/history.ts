@@ -1,18 +1,19 @@
-// Connection state recovery: keeps the last minutes of the log, and computes which events a reconnecting client has
-// missed. The adapter calls it when a client presents a session id and an offset. A replay is either complete or
-// refused.
+// Connection state recovery: keeps the last few minutes of the log that all Socket.IO servers share, and computes which
+// events a reconnecting client has missed. The adapter calls this module when a client presents a session id and an
+// offset. The client gets either all missed events or no recovery at all.
 import type { Room } from 'socket.io-adapter'
 import { type AdapterEntry, isTarget, sessionKey } from './entry.js'
 import { decodeEntries, type EntryBatch, formatOffset } from './log.js'
 
 export const historyLimits = {
   /**
-   * The most characters of JSON that a server keeps for recovery. Beyond this, the oldest entries are dropped early.
+   * The maximum size of the history that a server keeps for recovery, in characters of JSON. Beyond this, the oldest
+   * entries are dropped early.
    */
   size: 2 ** 26,
   /**
-   * A connected session is written to the log again at this interval, so that an idle client's offset never gets too
-   * old.
+   * The session of a connected client is written to the log again at this interval, and the client gets the new offset.
+   * Otherwise an idle client's offset would become too old for recovery.
    */
   refreshMs: 60_000,
 }
@@ -25,8 +26,8 @@ interface Kept {
   /** The keys of the sessions for which this batch holds an `open` entry. */
   readonly sessions: string[]
   /**
-   * The decoded entries, which are filled in by the first replay. Until then only the JSON is kept, which costs the
-   * garbage collector much less.
+   * The decoded entries, filled in when a recovery first needs them. Until then only the batch's JSON text is kept,
+   * which is much cheaper for the garbage collector.
    */
   entries?: readonly AdapterEntry[]
   next?: Kept
@@ -39,23 +40,30 @@ interface RecoveryPosition {
 
 /** Follows one session through the log, and collects the events that its client has missed. */
 export class Replay {
-  /** The offsets that the client has missed, each with its event. The offset of a session entry has no event. */
+  /**
+   * What the client has missed, in log order. An item without an `event` stands for a session entry, and only advances
+   * the client's offset.
+   */
   readonly missed: { readonly offset: string; readonly event: AdapterEntry<'event'> | undefined }[] = []
   session: AdapterEntry<'session'>
   rooms: Set<Room>
-  /** The number of times that a server has claimed this session within the replayed part of the log. */
+  /** How many times a server has claimed (taken over) this session within the replayed part of the log. */
   claims = 0
   /** The wall-clock time, in milliseconds, at which a server noticed that the client had disconnected. */
   closedAt = Number.POSITIVE_INFINITY
   hasEnded = false
   /**
-   * The server that holds the session at the current position. Only its `local` broadcasts are meant for the client.
+   * The id of the server that owned the session at the replay's current position. Of all broadcasts with the `local`
+   * flag, the client receives only this server's.
    */
   #owner: string
   #kept: Kept
   #index: number
 
-  /** `start` is the position of an `open` entry of the session. The client has received all events up to `offset`. */
+  /**
+   * `start` is the position of a log entry that lists the session's rooms (state `open`); the replay begins there.
+   * `offset` is the position up to which the client has already received events.
+   */
   constructor(
     start: RecoveryPosition,
     private readonly offset: RecoveryPosition,
@@ -118,8 +126,8 @@ export class Replay {
   }
 
   /**
-   * Applies an entry about the replayed session. A server that was wrongly declared dead may still write entries with
-   * an old epoch. Those are ignored, unless they end the session.
+   * Applies a log entry about the replayed session. The session's epoch increases with each recovery. An entry with an
+   * older epoch comes from a former server that was wrongly declared dead, and is ignored unless it ends the session.
    */
   #takeSession(entry: AdapterEntry<'session'>): void {
     this.hasEnded ||= entry.state === 'ended'
@@ -139,11 +147,11 @@ interface Trail {
   readonly positions: RecoveryPosition[]
   epoch: number
   /**
-   * The servers that may still hold the session's socket: the one that wrote `epoch`, and all that have claimed it
-   * since.
+   * The servers that may still have a socket for this session: the server that last opened it, and all servers that
+   * have tried to take it over since.
    */
   holders: string[]
-  /** The request id of the latest claim. */
+  /** The request id of the latest attempt by a server to claim (take over) this session. */
   claim?: string
 }
 

@@ -16,7 +16,10 @@ import { type Namespace, Writer } from './writer.js'
 export interface AdapterOptions {
   /** The channel that all servers of one application share. Default: `socket.io`. */
   readonly channel?: string | undefined
-  /** A busy server publishes its events together, at most once in this many milliseconds. Default: 10. */
+  /**
+   * The minimum interval between two publishes of a server, in milliseconds. Events emitted in between are sent as one
+   * batch. Default: 10.
+   */
   readonly batchMs?: number | undefined
   /** Receives errors from the bus and from the program's listeners. Default: they are written to the console. */
   readonly onError?: ((error: unknown) => void) | undefined
@@ -40,8 +43,8 @@ class SocketIoServer implements Shared {
   readonly sessions: Sessions | undefined
   readonly adapters = new Map<string, CarillonAdapter>()
   /**
-   * Closed adapters whose last sockets still wait for events. They keep receiving other servers' events, to preserve
-   * the order.
+   * Closed adapters that still have events to send to their last sockets. These adapters keep receiving the events of
+   * other servers, so that those sockets see all events in order.
    */
   readonly #draining = new Set<CarillonAdapter>()
   #closing: Promise<void> | undefined
@@ -73,8 +76,9 @@ class SocketIoServer implements Shared {
     this.writer = new Writer(io)
     this.history = awayMs === undefined ? undefined : new RecoveryHistory(awayMs)
     this.sessions = awayMs === undefined ? undefined : new Sessions(this.log, awayMs, onError)
-    // Only a node with peers can tell that another has gone. On JetStream, all others seem to leave while NATS is down,
-    // and a returning client would then be recovered without waiting for its latest `socket.data`.
+    // Listen for nodes that leave the cluster, but only if the embedded node talks to its peers directly (it has a peer
+    // address). With JetStream, a NATS outage makes all other nodes seem to leave, and a reconnecting client would then
+    // be recovered without waiting for its latest `socket.data`.
     if (bus.address) bus.on?.('memberLeft', this.#memberLeft)
     bus.on?.('memberJoined', this.peers.beat)
   }
@@ -89,8 +93,8 @@ class SocketIoServer implements Shared {
   }
 
   /**
-   * Forgets a server as soon as its embedded node has left the cluster. Otherwise requests such as `fetchSockets` would
-   * wait until its heartbeats are overdue.
+   * Forgets another Socket.IO server as soon as its embedded node has left the cluster. Otherwise requests such as
+   * `fetchSockets` would wait for that server until its heartbeats time out.
    */
   readonly #memberLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
 
@@ -103,16 +107,17 @@ class SocketIoServer implements Shared {
         for (const old of this.#draining) if (old.nsp.name === entry.nsp) old.receive(entry, offset)
       adapter?.receive(entry, offset)
     } finally {
-      // Reply even if one of the program's `disconnect` listeners has thrown, or a reconnecting client would wait for
-      // this server.
+      // Reply on behalf of the namespace if it does not exist here, or if another server is taking over one of our
+      // sessions. This runs even if a `disconnect` listener has thrown; otherwise the reconnecting client would keep
+      // waiting for this server's reply.
       const mustReply = entry.type === 'claim' ? this.#handOver(sessionKey(entry)) : !adapter
       if (to && mustReply) this.log.append(entry.nsp, { type: 'reply', to })
     }
   }
 
   /**
-   * Hands a session over to the server that has claimed it. Returns true if that server waits for a reply from this
-   * one.
+   * Gives up a session that another server is taking over. Returns true if the other server is waiting for this
+   * server's reply.
    */
   #handOver(key: string): boolean {
     return Boolean(this.sessions?.handOver(key) || this.history?.findTrail(key)?.holders.includes(this.log.uid))
@@ -120,15 +125,16 @@ class SocketIoServer implements Shared {
 
   async #close(): Promise<void> {
     const store = async (): Promise<void> => {
-      // Drain the log before saying goodbye, because the program's `disconnect` listeners may still emit, ask other
-      // servers, or change `socket.data`.
+      // Flush this server's pending log entries before announcing its shutdown, because the application's `disconnect`
+      // listeners may still emit events, query other servers, or change `socket.data`.
       await this.log.drain()
       this.sessions?.handOverAll()
       this.peers.close()
       await this.log.drain()
     }
     await Promise.race([store(), sleep(closeMs, undefined, { ref: false })])
-    // Give Engine.IO a turn to flush, because it discards unwritten packets when it closes.
+    // Wait one turn of the event loop so that Engine.IO can flush, because it discards unwritten packets when it
+    // closes.
     await nextTurn()
     this.bus.off?.('memberLeft', this.#memberLeft)
     this.bus.off?.('memberJoined', this.peers.beat)
@@ -150,7 +156,7 @@ export const createAdapter = <Channels extends object>(
     throw new TypeError('bus must be a client, or the awaited result of createNode')
   checkOptions('createAdapter', options, ['channel', 'batchMs', 'onError'])
   const servers = new WeakMap<object, SocketIoServer>()
-  // Socket.IO calls this with `new`, which an arrow function does not allow.
+  // Return a regular function, because Socket.IO calls it with `new`, which an arrow function does not allow.
   return function adapterFor(namespace) {
     const nsp = namespace as Namespace
     const known = servers.get(nsp.server)
@@ -160,7 +166,8 @@ export const createAdapter = <Channels extends object>(
     const adapter = new CarillonAdapter(nsp, server)
     servers.set(nsp.server, server)
     server.adapters.set(nsp.name, adapter)
-    // A client may ask for a dynamic namespace while `io.close()` waits for the bus. Nobody else would close that one.
+    // Close the new adapter at once if the server is already shutting down. A client can still create a dynamic
+    // namespace during `io.close()`, and nothing else would close that namespace's adapter.
     if (isClosed && !isNew) void adapter.close()
     return adapter
   }

@@ -1,6 +1,7 @@
-// The log that the Socket.IO servers of an application share. It packs each server's entries into batches, publishes
-// them on one channel, and hands the entries of all servers to its listener in the order of the bus. It gives each
-// entry an offset for recovery, and tells the listener whenever entries may have been lost.
+// The log that the Socket.IO servers of an application share. Each server packs its entries into batches and publishes
+// them on one Carillon channel. It reads the entries of all servers back in the channel's order, and hands them to a
+// listener, each with an offset for connection state recovery. The listener is also told whenever entries may have been
+// lost.
 import { randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Bus, Event, Subscription } from '../client/public.js'
@@ -25,8 +26,8 @@ interface BatchPart {
 
 export interface EntryBatch extends Pick<BatchPart, 'uid' | 'node' | 'at'> {
   /**
-   * Identifies the batch's position in the log. Two servers compute the same key only if they have read the same
-   * batches before it.
+   * Identifies the batch's position in the log. Two servers compute the same key for a batch only if they have read the
+   * same preceding batches.
    */
   readonly key: string
   /** The entries of the batch, as a JSON array. */
@@ -34,8 +35,8 @@ export interface EntryBatch extends Pick<BatchPart, 'uid' | 'node' | 'at'> {
 }
 
 /**
- * Is called when an entry that this server wrote is read back from the log, or without arguments if it may have been
- * lost.
+ * A callback for an entry that this server wrote. It is called with the entry when the entry is read back from the log,
+ * or without arguments if the entry may have been lost.
  */
 export type Returned = (entry?: AdapterEntry, offset?: string) => void
 
@@ -43,7 +44,10 @@ interface AdapterLogOptions {
   readonly channel: string
   /** The shortest time between two batches. It limits the number of messages that the channel must keep. */
   readonly batchMs: number
-  /** How long a client may be disconnected and still recover. It decides how far back a starting server reads. */
+  /**
+   * How long a client may be disconnected and still recover. This determines how much of the log a server reads at
+   * start-up.
+   */
   readonly awayMs: number
 }
 
@@ -55,23 +59,33 @@ export interface LogListener {
   batch(batch: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void
   /** Receives each entry that another server has written since this server started. */
   entry(entry: AdapterEntry, offset: string): void
-  /** Is called when the bus reports a gap, so that batches are missing before the next one. */
+  /** Called when the subscription reports a gap, which means that some batches are missing at this point of the log. */
   gap(): void
-  /** Is called when clients have missed events: after a gap, or when this server could not publish its own entries. */
+  /**
+   * Called when clients have missed events: after a gap in the log, or when this server could not publish its own
+   * entries.
+   */
   lost(): void
   error(error: unknown): void
 }
 
 export const logLimits = {
-  /** The most characters of a batch that go into one message. Escaped as JSON, they take at most 384 KiB. */
+  /**
+   * The maximum number of characters of a batch in one message; a larger batch is split. Escaped as JSON, a part takes
+   * at most 384 KiB.
+   */
   partSize: 2 ** 17,
   /**
-   * A server that has been silent for this long no longer contributes to batch keys. Running servers write every 3 s.
+   * A server that has written nothing for this long is left out when log positions (batch keys) are computed. Running
+   * servers write a heartbeat every 3 s.
    */
   activeMs: 60_000,
   /** How long to wait before retrying after the bus has refused a publish or the subscription. */
   retryMs: 1000,
-  /** If the bus keeps refusing for this long, clients are disconnected and told that they have missed events. */
+  /**
+   * If Carillon keeps refusing this server's publishes or its subscription for this long, the Socket.IO clients are
+   * disconnected and told that they have missed events.
+   */
   refusedMs: 30_000,
 }
 
@@ -79,17 +93,19 @@ export const logLimits = {
 const tagsMax = 2 ** 48 - 1
 
 /**
- * Writes and reads the entries of all servers on one channel.
+ * Writes this server's entries to one channel, and reads the entries of all servers from it.
  * 1. This server publishes one batch at a time. Entries that are appended meanwhile form the next batch.
- * 2. Reading starts a few minutes in the past. Entries before this server's first batch only fill the recovery history.
- * 3. A refusal by the bus is retried. The log ends only when it or the bus is closed.
+ * 2. Reading starts a few minutes in the past. Entries from before this server's first batch are kept for recoveries,
+ *    but not sent to clients.
+ * 3. A refused publish or subscription is retried. The log stops only when it is closed, or when its Carillon client or
+ *    node is closed.
  */
 export class Log {
   readonly uid = randomId()
   #subscription: Subscription<unknown> | undefined
   /** The callbacks of this server's entries that have not been read back yet, by sequence number. */
   readonly #pending = new Map<number, Returned>()
-  /** For each server, the parts that have arrived of a batch that is still incomplete. */
+  /** For each server, the parts received so far of a batch that was split over several messages. */
   readonly #parts = new Map<string, BatchPart[]>()
   /** The last batch of each server. */
   readonly #last = new Map<string, Pick<BatchPart, 'tag' | 'at'>>()
@@ -145,8 +161,8 @@ export class Log {
 
   /** Reads the channel until the log is closed. After an error it subscribes again from the last cursor. */
   async #read(): Promise<void> {
-    // Read two extra minutes: a session is written once a minute, and the key of a batch depends on the minute before
-    // it.
+    // Start reading two minutes before the recovery window. One minute is needed because an idle session is written
+    // only once a minute, and the other because a batch's key is computed from the batches of the preceding minute.
     let from = `last:${Math.ceil((this.options.awayMs + 2 * logLimits.activeMs) / 1000)}s`
     let refusedAt = Number.POSITIVE_INFINITY
     while (!this.#hasEnded) {
@@ -180,8 +196,8 @@ export class Log {
   }
 
   /**
-   * Publishes a batch, and retries after a refusal. Returns false if the batch may be lost. A retry is safe, because
-   * readers ignore a batch of which some part was refused.
+   * Publishes a batch, and retries if the publish is refused. Returns false if the batch may be lost. A retry cannot
+   * duplicate entries, because readers discard a batch unless all of its parts have arrived.
    */
   async #publishPatiently(first: number, text: string): Promise<boolean> {
     const endMs = performance.now() + logLimits.refusedMs
@@ -222,7 +238,8 @@ export class Log {
     if (!part) {
       this.#parts.clear()
       this.listener.gap()
-      // A gap at start-up only means that old history is gone. No client of this server has missed anything.
+      // Treat the gap as a loss of events, except at start-up. A gap at start-up only means that old history is gone,
+      // and no client of this server has missed anything.
       if (this.#isLive) this.#lose()
       return
     }
@@ -231,7 +248,8 @@ export class Log {
     if (text === undefined) return
     const batch = { uid, node, at, key: this.#computeKey(part), text }
     const entries = decodeEntries(batch)
-    // If this server's earliest batches never came back, they were lost in a gap at start-up.
+    // Report a loss if the first batch that this server reads back is not the first one that it wrote: the earlier
+    // batches were lost in a gap at start-up.
     if (uid === this.uid && !this.#isLive && first > 0) this.#lose()
     this.#isLive ||= uid === this.uid
     this.listener.batch(batch, entries, this.#isLive)
@@ -239,8 +257,8 @@ export class Log {
   }
 
   /**
-   * Passes one entry on. The program's listeners run in this call, so an exception is caught to let later entries
-   * through.
+   * Passes one entry to its callback (if this server wrote it) or to the listener. Application code runs inside this
+   * call, so exceptions are caught to keep later entries flowing.
    */
   #pass(entry: AdapterEntry, offset: string, number: number): void {
     const returned = entry.uid === this.uid ? this.#pending.get(number) : undefined
@@ -264,9 +282,10 @@ export class Log {
   }
 
   /**
-   * Computes the key of a batch: the sum of the random tags of each server's latest batch. After a network split, two
-   * servers may have read the same batch after different ones. Their keys then differ, so a client cannot recover at
-   * the other server and silently miss events.
+   * Computes the key that identifies a batch's position in the log: the sum of the random tags of each server's latest
+   * batch. After a network split, two servers may have read different batches before the same batch. They then compute
+   * different keys, so an offset from one server is invalid at the other, and a client cannot recover there and
+   * silently miss events.
    */
   #computeKey({ uid, tag, at }: BatchPart): string {
     let sum = tag
@@ -285,7 +304,7 @@ export class Log {
 }
 
 /**
- * True if a retry can help after this refusal, as when the nodes were briefly configured without the application's API
+ * True if this error is a refusal that may be temporary, as when the nodes briefly ran without the application's API
  * key. An invalid or oversized request would only be refused again.
  */
 const mayPass = (error: unknown): boolean =>

@@ -1,21 +1,25 @@
 // Tracks the application's other Socket.IO servers by their heartbeats, and collects their replies to requests such as
 // `fetchSockets`.
 //
-// A request waits for the servers that are known when it is read back from the log. By then this server has read all
-// earlier heartbeats, so even its very first request finds every server. Each server replies, even one that lacks the
-// namespace. A server that stops or dies is no longer waited for.
+// Heartbeats and requests travel through one shared log. A server decides whose replies to wait for when it reads its
+// own request back from that log. By then it has read all earlier heartbeats, so even its very first request finds
+// every server. Every server replies, even if it lacks the namespace. A request stops waiting for a server that shuts
+// down or dies.
 import { type AdapterEntry, randomId } from './entry.js'
 import type { EntryBatch, Log } from './log.js'
 
 export const peerLimits = {
   /**
-   * Two of these and `greetingMs` must be less than `silenceMs`. A server then notices an outage of the bus before any
-   * other server seems dead, even one whose next heartbeat was just due.
+   * The interval between heartbeats. `2 * heartbeatMs + greetingMs` must be less than `silenceMs`, so that a server
+   * notices an outage of the message bus before the outage makes any other server seem dead.
    */
   heartbeatMs: 3000,
   /** A server that has been silent for this long counts as dead. */
   silenceMs: 10_000,
-  /** How long a new server waits for a sign of life from a server that it knows only from the history. */
+  /**
+   * How long a newly started server waits to hear from a server that it knows only from old log entries, before it
+   * considers that server dead.
+   */
   greetingMs: 2000,
   checkMs: 250,
 }
@@ -34,11 +38,9 @@ interface Outcome {
 }
 
 interface Request {
-  /**
-   * The servers that were asked, and those that have not replied yet. Both are set when the request is read back from
-   * the log.
-   */
+  /** The ids of the servers that must reply. Set when this server reads its own request back from the log. */
   asked?: readonly string[]
+  /** The ids of the servers in `asked` that have not replied yet. */
   missing?: Set<string>
   readonly values: unknown[]
   readonly onAck: ((ack: readonly unknown[]) => void) | undefined
@@ -77,9 +79,9 @@ export class Peers {
   }
 
   /**
-   * Starts a request to other servers. The caller writes the returned `id` into a log entry, and calls `expect` with
-   * the servers that must reply once it has read that entry back. With `onAck`, the request also accepts the
-   * acknowledgements of clients until `timeoutMs` has passed.
+   * Registers a request to the other servers. The caller writes the returned `id` into a log entry. When the caller has
+   * read that entry back from the log, it calls the returned `expect` with the servers that must reply. If `onAck` is
+   * given, it receives the acknowledgements of clients until `timeoutMs` has passed.
    */
   open(timeoutMs: number, onAck?: Request['onAck']) {
     const [id, values] = [randomId(), [] as unknown[]]
@@ -107,13 +109,14 @@ export class Peers {
   read({ uid, node, at }: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void {
     if (uid === this.log.uid) return void this.#noteOwnBatch()
     const isNew = !this.#peers.has(uid)
-    // Only a heartbeat adds a server to the list, because the last batches of a dead server may arrive after it was
-    // removed.
+    // Ignore a batch from an unknown server unless the batch contains a heartbeat. The last batches of a dead server
+    // may arrive after it was removed, and must not add it again.
     if (this.#isClosed || (isNew && !entries.some(({ type }) => type === 'heartbeat'))) return
     if (isNew && isLive) this.beat()
     const deadAt = (isLive ? Date.now() : at) + peerLimits.silenceMs
     if (deadAt > Date.now()) this.#peers.set(uid, { node, deadAt })
-    // Remove a departing server only after the rest of its batch was processed, because that may hold replies.
+    // Remove a server that says goodbye only after the rest of its batch has been processed, because the batch may
+    // still contain replies.
     if (entries.some(({ type }) => type === 'goodbye')) queueMicrotask(() => this.remove((_, other) => other === uid))
   }
 
@@ -142,9 +145,9 @@ export class Peers {
   }
 
   /**
-   * Notes that the bus works, and resets the deadlines of other servers if it had not. At start-up they are shortened,
-   * because running servers answer the first heartbeat promptly. After a stall they are extended, so that servers have
-   * time to be heard again.
+   * Records that this server has read one of its own batches back, which proves that the message bus works. At
+   * start-up, this shortens the time left until silent servers count as dead, because live servers answer the first
+   * heartbeat promptly. After an outage of the bus, it extends that time, so that the servers can be heard again.
    */
   #noteOwnBatch(): void {
     const choose = this.#returnedAt === 0 ? Math.min : Math.max

@@ -1,8 +1,10 @@
-// Writes the sessions that this server is responsible for to the log: those of its connected sockets, and those of its
-// disconnected clients that may still recover.
+// Saves Socket.IO sessions to the log that all Socket.IO servers share, so that a client can recover its session at any
+// server. Each server saves the sessions of its connected sockets, and of its disconnected clients that may still
+// recover.
 //
-// A program may change `socket.data` at any time, even after a disconnect, and Socket.IO does not report that. So the
-// data is compared with its last stored copy at intervals, and once more when another server claims the session.
+// An application may change `socket.data` at any time, even after a disconnect, and Socket.IO does not report such
+// changes. So the data is compared with its last saved copy at intervals, and once more when another server takes over
+// the session.
 import type { Room } from 'socket.io-adapter'
 import { encode, type SessionFields, sessionKey } from './entry.js'
 import type { Log, Returned } from './log.js'
@@ -21,7 +23,7 @@ export interface Held extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'> {
   snapshot?: string
   /** The wall-clock time, in milliseconds, after which the disconnected client can no longer recover. */
   expiresAt?: number
-  /** True if its client may have missed an event that is not in the log. */
+  /** True if the session cannot be recovered, because its client may have missed an event that is not in the log. */
   isSpoilt?: true
   timer?: NodeJS.Timeout
 }
@@ -37,8 +39,8 @@ export class Sessions {
   ) {}
 
   /**
-   * Takes responsibility for a session. Each one gets its own timer, so that the checks of many sessions are spread
-   * out.
+   * Starts checking a session's data for changes periodically. Each session gets its own timer, so that the checks of
+   * many sessions are spread over time.
    */
   hold(held: Held): void {
     this.#drop(this.#all.get(sessionKey(held)))
@@ -47,8 +49,8 @@ export class Sessions {
   }
 
   /**
-   * Writes a session to the log. If its data cannot be encoded, the session ends, because it must not recover with
-   * older data.
+   * Writes a session to the log. If the session's data cannot be encoded, the session is marked as ended, so that a
+   * client cannot recover it with outdated data.
    */
   write(held: Held, state: SessionFields['state'], rooms?: readonly Room[], returned?: Returned): void {
     const { nsp, sid, pid, epoch, source, isSpoilt } = held
@@ -64,7 +66,8 @@ export class Sessions {
     if (state === 'ended') this.#drop(held)
     if (state !== 'closed') return
     held.expiresAt = Date.now() + this.awayMs
-    // Release the socket only after the program's `disconnect` listeners have run, because they may replace its data.
+    // Replace the reference to the socket with just its data, so that the socket can be freed. Do so only after the
+    // application's `disconnect` listeners have run, because they may still replace `socket.data`.
     queueMicrotask(() => Object.assign(held, { source: { data: source.data } }))
   }
 

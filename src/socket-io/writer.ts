@@ -1,7 +1,7 @@
-// Writes packets to clients as Socket.IO does, but to receivers that the adapter has chosen.
+// Writes packets to clients as Socket.IO does, but only to the sockets that the adapter has chosen.
 //
-// `Adapter.prototype.broadcast` cannot do that: `io.attachApp` replaces it by a method that publishes to all clients of
-// a namespace, whichever receivers it is given.
+// The inherited `Adapter.prototype.broadcast` is not usable for this: `io.attachApp` (uWebSockets.js) replaces it with
+// a method that ignores the chosen sockets and publishes to all clients of a namespace.
 import type { EventEmitter } from 'node:events'
 import type { Writable } from 'node:stream'
 import { Adapter, type BroadcastFlags, type Room } from 'socket.io-adapter'
@@ -13,7 +13,10 @@ interface Connection extends EventEmitter {
   close(): void
 }
 
-/** What the adapter uses of a socket. The members from `pid` on are private in Socket.IO, and a test watches them. */
+/**
+ * The parts of a Socket.IO socket that the adapter uses. `pid` and the members below it are private API of Socket.IO; a
+ * test checks that they still exist.
+ */
 export interface Socket {
   readonly id: string
   readonly rooms: ReadonlySet<Room>
@@ -47,7 +50,10 @@ export interface Namespace {
 
 export const packetTypes = { connect: 0, disconnect: 1, event: 2 }
 
-/** Encodes a packet, and adds its WebSocket frame to `options`, so that all receivers share that work. */
+/**
+ * Socket.IO's private `_encode` method. It encodes a packet and caches the WebSocket frame in `options`, so that a
+ * broadcast is encoded only once for all receivers.
+ */
 const encodeOnce: (packet: Packet, options: object) => unknown[] = Object(Adapter.prototype)._encode
 
 /** Encodes packets and writes them to the clients of one Socket.IO server. */
@@ -73,8 +79,8 @@ export class Writer {
 
   /**
    * Encodes a packet once, and returns a function that sends it to a socket. A volatile packet is dropped only if the
-   * connection is still busy from an earlier turn of the event loop. Socket.IO's own rule would drop all but the first
-   * volatile event of each batch.
+   * connection is still busy from an earlier turn of the event loop. (Socket.IO drops it whenever the connection is
+   * busy, which would lose all but the first volatile event of each batch.)
    */
   prepare(nsp: string, packet: Packet, { volatile, compress }: BroadcastFlags = {}): (socket: Socket) => void {
     const options = { preEncoded: true, compress }
@@ -85,8 +91,8 @@ export class Writer {
   }
 
   /**
-   * Encodes the arguments of an event for the log. If the program has its own parser, that is used, because it may
-   * support values that JSON does not.
+   * Encodes the arguments of an event for the log. If the application has configured a custom Socket.IO parser, that
+   * parser is used, because it may support values that JSON does not.
    */
   pack(data: readonly unknown[] = []): readonly unknown[] {
     return this.server._opts.parser ? this.server.encoder.encode({ type: packetTypes.event, nsp: '/', data }) : data

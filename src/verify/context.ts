@@ -45,7 +45,10 @@ export interface VerifiedNode {
   readonly url: string
   /** URL for the full status of the node, if it differs from `url`. */
   readonly adminUrl?: string
-  /** True if the node is an observer, which follows the cluster without being a member. */
+  /**
+   * True if the node is an observer: a read-only replica that copies the cluster's messages without being a cluster
+   * member.
+   */
   readonly observes?: boolean
 }
 

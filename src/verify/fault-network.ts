@@ -7,11 +7,9 @@ import { formatUserAgent } from '../backend/mesh/dial.js'
 import { sleep } from './context.js'
 
 const host = '127.0.0.1'
-/**
- * How many bytes of a request the proxy reads to find the dialling node's name, and how many it buffers in one
- * direction.
- */
+/** The maximum number of bytes of a request that the proxy reads to find the connecting node's name. */
 const headMax = 4096
+/** The number of bytes that the proxy buffers in one direction before it stops reading from the sender. */
 const queueMax = 4 * 2 ** 20
 const openTries = 50
 const openAgainMs = 100
@@ -178,7 +176,8 @@ class Pipe {
     if (this.#from.isPaused() && this.#size <= queueMax) this.#from.resume()
     const [next] = this.#queue
     if (next) this.#timer = setTimeout(() => this.flush(), Math.ceil(next.dueMs - now))
-    // Each call of `destroySoon` adds a listener, and every mended fault flushes all pipes again.
+    // Close the destination once the source has closed and all data is forwarded. Check `writable` to do so only once:
+    // `flush` runs again after every fault, and each `destroySoon` call adds a listener.
     else if (this.#isEnded && this.#to.writable) this.#to.destroySoon()
   }
 }
@@ -202,7 +201,9 @@ class FaultProxy {
     this.#faults = faults
   }
 
-  /** Opens the port. The first call picks a free one; later calls use it again and retry while it is taken. */
+  /**
+   * Starts listening. The first call picks a free port. Later calls reopen the same port, and retry while it is in use.
+   */
   async open(): Promise<void> {
     for (let left = openTries; ; left--) {
       try {

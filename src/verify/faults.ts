@@ -21,7 +21,10 @@ export interface PlannedFault<Node> {
 
 /** The nodes' default suspicion timeout: the cluster excludes a member that has been silent for this long. */
 const suspectMs = 3000
-/** Durations of pauses and cuts as multiples of the suspicion timeout: from unnoticed ones to splits. */
+/**
+ * The possible durations of a process pause or a network cut, as multiples of the failure detector's timeout. The
+ * shortest go unnoticed, and the longest split the cluster.
+ */
 const shares = [0.05, 0.25, 0.5, 1.1, 1.6, 2.5]
 const overlapChance = 0.4
 const awayMs = { least: 100, most: 3000 }
@@ -32,8 +35,8 @@ const drawDuration = (kind: FaultKind, random: Prng): number => {
 }
 
 /**
- * Plans one fault or several overlapping ones.
- * No message may be lost, so each node fails at most once and one never does. There is at most one cut.
+ * Plans one fault or several overlapping ones. The faults must not be able to destroy every copy of a message, so at
+ * least one node is spared, and each other node fails at most once. At most one of the faults is a network cut.
  */
 export const planFaults = <Node>(
   nodes: readonly Node[],
@@ -59,7 +62,7 @@ interface FaultsOptions {
   readonly observers: readonly SupervisedProcess[]
   readonly network: FaultyNetwork | undefined
   readonly kinds: readonly FaultKind[]
-  /** If false, one member fails at a time. */
+  /** If false, faults do not overlap, so only one cluster member fails at a time. */
   readonly mayOverlap?: boolean
   readonly random: Prng
   readonly recorder: Recorder
@@ -77,7 +80,9 @@ interface Action {
 const recoveryMs = 60_000
 const pauseMs = { least: 200, most: 1200 }
 
-/** Injects one fault or several overlapping ones, then waits until all nodes are in one view again. */
+/**
+ * Repeatedly injects one fault or several overlapping ones, and then waits until all nodes have rejoined the cluster.
+ */
 export class FaultInjector {
   readonly #options: FaultsOptions
   readonly #stop = new AbortController()
@@ -101,8 +106,8 @@ export class FaultInjector {
   }
 
   /**
-   * Plans faults for observers, in addition to those of members. All observers may fail together, because the members
-   * keep the messages.
+   * Plans additional faults for observers (read-only replicas). All observers may fail at once, because the cluster's
+   * members still have every message.
    */
   #observerFaults(): readonly PlannedFault<SupervisedProcess>[] {
     const { observers, random, network } = this.#options

@@ -19,7 +19,10 @@ interface LoadOptions {
  */
 const silenceMs = 30_000
 
-/** Replaces all channels by one pattern, or adds a pattern to some channels. Names and pattern may overlap. */
+/**
+ * Rewrites a subscriber's channel list to use a pattern. A list of all channels becomes a single pattern. Otherwise one
+ * name is replaced by a random pattern, which may overlap with the remaining names.
+ */
 const withPattern = (channels: readonly string[], context: RunContext, random: Prng) =>
   channels.length === context.channels.length
     ? { channels: [], ending: '' }
@@ -66,15 +69,16 @@ export class Workload {
     this.#publishing = Promise.all(this.#publishers.map((publisher) => publisher.run()))
   }
 
-  /** Stops publishing. Resolves when all results are known or given up. */
+  /** Stops publishing. Resolves when each publish in progress has been answered or abandoned. */
   async stop(): Promise<void> {
     for (const publisher of this.#publishers) publisher.stop()
     await this.#publishing
   }
 
   /**
-   * Publishes a last message to each channel and waits until every subscriber has received it.
-   * Additional subscribers read all channels from the beginning. Returns a description of a failure.
+   * Publishes a final message to each channel, and waits until every subscriber has received those messages. Also
+   * starts one more subscriber per node, which reads all channels from the beginning. Returns undefined, or a
+   * description of what failed.
    */
   async end(signal: AbortSignal): Promise<string | undefined> {
     const { context, random } = this.#options

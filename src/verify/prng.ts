@@ -12,9 +12,9 @@ const hash = (text: string, salt: number): number => {
 }
 
 /**
- * A seeded random number generator (sfc32).
- * A fork depends only on its name, not on earlier numbers. Removing one fault from a run therefore changes nothing
- * else, which helps to simplify a failure.
+ * A seeded random number generator (sfc32). `fork(name)` derives an independent generator from the seed and the name
+ * alone, regardless of how many numbers were drawn. Removing one fault from a run therefore changes nothing else, which
+ * helps to minimize a failing run.
  */
 export class Prng {
   readonly #seed: string

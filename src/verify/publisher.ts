@@ -65,8 +65,8 @@ export class CheckedPublisher {
     const { name, context, random, everyMs, onMessage } = this.#options
     let dueMs = performance.now() + random.between(0, everyMs)
     while (!this.#stopped) {
-      // After a stall, catch up on at most one second of missed messages, so that the publisher does not flood the
-      // nodes.
+      // Schedule the next message. After a stall, the schedule lags by at most one second, so that catching up does not
+      // flood the nodes.
       dueMs = Math.max(dueMs + random.wait(everyMs), performance.now() - 1000)
       await sleep(Math.max(0, dueMs - performance.now()))
       const [channel, also] = [random.pick(context.channels), random.pick(context.channels)]
@@ -200,7 +200,8 @@ const bySocket = async (context: RunContext, { url }: VerifiedNode, body: string
 }
 
 /**
- * Creates a message with spaces, large numbers, escapes and repeated members, so that any changed byte is noticed.
+ * Creates a message with extra spaces, large numbers, escapes and duplicate keys, so that the checker notices if a node
+ * re-serializes the JSON.
  */
 const createPayload = (name: string, random: Prng): string => {
   const space = ' '.repeat(random.below(3))

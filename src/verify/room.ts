@@ -11,7 +11,10 @@ const transports: readonly TransportName[] = ['ws', 'sse', 'poll']
 const seats = 6
 const stayMs = { least: 1000, most: 6000 }
 const reloadMaxMs = 3000
-/** A tab that sends a leave overlaps with the next one, because a busy machine can hold up a join as a fault does. */
+/**
+ * When a member switches tabs and the old tab explicitly leaves the room, both tabs stay open for this long first. On a
+ * busy machine, the new tab's join could otherwise arrive after the old tab's leave.
+ */
 const overlapMs = 1000
 
 /** One connection of a member, like the tab of a browser. */
@@ -24,8 +27,8 @@ interface Tab {
 }
 
 /**
- * The members of one room, and a watcher at each node. Members reload, change tabs and leave. They use the client
- * library, because presence depends on clients that continue at another node.
+ * The simulated members of one presence room, and one watching client at each node. Members reload their page, switch
+ * tabs and leave. They use the real client library, because presence relies on clients that fail over to another node.
  */
 export class CheckedRoom {
   readonly #clients = new Set<Client>()
@@ -41,7 +44,10 @@ export class CheckedRoom {
     private readonly random: Prng,
   ) {}
 
-  /** Nobody leaves in the last seconds of `durationMs`, so that `settle` seldom has to wait. */
+  /**
+   * Starts the watchers and the members. No member leaves in the last seconds of `durationMs`, so that `settle` seldom
+   * has to wait for the member lists to catch up.
+   */
   start(durationMs: number): void {
     const { context, random } = this
     for (const { name, url } of context.targets) {
@@ -56,7 +62,10 @@ export class CheckedRoom {
     this.#seated = Promise.all(all)
   }
 
-  /** Waits until all watchers see exactly the present members, or until the checker would call that overdue. */
+  /**
+   * Waits until every watcher's list shows exactly the members that are present, or until the checker's time limit for
+   * that has passed.
+   */
   async settle(signal: AbortSignal): Promise<void> {
     this.#stop.abort()
     await this.#seated
@@ -73,7 +82,10 @@ export class CheckedRoom {
     await Promise.all([...this.#clients].map((client) => client.close()))
   }
 
-  /** Keeps one member after another in the room until the run ends. Each reloads, changes tabs and finally leaves. */
+  /**
+   * Simulates one member at a time until the run ends. Each member reloads its page and switches tabs at random, and
+   * finally leaves. A new member then takes its place.
+   */
   async #seat(seat: string, random: Prng, leaveByMs: number): Promise<void> {
     const { recorder, targets } = this.context
     const { signal } = this.#stop

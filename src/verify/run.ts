@@ -20,8 +20,8 @@ import { ViewMonitor } from './view-monitor.js'
 /** Options of a run. Times are in milliseconds. */
 export interface VerifyOptions {
   /**
-   * Running nodes, or plans for nodes that this run starts and stops. `areOwn` means that nobody else uses the
-   * running nodes and they keep all messages.
+   * The nodes to test: either `targets` that are already running, or `plans` for nodes that this run starts and stops.
+   * `areOwn` means that nobody else uses the running nodes, and that they retain all messages.
    */
   readonly nodes:
     | { readonly targets: readonly VerifiedNode[]; readonly areOwn?: true }
@@ -59,7 +59,7 @@ export interface RunProgress {
 
 const formMs = 60_000
 const progressMs = 250
-/** Characters of a node's output that are kept, to explain its crash. */
+/** How many characters of a node's most recent output are kept, to explain a crash. */
 const outputMax = 2000
 
 /** One run against one cluster. */
@@ -72,8 +72,8 @@ class Verification {
   readonly #viewMonitor: ViewMonitor
   readonly #load: Workload
   /**
-   * The presence workload. It runs only on nodes that this run starts, because the time limits of presence depend on
-   * their options.
+   * The presence workload. It runs only if this run has started the nodes itself, because the checker's time limits for
+   * presence assume the default node options.
    */
   readonly #room: CheckedRoom | undefined
   readonly #random: Prng
@@ -190,8 +190,8 @@ class Verification {
   }
 
   /**
-   * Runs load and faults for the requested time, then waits until all messages are read. Returns a description of
-   * what did not finish.
+   * Runs the workload and the faults for the requested time, then waits until the subscribers have read all messages.
+   * Returns undefined, or a description of what did not finish in time.
    */
   async #runLoad(): Promise<string | undefined> {
     const { signal, durationMs } = this.#options
@@ -265,8 +265,8 @@ const fetchName = async (url: string, token: string | undefined): Promise<string
 }
 
 /**
- * Finds the names of the nodes and checks that publishing and subscribing are allowed.
- * Throws `UnavailableError`, or the `RefusedError` of the first node that does not allow it.
+ * Finds the names of the nodes, and checks that they let this run publish and subscribe. Throws `UnavailableError` if a
+ * node is unreachable, and `RefusedError` if a node denies access.
  */
 export const probe = (urls: readonly string[], database: string, token?: string): Promise<readonly VerifiedNode[]> => {
   const path = `/${encodeURIComponent(database)}/bus`

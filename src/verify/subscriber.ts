@@ -22,7 +22,10 @@ interface SubscriberOptions {
   readonly onMessage: () => void
 }
 
-/** How long to use one node: a number of responses, or a time. */
+/**
+ * The node and transport that the subscriber uses next, and for how long: until it has received `answers` responses, or
+ * `ms` has passed.
+ */
 interface Stay {
   readonly node: VerifiedNode
   readonly transport: TransportName
@@ -123,8 +126,8 @@ export class CheckedSubscriber {
   }
 
   /**
-   * Records the entries of one response. Sometimes it stops partway, like an interrupted client, and returns false; the
-   * rest must then be delivered again.
+   * Records the entries of one response. To simulate an interrupted client, it sometimes stops partway and returns
+   * false. The nodes must then deliver the remaining entries again.
    */
   #handle(entries: readonly ReceivedEntry[], at: SubscriberPlace): boolean {
     const { random } = this.#options

@@ -10,7 +10,10 @@ import { attemptMs, type RunContext } from './context.js'
 // Minimal clients for the three transports. Each reads from one cursor at one node and never retries, so that every
 // response of a node is recorded as it is. The client library would hide faults by recovering from them.
 
-/** An event and the cursor after it. Without an event, it only moves the cursor. */
+/**
+ * An event that a subscriber has received, and the cursor after that event. An entry without an event only advances the
+ * cursor.
+ */
 export interface ReceivedEntry {
   readonly event?: Event | undefined
   readonly cursor?: string | undefined

@@ -1,4 +1,4 @@
-// Records which view each node reports during a `carillon verify` run.
+// Records the view (the current list of cluster members) that each node reports during a `carillon verify` run.
 import { askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
 import type { Status } from '../core/status.js'
@@ -7,7 +7,7 @@ import { type RunContext, sleep, type VerifiedNode } from './context.js'
 const everyMs = 150
 const timeoutMs = 1000
 
-/** The view that a node reports. */
+/** The view (the current list of cluster members, with its id) that a node reports. */
 interface ReportedView {
   readonly view: string
   readonly members: readonly string[]
@@ -19,10 +19,10 @@ const silent: ReportedView = { view: '', members: [], ready: false }
 const same = (a: ReportedView, b: ReportedView): boolean =>
   a.view === b.view && a.ready === b.ready && a.members.join() === b.members.join()
 
-/** Polls the view of each node and records changes. */
+/** Polls each node for its view (its current list of cluster members), and records every change. */
 export class ViewMonitor {
   readonly #context: RunContext
-  /** The latest view of each node, and when it was asked. */
+  /** The latest membership view that each node has reported, by node name, with the time of the request. */
   readonly #reported = new Map<string, ReportedView & { readonly askedMs: number }>()
   #stopped = false
   #running: Promise<unknown> = Promise.resolve()
@@ -43,8 +43,9 @@ export class ViewMonitor {
   }
 
   /**
-   * Waits until all nodes are ready and in one view, according to new reports.
-   * Returns a description of the problem after the time limit, or if `broken` returns one.
+   * Waits until all nodes report, after this call, that they are ready and agree on the cluster's membership. Returns
+   * undefined on success. Returns a description of the problem if `withinMs` passes first, or if the callback `broken`
+   * reports a problem.
    */
   async waitForOneView(
     withinMs: number,
@@ -103,7 +104,8 @@ export class ViewMonitor {
     try {
       const { text } = await askNode(adminUrl, { path: '/cluster', token: this.#context.token, timeoutMs })
       const { view, ready = false, log }: Partial<Status> = JSON.parse(text)
-      // An election in NATS stops the order, as a view change does. It is no split, so it excuses delays and nothing else.
+      // Report a leader election in NATS JetStream as a membership change, because both stall the delivery of messages.
+      // The checker then tolerates delays, but none of the anomalies of a network split.
       const isInterrupted = log?.kind === 'jetstream' && log.streams.some(({ steady }) => !steady)
       if (view) return { view: isInterrupted ? `interrupted at ${name}` : view.id, members: view.members, ready }
       this.isRefused = true

@@ -31,7 +31,8 @@ export class ChannelTable {
   }
 
   async refresh(): Promise<void> {
-    // The node filters by substring only, so for a pattern we send its first literal part.
+    // For a pattern, send only its first literal part as the filter, because the node filters by substring and does not
+    // understand `*`.
     const [match = ''] = this.#field.value.split('*').filter(Boolean)
     const request = ++this.#requests
     const url = `${this.poller.listening.url}/channels?match=${encodeURIComponent(match)}`

@@ -25,7 +25,10 @@ export interface Chart {
   readonly times: readonly string[]
 }
 
-/** Returns the top of the vertical axis: a round number above the greatest value, whose half is an integer, too. */
+/**
+ * Returns the top of the vertical axis: a round number that is at least the greatest value. The number is even, so that
+ * the label at half height is an integer.
+ */
 export const topOf = (greatest: number): number => {
   const power = 10 ** Math.floor(Math.log10(Math.max(2, greatest)))
   return power * ([2, 4, 6].find((step) => step * power >= greatest) ?? 10)

@@ -91,7 +91,7 @@ export class Keyed<Item, V extends View> {
     this.#make = make
   }
 
-  /** Shows the items in this order. An item with the same key as before gets the same view. */
+  /** Shows the items in this order. An item with the same key as in the previous call keeps its element. */
   show(items: readonly Item[], keyOf: (item: Item) => string, draw: (view: V, item: Item, i: number) => void): void {
     const wanted = new Set(items.map(keyOf))
     for (const [key, view] of this.#all) {

@@ -15,7 +15,10 @@ const database = query.get('database') ?? 'main'
 const channel = query.get('channel') ?? 'chat'
 const token = storedToken()
 
-/** Asks the trial cluster to stop a node. Only `carillon cluster` offers this route, and only to its own pages. */
+/**
+ * Asks the local trial cluster to stop a node. This route exists only under the `carillon cluster` command, and accepts
+ * only requests from that cluster's own pages.
+ */
 const stopNode = async (name: string): Promise<void> => {
   const path = `${home}/example/stop?node=${encodeURIComponent(name)}`
   const response = await fetch(path, { method: 'POST' }).catch(() => undefined)
@@ -33,8 +36,8 @@ const linesMax = 200
 const typingMs = 4000
 
 /**
- * The line under one person's chat that shows who is online and who is typing. It stays empty if the cluster refuses
- * these channels.
+ * The line under one person's chat that shows who is online and who is typing. The line stays empty if the cluster
+ * denies access to the presence and typing channels.
  */
 class Company {
   readonly root = el('p', { class: 'company hint' })
@@ -121,8 +124,8 @@ class Person {
     const avatar = el('span', { class: 'avatar', 'aria-hidden': 'true' }, name.charAt(0))
     const title = el('div', { class: 'grow' }, el('h3', {}, name), this.#state)
     const head = el('div', { class: 'person-head' }, avatar, title, this.#stop)
-    // Look up the other nodes once, but not again: later lookups would balance the load, and could move both people to
-    // one node.
+    // Set a very long `checkMs`, so that the client discovers the other nodes only once. Repeated discovery would
+    // rebalance the load, and could move both people of the chat to the same node.
     this.#client = connect({ servers: [server], database, checkMs: 3_600_000, ...(token && { token }) })
     this.#company = new Company(this.#client, name)
     text.addEventListener('input', () => this.#company.signal())
@@ -204,7 +207,10 @@ class Person {
   }
 }
 
-/** How long the page waits for a second node to join, before Ann and Ben share one. */
+/**
+ * How long the page waits for a second node to join the cluster. After that, both chat users, Ann and Ben, connect to
+ * the same node.
+ */
 const secondNodeMs = 1500
 /** How long the page waits for a second node that has joined, but is slow to respond or to become ready. */
 const slowNodeMs = 15_000
@@ -240,7 +246,10 @@ const showNodes = (): void => {
 
 const startMs = performance.now()
 
-/** Ann uses the node that served the page, and Ben the first other one that responds. */
+/**
+ * Creates the two chat users once their nodes are known. Ann uses the node that served the page, and Ben the first
+ * other node that is ready.
+ */
 const seatPeople = (): void => {
   const [first, ...others] = poller.sources
   if (people.length > 0 || !first?.report) return

@@ -64,7 +64,8 @@ export const describeStanding = (
   { state, ready, inView }: Pick<MemberStatus, 'state' | 'ready' | 'inView'>,
   own: Status['state'] | undefined,
 ): Standing => {
-  // A new node is in a view of its own until it has joined, so show it as joining rather than as split off.
+  // Show a node that is separate from the cluster and not yet ready as joining rather than as split off, because every
+  // new node starts out on its own.
   if (state === 'apart' && !ready) return 'joining'
   if (state !== 'alive') return state
   if (own === 'draining') return 'draining'
@@ -104,7 +105,7 @@ export interface Sentence {
 
 /** Describes the state of the cluster in one sentence. */
 export const sentence = (all: readonly NodeStanding[]): Sentence => {
-  // Nodes that were stopped cleanly are left out, because they are not a fault.
+  // Leave out the nodes that were stopped cleanly, because a clean stop is not a fault.
   const nodes = all.filter(({ standing }) => standing !== 'left')
   // The list is empty if the page is behind a proxy without an admin token, because the node then hides its peers.
   if (nodes.length === 0) return { text: 'The node responds.', tone: 'good' }
@@ -133,7 +134,10 @@ interface ExchangeTally {
 const isEqual = (a: readonly string[], b: readonly string[]): boolean =>
   a.length === b.length && a.every((id, i) => id === b[i])
 
-/** Returns a sentence that says whether both people received every published message once and in the same order. */
+/**
+ * Returns a sentence that says whether both people in the example chat received every published message once and in the
+ * same order.
+ */
 export const describeTally = ({ sent, received }: ExchangeTally): Sentence => {
   if (sent.length === 0) return { text: '', tone: '' }
   const own = new Set(sent)

@@ -5,8 +5,9 @@ export interface Spot {
   readonly y: number
 }
 
-/** The space in pixels that is kept free below a node, for its name and note, and above it. */
+/** The space in pixels that is kept free below a node, for its name and note. */
 const below = 42
+/** The space in pixels that is kept free above a node. */
 const above = 8
 
 /**
@@ -32,7 +33,7 @@ export const layout = (count: number, width: number, height: number): { spots: r
   return { spots: angles.map((_, i) => ({ x: xs[i] ?? 0, y: ys[i] ?? 0 })), radius }
 }
 
-/** Returns the ends of the line between two nodes, outside their circles. */
+/** Returns the two end points of the line between two nodes. The line stops at the edge of each node's circle. */
 export const between = (a: Spot, b: Spot, radius: number): readonly [Spot, Spot] => {
   const length = Math.hypot(b.x - a.x, b.y - a.y) || 1
   const [dx, dy] = [((b.x - a.x) / length) * radius, ((b.y - a.y) / length) * radius]

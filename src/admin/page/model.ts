@@ -18,7 +18,10 @@ const shared = (all: readonly (readonly string[])[]): number => {
   return Math.max(0, most)
 }
 
-/** Abbreviates long node names by removing the prefix and suffix that all share. A number keeps the word before it. */
+/**
+ * Abbreviates long node names by removing the prefix and suffix that all of them share. If a name would then start with
+ * a number, the word before the number is kept, as in `node-1`.
+ */
 export const shortenLabels = (names: readonly string[]): readonly string[] => {
   if (names.length < 2 || names.every((name) => name.length < longMin)) return names
   const words = names.map(splitWords)
@@ -59,8 +62,9 @@ export interface LinkModel {
    * down.
    */
   readonly state: 'up' | 'broken' | 'doubtful'
-  /** Whether messages currently flow from `from` to `to` (`forth`), and the other way (`back`). */
+  /** True if messages currently flow from the node `from` to the node `to`. */
   readonly forth: boolean
+  /** True if messages currently flow from the node `to` to the node `from`. */
   readonly back: boolean
 }
 
@@ -91,7 +95,7 @@ const listLinks = (members: readonly MemberStatus[], publishes: readonly boolean
     }),
   )
 
-/** Sorts node-2 before node-10. */
+/** Compares names in natural order, so that node-2 sorts before node-10. */
 export const byText = (a: string, b: string): number => a.localeCompare(b, 'en', { numeric: true })
 
 const byName = <Named extends { readonly name: string }>(nodes: readonly Named[]): Named[] =>
@@ -129,7 +133,7 @@ export const createModel = (poller: Poller): Model => {
     const forth = !!nodes[from]?.point?.committed
     return from < 0 ? [] : [{ from, to: members.length + i, state: 'up', forth, back: false }]
   })
-  // Nodes on JetStream have no links.
+  // Show links only for a mesh cluster. Nodes that use JetStream do not connect to each other.
   return { nodes, links: status?.log.kind === 'mesh' ? [...listLinks(members, publishes), ...followed] : [] }
 }
 

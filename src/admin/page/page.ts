@@ -10,7 +10,7 @@ import { Poller } from './poller.js'
 import { Tail } from './tail.js'
 import { TokenBox } from './token.js'
 
-/** The time span of the charts. It grows in steps from the moment the page is opened, up to a maximum. */
+/** The time span of the charts. It grows in steps of `stepSeconds` while the page is open, up to `mostSeconds`. */
 const span = { stepSeconds: 20, mostSeconds: 180 }
 const sampleMs = 1000
 const channelsMs = 2000

@@ -4,7 +4,10 @@
 import type { Status } from '../../core/status.js'
 import { computePoint, type Point } from './rates.js'
 
-/** The reduced response of `/cluster` that clients without admin rights get. */
+/**
+ * The response of `/cluster` for clients without admin rights. It lists the nodes' URLs, states and subscriber counts,
+ * but no names or metrics.
+ */
 interface NodeDirectory {
   readonly ready: boolean
   readonly members: readonly {
@@ -27,7 +30,7 @@ interface AccessRefusal {
 
 export interface NodeReport {
   readonly status: Status & { readonly version?: string }
-  /** True if the report was built from the reduced response for clients without admin rights. */
+  /** True if the page lacks admin rights, so that the node reported only a list of nodes, without names or metrics. */
   readonly isPartial: boolean
   readonly atMs: number
   readonly point?: Point | undefined
@@ -54,12 +57,11 @@ export interface PollerPorts {
   token(): string
 }
 
-/**
- * The intervals between polls: for a node that responds, for one that does not, and for any node while the tab is
- * hidden.
- */
+/** The interval between polls of a node that responds. */
 const everyMs = 1000
+/** The interval between polls of a node that does not respond. */
 const awayMs = 3000
+/** The interval between polls of any node while the browser tab is hidden. */
 const hiddenMs = 15_000
 const timeoutMs = 2000
 /** The page switches to another node after this time without a report. */
@@ -69,7 +71,10 @@ const rateMs = 500
 /** The maximum number of nodes that are polled in addition to the node that served the page. */
 const othersMax = 15
 
-/** The reason shown for a node whose request failed. The node is down, or the browser is not allowed to call it. */
+/**
+ * The reason that the page shows when a request to a node has failed. Either the node is down, or the browser is not
+ * allowed to call it.
+ */
 export const unreachable = 'no response'
 
 const emptyHistogram = { bounds: [], counts: [], sum: 0 }
@@ -231,8 +236,8 @@ export class Poller {
   }
 
   /**
-   * Updates the list of polled nodes from a report. The node that served the page always stays, because its peers may
-   * know it by another URL.
+   * Updates the list of polled nodes from a node's report. The URL that served the page is always kept, even if the
+   * report lacks it, because the cluster may know that node by another URL.
    */
   #learn({ report, url: own }: PolledNode): void {
     const members = report?.status.members ?? []
@@ -247,7 +252,8 @@ export class Poller {
 const hostOf = (url: string): string => (URL.canParse(url) ? new URL(url).host : url)
 
 /**
- * Converts the reduced response of `/cluster` to a `Status`. It contains no node names, so host names are used instead.
+ * Converts the short node list that `/cluster` returns without admin rights to a `Status`. The list contains no node
+ * names, so host names are used instead.
  */
 const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: string): Status => {
   const host = hostOf(url)
@@ -279,7 +285,10 @@ const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: str
   }
 }
 
-/** Fills in the fields that older nodes do not report, and removes an observer from its own list of members. */
+/**
+ * Fills in the fields that nodes of older versions do not report. If the status comes from an observer (a read-only
+ * replica), also removes that observer from the list of members.
+ */
 const completed = (status: Status): Status => ({
   ...status,
   log: status.log ?? { kind: 'mesh' },

@@ -15,8 +15,9 @@ export interface CounterSample {
 }
 
 /**
- * Returns the quantile of the values counted between `before` and `now`, interpolated within its bucket.
- * Undefined if nothing was counted. Values above the last bound count as that bound.
+ * Estimates a quantile of the values that a histogram recorded between the snapshots `before` and `now`, by
+ * interpolating within a bucket. Returns undefined if no values were recorded. Values above the last bucket bound count
+ * as that bound.
  */
 export const quantile = (share: number, now: HistogramData, before: HistogramData): number | undefined => {
   const counts = now.counts.map((count, i) => count - (before.counts[i] ?? 0))
@@ -43,7 +44,8 @@ export const computePoint = (last: CounterSample, { status, atMs }: CounterSampl
   const rate = (name: string): number =>
     (Math.max(0, (status.counters[name] ?? 0) - (last.status.counters[name] ?? 0)) * 1000) / (atMs - last.atMs)
   return {
-    // An observer's publishes are left out, because the member to which it forwards them counts them, too.
+    // Report no publish rate for an observer (a read-only replica). It forwards publishes to a cluster member, which
+    // already counts them.
     published: status.observer ? undefined : rate('published'),
     committed: rate('committed'),
     delivered: rate('delivered'),

@@ -6,8 +6,9 @@ import { bytes, visible } from './format.js'
 import type { Poller } from './poller.js'
 import type { TokenBox } from './token.js'
 
-/** The maximum number of messages shown, and of characters shown for each message. */
+/** The maximum number of messages that the list shows. */
 const linesMax = 200
+/** The maximum number of characters that are shown of each message. */
 const lettersMax = 2000
 /** Interval between updates of the list. */
 const showMs = 150

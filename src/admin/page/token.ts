@@ -44,7 +44,7 @@ export class TokenBox {
 
   /** Opens the token form and shows why the node refused the request, without moving the keyboard focus. */
   ask(why: string): void {
-    // If the user closed the form, it opens again only for a new reason.
+    // Do nothing if this reason was already shown, so that a form that the user has closed does not keep reopening.
     if (why === this.#asked) return
     this.#asked = why
     setText(elementById('token-news'), why)

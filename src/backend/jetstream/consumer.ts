@@ -27,8 +27,9 @@ export const parseReplySubject = (reply: string | undefined): Delivered | undefi
   return Number.isSafeInteger(seq) && Number.isSafeInteger(delivery) ? { seq, delivery, storedMs, pending } : undefined
 }
 
-/** Interval of heartbeats from an idle server, and the time after which it deletes an unused consumer. */
+/** The interval at which the NATS server sends heartbeats to an idle consumer. */
 const heartbeatMs = 1000
+/** The time after which the NATS server deletes a consumer that nobody reads from. */
 const unusedMs = 10_000
 
 interface ConsumerOptions extends NatsAccess {
@@ -49,8 +50,8 @@ export const createStartConfig = (from: StreamStart): Partial<ConsumerConfig> =>
     : { deliver_policy: 'by_start_time', opt_start_time: new Date(from.sinceMs).toISOString() }
 
 /**
- * Reads a stream through a push consumer, which the server deletes when nobody listens.
- * The server numbers the deliveries, so the core notices lost messages. Messages are held back until `release`.
+ * Reads a stream through an ephemeral push consumer, which the NATS server deletes when nobody listens. The server
+ * numbers its deliveries, which lets the core detect lost ones. Messages are buffered until `release` is called.
  */
 export class StreamConsumer {
   readonly #options: ConsumerOptions
@@ -74,8 +75,8 @@ export class StreamConsumer {
   }
 
   /**
-   * Creates the consumer. Resolves with the sequence number at which it starts, the number of waiting messages, and the
-   * servers' time.
+   * Creates the consumer. Resolves with the sequence number at which it starts, the number of messages waiting for it,
+   * and the current time on the NATS server.
    */
   async start(): Promise<{ readonly from: number; readonly pending: number; readonly serverMs: number }> {
     const { manager, stream, from } = this.#options

@@ -1,6 +1,6 @@
-// The shell between the core and NATS JetStream. It carries out the core's requests (open, read, store, fetch,
-// announce) with the NATS client, and feeds each result back as an event. It decides nothing and retries nothing
-// itself, except for connecting. `create-node.ts` loads it if `--jetstream` is given.
+// The adapter between the core and NATS JetStream. It carries out the core's requests (open, read, store, fetch,
+// announce) with the NATS client, and passes each result back to the core as an event. It makes no decisions, and
+// retries only the connection itself. `create-node.ts` loads it if `--jetstream` is given.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { JetStreamManager } from '@nats-io/jetstream'
 import type { NatsConnection } from '@nats-io/transport-node'
@@ -45,7 +45,10 @@ interface JetStreamDependencies extends BackendOptions {
   readonly options: JetStreamOptions
 }
 
-/** The backend for NATS JetStream. It sends the requests of the core and reports their results, and decides nothing. */
+/**
+ * The backend for NATS JetStream. It sends the core's requests to NATS and reports the results back. All decisions are
+ * left to the core.
+ */
 class JetStreamBackend implements Backend {
   readonly counters = {}
   readonly warnings = []
@@ -140,7 +143,8 @@ class JetStreamBackend implements Backend {
     this.#isConnected = false
     for (const consumer of this.#consumers.values()) consumer.close()
     this.#consumers.clear()
-    // Clients get this reason with their refusals, so it must not name the addresses of the servers.
+    // Give the core a generic reason. Clients see it in error responses, so it must not reveal the addresses of the
+    // NATS servers.
     this.#heard({ type: 'away', reason: 'there is no connection; see jetstream_disconnected in the log of the node' })
   }
 
@@ -172,8 +176,8 @@ class JetStreamBackend implements Backend {
         void this.#fetch(request)
         break
       case 'announce':
-        // Also ask the connection itself, because the NATS client may have closed it without having emitted the event
-        // yet.
+        // Check `isClosed()` as well as our own flag, because the NATS client may have closed the connection without
+        // having reported that yet.
         if (this.#isConnected && !this.#connection?.isClosed())
           this.#connection?.publish(formatAnnouncementSubject(this.#prefix), encodeAnnouncement(request.announcement))
         break
@@ -232,7 +236,7 @@ class JetStreamBackend implements Backend {
         })
         this.#consumers.set(database, consumer)
         const start = await consumer.start()
-        // The stream may have been replaced since it was opened. Report the identity of the one that is being read.
+        // Look up the stream's id again, because the stream may have been deleted and recreated since it was opened.
         const { id } = streamFrom(await this.#access.manager.streams.info(stream))
         setImmediate(() => consumer.release())
         return { type: 'reading', epoch, stream: id, ...start }
@@ -252,7 +256,8 @@ class JetStreamBackend implements Backend {
     await this.#try(
       database,
       () => store(this.#access, this.#prefix, request),
-      // The request was not sent, so the message is certainly not stored.
+      // Report the failure as definite (`sure`). This callback runs only if the request was never sent, so NATS cannot
+      // have stored the message.
       (reason) => ({ type: 'store_failed', ticket, reason, sure: true }),
     )
   }

@@ -82,7 +82,10 @@ const authenticate = ({ transport }: Nats, { natsLogin }: NatsSecrets, nonce?: s
   } as Transport.Auth
 }
 
-/** Returns the options of the NATS client. It takes the current secrets at each attempt to connect. */
+/**
+ * Returns the connection options for the NATS client. Credentials and certificates are read again at each connection
+ * attempt, so that a reload takes effect.
+ */
 export const connectionOptions = (
   { name, jetstream, jetstreamTlsCa }: JetStreamOptions,
   nats: Nats,

@@ -1,9 +1,9 @@
-// Fetches pages of old messages from a stream, in one of two ways.
+// Fetches pages of old messages from a NATS stream, in one of two ways.
 //
-// A lookup asks the leader of the stream for the next message of one subject. It takes a round trip for each message,
-// but passes any number of others, so it suits a quiet channel. A scan reads consecutive messages through a temporary
-// consumer. A filtered consumer would do both, but NATS 2.9 allows it only one subject, and a channel's messages have
-// two: its own, and the shared one.
+// A lookup asks the stream's leader for the next message with a given subject. It costs one round trip per message, but
+// skips all other subjects, so it suits a quiet channel. A scan reads all consecutive messages through a temporary
+// consumer. A filtered consumer would be better than both, but NATS 2.9 can filter by only one subject, and a channel
+// needs two: its own, and the subject shared by batches for several channels.
 import {
   deletedUpTo,
   type PageRange,
@@ -20,32 +20,42 @@ export const pageLimits = {
   /** The maximum number of stream messages in one scanned page. */
   scanned: 1000,
   /**
-   * The most channels that are read by lookups. A subscriber with more is served by scans, because each page would
-   * begin with one lookup per channel.
+   * The most channels for which messages are looked up one by one. For a subscriber with more channels the stream is
+   * scanned instead, because each page would need at least one lookup per channel.
    */
   channels: 64,
-  /** The time after which a page of lookups is returned with the messages found so far. */
+  /**
+   * The time limit for filling a page by looking up messages one by one. The page is then returned with the messages
+   * found so far.
+   */
   lookupMs: 250,
-  /** A lookup costs as much as scanning this many messages. After `probes` lookups, the cheaper way is chosen. */
+  /** Looking up one message by its subject costs as much as scanning this many consecutive messages. */
   lookupCost: 32,
+  /**
+   * After this many lookups, the node switches to scanning if the messages lie so close together that a scan is
+   * cheaper.
+   */
   probes: 8,
 }
 
 interface PageOptions extends NatsAccess, PageRange {
   readonly prefix: string
   readonly database: string
-  /** Maximum bytes of a page. One message always fits. */
+  /** The maximum size of a page, in bytes. A page may always hold one message, however large. */
   readonly bytes: number
 }
 
-/** Returns the next page of a range. Rejects if the servers cannot provide it now. */
+/** Returns the next page of messages from a range of the stream. Rejects if the NATS servers cannot provide it now. */
 export const fetchPage = async (options: PageOptions): Promise<StreamPage> => {
   const { from, channels } = options
   const canLookUp = typeof from === 'number' && channels && channels.length <= pageLimits.channels
   return (canLookUp && (await lookUp(options, from, channels))) || scan(options)
 }
 
-/** Returns a page with the messages of these channels, or undefined if the range must be scanned. */
+/**
+ * Builds a page by looking up the messages of these channels one by one. Returns undefined if the caller must scan the
+ * whole range instead.
+ */
 const lookUp = async (
   options: PageOptions,
   from: number,
@@ -55,7 +65,8 @@ const lookUp = async (
   const name = formatStreamName(prefix, database)
   const before = await manager.streams.info(name)
   const known = streamFrom(before)
-  // Only a scan notices messages that were deleted by hand, or that a new leader has not applied yet.
+  // Fall back to a scan if messages were deleted by hand, or if a new stream leader has not caught up yet. Lookups
+  // would silently skip such missing messages.
   if (deletedUpTo(known) >= known.first || known.last < until) return undefined
   const start = Math.max(from, known.first)
   const next = async (subject: string, seq: number) => {
@@ -77,8 +88,8 @@ const lookUp = async (
     if (messages.push(message) === pageLimits.probes && seq - start < pageLimits.probes * pageLimits.lookupCost)
       return undefined
     bytes += data.length
-    // Stop at a message whose idempotency key may have been used before on another channel. The core must scan the
-    // messages before it to find out, so looking up later ones would be wasted.
+    // End the page at a message that could be a duplicate, because its idempotency key may have been used earlier on
+    // another channel. The core must scan the preceding messages to find out, so further lookups would be wasted.
     const needsScan =
       unseenFrom(message) < seq && message.batch?.messages.some(({ claim }) => claim?.digest !== undefined)
     if (needsScan || bytes >= options.bytes || performance.now() > endMs) {
@@ -90,7 +101,8 @@ const lookUp = async (
   const after = await manager.streams.info(name)
   const stream = streamFrom(after)
   if (after.cluster?.leader !== before.cluster?.leader) return undefined
-  // The stream may have dropped its oldest messages before a lookup has reached them.
+  // Start the page no earlier than the stream's current first message. NATS may have discarded old messages while the
+  // lookups were running.
   return {
     start: Math.max(start, stream.first),
     end,
@@ -99,7 +111,7 @@ const lookUp = async (
   }
 }
 
-/** Returns a page with all messages of its part of the stream. */
+/** Reads a page of consecutive messages from the stream, whatever their channels, through a temporary consumer. */
 const scan = async (options: PageOptions): Promise<StreamPage> => {
   const { manager, prefix, database, from, until, bytes } = options
   const stream = formatStreamName(prefix, database)
@@ -122,8 +134,9 @@ const scan = async (options: PageOptions): Promise<StreamPage> => {
 }
 
 /**
- * Builds a page from scanned messages, ending before the first one that was deleted. Throws if a lagging replica has
- * returned no messages, because that would look as if they had been deleted.
+ * Builds a page from scanned messages. The page ends at the first hole that a deleted message has left in the sequence
+ * numbers. Throws if the scan is empty because a NATS replica is lagging, or the messages would seem to have been
+ * deleted.
  */
 export const toPage = (
   scanned: readonly StreamMessage[],
@@ -139,7 +152,9 @@ export const toPage = (
   return { start, end: start + messages.length - 1, messages, stream }
 }
 
-/** Requests the messages that a consumer has ready. `consumer` is the name of the stream, a dot and its own name. */
+/**
+ * Fetches the messages that a NATS pull consumer has ready. `consumer` has the form `<stream name>.<consumer name>`.
+ */
 const pull = (
   { nats, connection, database }: PageOptions,
   consumer: string,
@@ -158,11 +173,13 @@ const pull = (
     }
     const subscription = connection.subscribe(inbox, {
       callback: (error, message) => {
-        // A status ends the request: there are no more messages, or its bytes are used up.
+        // End the pull on an error or a status message. NATS sends a status when it has no more messages, or when
+        // `max_bytes` is reached.
         if (error || message.headers?.code) return end(error)
         const delivered = parseReplySubject(message.reply)
         if (delivered) messages.push({ ...delivered, batch: decodeBatch(message.data, database) })
-        // NATS 2.9 sends no status if the messages have exactly `max_bytes`, in which it counts subjects and headers.
+        // Count the bytes here too, including subjects and headers as NATS does. NATS 2.9 sends no final status if the
+        // messages add up to exactly `max_bytes`.
         const { subject, reply = '', headers, data } = message
         bytesLeft -= Buffer.byteLength(`${subject}${reply}${headers ?? ''}`) + data.length
         if (delivered?.pending === 0 || messages.length === limits.batch || bytesLeft <= 0) end()

@@ -26,8 +26,9 @@ const encodeToken = (name: string): string => {
 export const formatStreamName = (prefix: string, database: string): string => `${prefix}_${encodeToken(database)}`
 
 /**
- * Returns the subject of a channel, by which NATS finds its old messages. Without a channel, it returns the subject that
- * all batches for several channels share: a batch is one stream message, so that it is stored as a whole or not at all.
+ * Returns the NATS subject under which a channel's messages are stored. Without a channel, it returns the shared
+ * subject for batches that span several channels. Such a batch cannot be split by channel, because it must be one NATS
+ * message to be stored atomically.
  */
 export const formatSubject = (prefix: string, database: string, channel?: string): string =>
   `${prefix}.db.${encodeToken(database)}.${channel === undefined ? '_' : encodeToken(channel)}`
@@ -35,8 +36,8 @@ export const formatSubject = (prefix: string, database: string, channel?: string
 const formatSubjectFilter = (prefix: string, database: string): string => `${prefix}.db.${encodeToken(database)}.*`
 
 /**
- * Returns the channel of a batch whose messages all have the same one. Leases get none, because nobody looks them up by
- * subject.
+ * Returns the channel of a batch if all of its messages have the same one, and otherwise undefined. Also returns
+ * undefined for presence leases, because they are never looked up by channel.
  */
 const channelOf = ({ messages }: StreamBatch): string | undefined => {
   const [{ database = '', channel = '' } = {}] = messages
@@ -57,8 +58,8 @@ const createStreamId = (name: string, created: string): NodeId => {
 const repeatMs = 200
 
 /**
- * Returns the stream of a database. If there is none, it is created with `creates`, and otherwise the result is
- * undefined. Rejects if the stream has no leader in time.
+ * Returns the NATS stream of a database. A missing stream is created if `creates` is true, and otherwise the result is
+ * undefined. Rejects if the stream does not elect a leader in time.
  */
 export const openStream = async (
   access: NatsAccess,
@@ -74,8 +75,8 @@ export const openStream = async (
 }
 
 /**
- * Returns what the leader of a stream says about it, or undefined if there is no such stream.
- * Servers drop requests while they elect that leader, so the request is repeated.
+ * Returns a stream's info as reported by its leader, or undefined if the stream does not exist. The request is
+ * repeated, because NATS drops requests while it elects a leader.
  */
 const askLeader = async ({ nats, manager }: NatsAccess, name: string): Promise<StreamInfo | undefined> => {
   const { JetStreamApiError, JetStreamApiCodes } = nats.jetstream
@@ -101,14 +102,14 @@ const askLeader = async ({ nats, manager }: NatsAccess, name: string): Promise<S
 const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_replicas === 1 || Boolean(cluster?.leader)
 
 /**
- * The size of a database's lease stream, as a fraction of its message stream. It only has to hold each member's latest
- * lease.
+ * The size limit of a database's stream of presence leases, as a fraction of the limit of its message stream. It can be
+ * small, because only the latest lease of each room member matters.
  */
 const leaseShare = 1 / 8
 
 /**
- * Creates a stream, and then asks its leader about it. When several nodes create a stream together, some get an early
- * response with a different creation time, from which they would derive a wrong stream id.
+ * Creates a stream, and then fetches its info from the stream's leader. The response to the creation is not used: if
+ * several nodes create the stream at once, it may have the wrong creation time, which would give a wrong stream id.
  */
 const create = async (access: NatsAccess, options: JetStreamOptions, database: string): Promise<StreamInfo> => {
   const name = formatStreamName(options.jetstreamPrefix, database)

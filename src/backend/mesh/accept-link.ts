@@ -25,8 +25,8 @@ export interface LinkAcceptorDependencies extends Pick<BackendOptions, 'self' | 
   /** Returns for how many more milliseconds this peer is blocked for having violated the protocol. */
   blockedMs(peer: NodeId): number
   /**
-   * Called when both sides are authenticated and have decided to keep this link. `sinceMs` is when its connection was
-   * opened.
+   * Called when both nodes are authenticated and have decided to keep this link. `sinceMs` is the time when the
+   * connection was opened.
    */
   met(hello: Hello, socket: WebSocket, how: LinkOrigin, sinceMs: number): void
   refused(from: string, reason: string, code: number | string): void
@@ -47,8 +47,8 @@ export class LinkAcceptor {
   readonly #dependencies: LinkAcceptorDependencies
   tls: Tls | undefined
   /**
-   * The peers with which an outgoing handshake is in progress. This prevents two links to a peer that has two
-   * addresses.
+   * The peers with which an outgoing handshake is in progress. Tracking them prevents two links to a peer that is
+   * reachable at two addresses.
    */
   readonly #inProgress = new Set<NodeId>()
 
@@ -104,8 +104,8 @@ export class LinkAcceptor {
         const refusal = this.#reasonToRefuse(hello.id) ?? (taken ? alreadyLinked : undefined)
         greeting = refusal === undefined
         if (greeting) this.#inProgress.add(hello.id)
-        // Close the outdated link now, or the peer would keep it and refuse the new one, which is only one round trip
-        // from complete.
+        // Close the outdated link now, or the peer would keep it and refuse the new link. The interruption is short,
+        // because the new link needs only one more round trip.
         if (greeting && old?.isOutdated) old.abort(closeCodes.doubled)
         return refusal
       },
@@ -122,7 +122,10 @@ export class LinkAcceptor {
     return new PeerHandshake({ role, self: own, secrets, protocol })
   }
 
-  /** Returns why this peer is refused even before its proof, or undefined if the handshake may go on. */
+  /**
+   * Returns a reason to refuse this peer before it has authenticated itself, or undefined if the handshake may
+   * continue.
+   */
   #reasonToRefuse(peer: NodeId): PeerError | undefined {
     const { self, links, options } = this.#dependencies
     if (peer === self.id) return new PeerError(closeCodes.itself, 'itself')
@@ -133,9 +136,10 @@ export class LinkAcceptor {
   }
 
   /**
-   * Decides on the accepting side whether a new link replaces an existing one. A peer dials only if it has no working
-   * link, so an existing link that it dialled is dead. One that this node dialled may still work, if both dialled
-   * simultaneously. If that link has priority, a ping tests it first.
+   * Decides whether to accept an incoming link when a link to that peer may already exist. If the peer dialled the old
+   * link, that link must be dead, or the peer would not dial again. If this node dialled it, both nodes may have
+   * dialled at once, and the link dialled by the lower node id wins. If that is the old link, a ping first checks that
+   * it still works.
    */
   #admit(peer: NodeId, decide: (refusal?: PeerError) => void): void {
     const old = this.#dependencies.links.get(peer)
@@ -144,8 +148,8 @@ export class LinkAcceptor {
   }
 
   /**
-   * Decides on the dialling side whether to keep a new link. If both nodes have dialled and accepted, the link that the
-   * lower id dialled stays.
+   * Decides whether to keep a link that this node has dialled. If both nodes have dialled each other at once, the link
+   * dialled by the node with the lower id is kept.
    */
   #accepted(hello: Hello, socket: WebSocket, protocol: number, sinceMs: number): void {
     const { links, self, met } = this.#dependencies

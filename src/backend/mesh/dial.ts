@@ -1,7 +1,7 @@
 // One attempt to open a link to a peer address: the connection, the handshake, and a diagnosis if either fails.
 //
-// `LinkAcceptor` calls `dial` for each attempt that the dialer asks for. It always resolves within the time limit of
-// the handshake, and distinguishes the mistakes that operators make, such as a client port or missing TLS.
+// `LinkAcceptor` calls `dial` for each attempt that the dialer asks for. `dial` always resolves within the time limit
+// of the handshake. It recognizes common configuration mistakes, such as dialling a client port or forgetting TLS.
 import { once } from 'node:events'
 import { isIP, type LookupFunction, type Socket } from 'node:net'
 import { connect } from 'node:tls'
@@ -19,7 +19,7 @@ interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'> {
   readonly options: PeerOptions
   readonly signal: AbortSignal
   readonly address: string
-  /** If `address` has a host name, the one of its IP addresses to connect to. */
+  /** The IP address to connect to, if `address` has a host name that may resolve to several. */
   readonly ip: string | undefined
   handshake(protocol: number): PeerHandshake
   met(hello: Hello): PeerError | undefined
@@ -72,7 +72,8 @@ class Dial {
   constructor(dependencies: DialDependencies) {
     this.#dependencies = dependencies
     const { address, self, tls, protocols } = dependencies
-    // A peer port accepts any path, but a client port answers 404 for this one, which reveals a wrong port in `--join`.
+    // Request the path `/peer`. A peer port accepts any path, but a client port answers 404, which reveals that
+    // `--join` names the wrong port.
     this.#socket = new WebSocket(`${tls ? 'wss' : 'ws'}://${address}/peer`, {
       ...(tls ? peerDial(tls) : {}),
       ...socketOptions(dependencies.options),
@@ -89,8 +90,8 @@ class Dial {
         })
         request.end()
       },
-      // WebSocket masks protect old proxies from web pages. Between nodes that is not needed, and a mask of zeros costs
-      // less.
+      // Use a WebSocket mask of zeros, which is cheaper. Masking protects old proxies from malicious web pages, and is
+      // not needed between nodes.
       generateMask: (mask) => mask.fill(0),
     })
   }
@@ -181,9 +182,8 @@ interface TlsServer {
 }
 
 /**
- * Probes whether the server at this address speaks TLS, and returns undefined if it does not. Without the probe, a
- * server with TLS could not be told from a proxy without a backend, since both close a plain connection without a
- * response.
+ * Tests whether the server at this address speaks TLS, and returns undefined if it does not. This helps to diagnose a
+ * plain connection that was closed without a response, which either a TLS server or a proxy without a backend may do.
  */
 const detectTls = async ({ address, ip, options, signal }: DialDependencies): Promise<TlsServer | undefined> => {
   const { host, port } = parseAddress(address) ?? { host: '', port: 0 }
@@ -204,7 +204,10 @@ const detectTls = async ({ address, ip, options, signal }: DialDependencies): Pr
   }
 }
 
-/** Explains the error `CERT_HAS_EXPIRED`, which is also reported if only the certificate's CA has expired. */
+/**
+ * Returns an explanation for the error `CERT_HAS_EXPIRED`. The error can mean that either the peer's certificate or its
+ * CA has expired, and `endMs`, the certificate's expiry, tells which.
+ */
 const expired = (endMs = Number.POSITIVE_INFINITY): string =>
   endMs < Date.now()
     ? `its certificate expired on ${formatDay(endMs)}: renew it`

@@ -1,9 +1,9 @@
-// Decides when this node dials each peer address, and tells the core what it has found there.
+// Decides when this node dials each peer address, and reports the results to the core.
 //
-// `Links` gives the dialer the addresses of `--join` and those that gossip reveals. The dialer resolves host names,
-// retries with exponential back-off, and never gives up on an address of `--join`. It reports a refused connection as a
-// hint that a peer's process has ended, and reports refusals of the handshake so that a new node does not found a
-// second cluster.
+// The addresses come from `--join` and from gossip. The dialer resolves host names, retries with exponential back-off,
+// and never gives up on an address of `--join`. It reports a refused TCP connection, which suggests that the peer's
+// process has ended. It also reports a rejected handshake, so that a new node does not start a second cluster next to
+// one that has rejected it.
 import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
 import type { NodeId } from '../../core/log/node-id.js'
@@ -16,7 +16,10 @@ export type Resolve = (host: string) => Promise<readonly string[]>
 
 /** The result of one attempt to connect to an address. */
 export type DialOutcome =
-  /** A peer has answered at the address, and is linked. `own` is true if it gives this address as its own. */
+  /**
+   * A peer has answered at the address, and is now linked. `own` is true if the peer advertises this address itself,
+   * rather than being reached through an alias or a load balancer.
+   */
   | { readonly type: 'found'; readonly peer: NodeId; readonly own: boolean }
   | { readonly type: 'self' }
   /** The TCP connection was refused, so no process listens at the address. */
@@ -28,13 +31,13 @@ export type DialOutcome =
 interface DialTarget {
   readonly address: string
   readonly seed: boolean
-  /** If `address` has a host name, the one of its IP addresses that this target dials. */
+  /** The IP address to dial, if `address` has a host name. Each IP address of a name has its own target. */
   readonly ip: string | undefined
-  /** The peer that was last found at this address, or that gives it as its own. */
+  /** The peer that was last reached at this address, or that advertises this address. */
   peer: NodeId | undefined
   /**
-   * True if the peer gives this address as its own. Only then does a refused connection show that its process has
-   * ended.
+   * True if the peer advertises this address itself. Only then does a refused TCP connection prove that the peer's
+   * process has ended.
    */
   own: boolean
   /** The number of connection attempts since this address last had a link. */
@@ -52,7 +55,10 @@ interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
   readonly options: PeerOptions
   readonly random: () => number
   linked(peer: NodeId): boolean
-  /** True if this node is a member and the peer is a linked observer, through which it cannot join the cluster. */
+  /**
+   * True if this node cannot join the cluster through this peer, because the peer is only an observer and this node is
+   * to be a full member.
+   */
   cannotJoin(peer: NodeId): boolean
   /** Returns for how many more milliseconds this peer is blocked for having violated the protocol. */
   blockedMs(peer: NodeId): number
@@ -61,8 +67,8 @@ interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
 }
 
 /**
- * Dials a new address immediately, and a lost link twice in quick succession. Further attempts become rarer, but never
- * end. An address is not dialled while its peer has a link.
+ * Schedules the connection attempts to peers. A new address is dialled immediately. After a link is lost, two attempts
+ * follow quickly, and later ones become rarer but never stop. An address is not dialled while its peer has a link.
  */
 export class Dialer {
   readonly #dependencies: DialerDependencies
@@ -70,7 +76,10 @@ export class Dialer {
   #closed = false
   /** True if one of the addresses has led to this node itself. */
   #hasFoundSelf = false
-  /** The refusals that were last reported to the core, as JSON, so that only changes are reported. */
+  /**
+   * The last report to the core about addresses that have rejected this node, as JSON. It is kept so that only changes
+   * are reported.
+   */
   #reported = JSON.stringify([[], false])
   /** The host names in `--join` whose first DNS lookup has not finished yet. */
   readonly #unresolved = new Set<string>()
@@ -112,8 +121,8 @@ export class Dialer {
   }
 
   /**
-   * Dials virtual addresses again although they have led to a linked peer, because they may lead to other nodes too.
-   * Otherwise groups of nodes could remain separate clusters.
+   * Dials the `--join` addresses that may be load balancers again, even though they have already led to a linked peer.
+   * They may lead to other nodes too, and without this, groups of nodes could remain separate clusters.
    */
   #dialShared(): void {
     const { self, connect, linked } = this.#dependencies
@@ -136,8 +145,8 @@ export class Dialer {
   }
 
   /**
-   * Records the address that a peer gives as its own, and dials it. If two peers give the same address, the younger one
-   * is taken to be there.
+   * Records the address that a peer advertises, and dials it. If two peers advertise the same address, the one that
+   * started later is assumed to be there.
    */
   learn(peer: NodeId, address: string): void {
     const target = this.#targets.get(address) ?? this.#add(address, false)
@@ -177,8 +186,8 @@ export class Dialer {
   }
 
   /**
-   * Makes one connection attempt beside an existing link. A new link replaces the old one by itself, and a refusal
-   * shows that the peer's process has ended.
+   * Dials a peer once while a link to it still exists. On success, the new link replaces the old one. If the TCP
+   * connection is refused, the core is told that the peer's process has ended.
    */
   async #dialBeside({ address, ip, own }: DialTarget, peer: NodeId): Promise<void> {
     const outcome = await this.#dependencies.connect(address, ip)
@@ -217,16 +226,16 @@ export class Dialer {
   #report(): void {
     const targets = [...this.#targets.values()]
     const seeds = targets.filter(({ seed }) => seed)
-    // Finding an observer is an error only if no address leads to a member, because one DNS name may stand for all
-    // nodes.
+    // Check whether the `--join` addresses lead only to observers (nodes that are not cluster members). Reaching an
+    // observer is an error only in that case, because one DNS name may cover members and observers alike.
     const hasNoMember =
       !this.#hasFoundSelf && seeds.every(({ peer, isTried }) => (peer ? this.#dependencies.cannotJoin(peer) : isTried))
     const refusals = targets.flatMap(({ address, seed, peer, refusal }) => {
       const reason = seed && peer && hasNoMember ? observerOnly : refusal
       return reason ? [{ address, reason }] : []
     })
-    // Only the addresses of `--join` decide whether a cluster already exists. All others were learned from such a
-    // cluster.
+    // It is not yet known whether a cluster exists until every `--join` address has been tried. Other addresses do not
+    // count, because they can only have been learned from an existing cluster.
     const isUndecided = this.#unresolved.size > 0 || seeds.some(({ isTried }) => !isTried)
     const report = JSON.stringify([refusals, isUndecided])
     if (report === this.#reported) return
@@ -276,8 +285,8 @@ export class Dialer {
     target.isTried = true
     target.refusal = outcome.type === 'refused' ? outcome.reason : undefined
     this.#hasFoundSelf ||= outcome.type === 'self'
-    // An address of `--join` is kept even if it has led to this node: behind a virtual address, another node may answer
-    // next time.
+    // Stop dialling an address that leads to this node itself, unless it comes from `--join`. That one may be a load
+    // balancer, where another node can answer next time.
     if (outcome.type === 'self' && !target.seed) {
       this.#remove(target)
       return

@@ -1,8 +1,8 @@
 // The handshake by which two nodes prove to each other that they know the cluster's secret, without revealing it.
 //
-// `PeerHandshake` computes and checks the frames, and `HandshakeSession` exchanges them on a WebSocket, for `dial` and for
-// `LinkAcceptor`. It is a mutual challenge-response with HMAC-SHA256. A socket becomes a link only after both proofs,
-// and until then a peer can make this node read only a few kilobytes.
+// It is a mutual challenge-response with HMAC-SHA256. `PeerHandshake` computes and checks the frames, and
+// `HandshakeSession` exchanges them on a WebSocket. The socket is used for cluster traffic only after both nodes are
+// authenticated. Until then, a peer may send only a few kilobytes.
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { Socket } from 'node:net'
 import type { RawData, WebSocket } from 'ws'
@@ -20,7 +20,10 @@ const proofBytes = 32
 
 export type Role = 'dial' | 'accept'
 
-/** The first frame of the handshake, in which a node describes itself. Its later proof covers all of these fields. */
+/**
+ * The first frame of the handshake, in which a node describes itself. The HMAC that the node sends afterwards covers
+ * all of these fields.
+ */
 export interface Hello {
   readonly cluster: string
   readonly id: NodeId
@@ -44,10 +47,9 @@ const hello = struct<Hello>({
 const proof = struct<{ mac: Uint8Array }>({ mac: bytes(0, proofBytes) })
 
 /**
- * One side of a handshake, without any socket. The dialling side sends its hello, the accepting side answers with its
- * own, and then they send their proofs in the same order. A proof is an HMAC over the sender's role and both hellos. So
- * it is valid only for these nodes and nonces, and cannot be reflected to its sender. Without secrets, proofs are
- * empty.
+ * The logic of one side of a handshake, without any I/O. The nodes first exchange hellos and then proofs, and the
+ * dialling node goes first each time. A proof is an HMAC over the sender's role and both hellos, so it cannot be
+ * replayed in another handshake or reflected back to its sender. If no secret is configured, the proofs are empty.
  */
 export class PeerHandshake {
   readonly hello: Uint8Array
@@ -57,7 +59,10 @@ export class PeerHandshake {
   readonly #cluster: string
   readonly #secrets: readonly Uint8Array[]
   #theirHello: Uint8Array = new Uint8Array()
-  /** The one of this node's secrets that the peer has proven. This node's own proof then uses the same one. */
+  /**
+   * The secret that matched the peer's proof, out of those that this node accepts. This node uses the same secret for
+   * its own proof.
+   */
   #provenSecret: Uint8Array | undefined
 
   constructor(options: { role: Role; self: Hello; secrets: readonly Uint8Array[]; protocol: number }) {
@@ -76,14 +81,18 @@ export class PeerHandshake {
     return theirs
   }
 
-  /** Returns this node's proof. It uses the secret that the peer has proven, or else this node's first secret. */
+  /**
+   * Returns the frame that proves that this node knows the cluster's secret. If the peer has already authenticated
+   * itself, the proof uses the peer's secret, and otherwise this node's first secret.
+   */
   proof(): Uint8Array {
     const secret = this.#provenSecret ?? this.#secrets[0]
     return packValue(proof.pack({ mac: secret ? this.#mac(secret, this.role) : new Uint8Array() }))
   }
 
   /**
-   * Checks the peer's proof against each of this node's secrets, so that a secret can be replaced one node at a time.
+   * Checks the peer's proof. Any of this node's secrets may match, which lets operators rotate the secret one node at a
+   * time.
    */
   verify(frame: Uint8Array): PeerError | undefined {
     const theirs = attempt(() => proof.parse(unpack(frame)))
@@ -116,7 +125,7 @@ export interface HandshakeSessionEvents {
    * refuse the link.
    */
   admit?(hello: Hello, decide: (refusal: PeerError | undefined) => void): void
-  /** Called when both sides are verified. The socket is a link from now on, and its next frame is a peer message. */
+  /** Called when both nodes are authenticated. From now on, the socket carries cluster messages. */
   greeted(hello: Hello): void
   /** Called when this side has refused the peer and closed the socket. */
   refused(refusal: PeerError): void
@@ -131,8 +140,9 @@ interface HandshakeSessionOptions {
 }
 
 /**
- * Runs a handshake on a new WebSocket. Until it ends, the received bytes are counted on the raw socket, because the
- * WebSocket itself would accept frames as large as those of authenticated peers.
+ * Runs a handshake on a new WebSocket. It limits how much the unauthenticated peer may send by counting bytes on the
+ * underlying TCP socket. The WebSocket's own size limit does not help, because it is set for the large frames of
+ * authenticated peers.
  */
 export class HandshakeSession {
   readonly #dependencies: HandshakeSessionOptions
@@ -147,8 +157,8 @@ export class HandshakeSession {
   constructor(dependencies: HandshakeSessionOptions) {
     this.#dependencies = dependencies
     dependencies.socket.on('message', this.#onFrame)
-    // This listener must run after the WebSocket's own, so that bytes behind the last handshake frame count for the
-    // link and not against this limit.
+    // Count the received bytes. This listener must run after the WebSocket's own, so that bytes that arrive together
+    // with the last handshake frame do not count against the limit for unauthenticated peers.
     dependencies.raw.on('data', this.#onData)
     if (dependencies.handshake.role === 'dial') dependencies.socket.send(dependencies.handshake.hello)
   }
@@ -187,8 +197,8 @@ export class HandshakeSession {
     const hello = handshake.readHello(frame)
     if (hello instanceof PeerError) return hello
     this.#hello = hello
-    // Answer with our hello even if we then refuse, because the dialling side must learn which node it has reached. It
-    // may be this node itself.
+    // Send our hello before deciding whether to refuse the peer. The dialling node must learn whom it has reached, for
+    // example to notice that it has dialled itself.
     if (handshake.role === 'accept') socket.send(handshake.hello)
     const refusal = on.met(hello)
     if (!refusal && handshake.role === 'dial') socket.send(handshake.proof())

@@ -6,15 +6,15 @@
  */
 export const peerDefaults = {
   /**
-   * The most bytes that a peer may send before it has proven the secret, and likewise in its headers. Beyond them, it
-   * gets close code 4400 or status 431.
+   * The most bytes that a peer may send before it is authenticated. More close the connection with code 4400. The same
+   * limit applies to its HTTP headers, with status 431.
    */
   preauthBytes: 4096,
   /** The time limit for the whole handshake, after which the peer gets close code 4408. */
   preauthMs: 5000,
   /**
-   * The most unauthenticated connections. Beyond them, the oldest one of the busiest address gets status 503 or close
-   * code 1013.
+   * The most unauthenticated connections. At the limit, the oldest connection of the address that has the most is
+   * closed, with status 503 or close code 1013.
    */
   unauthenticatedMax: 64,
   /** The most bytes in one frame. A larger frame closes the link with code 1009. */
@@ -28,8 +28,8 @@ export const peerDefaults = {
   /** The most addresses that a node dials, including those of `--join`. */
   addressesMax: 1024,
   /**
-   * The longest delay before a lost link is dialled again. A restart takes longer than this, so a refused connection
-   * shows that the peer's process has ended.
+   * The longest delay before a lost link is dialled again. It is shorter than any restart, so if the peer has crashed,
+   * the attempt is refused and the crash is detected at once.
    */
   redialMs: 10,
   /** The delay before the second attempt to restore a lost link. */
@@ -47,15 +47,17 @@ export const peerDefaults = {
   /** A link is replaced if nothing, not even a pong, arrives for this long. */
   silentMs: 8000,
   /**
-   * How long a member has to authenticate on a new link after a reload has removed a secret or CA. Its old link then
-   * closes with code 1013.
+   * After a reload has removed a secret or CA, a cluster member has this long to authenticate again on a new link. Its
+   * old link is then closed with code 1013.
    */
   proveAgainMs: 3000,
-  /** How long a peer that has violated the protocol is refused. */
+  /** How long new connections are refused from a peer that has violated the protocol. */
   blockedMs: 10_000,
   /** How long a closing link may take before its socket is destroyed. */
   closeMs: 1000,
-  /** The same refusal of the same address is logged at most once in this interval. */
+  /**
+   * Connections that are refused from the same address for the same reason are logged at most once in this interval.
+   */
   reportMs: 60_000,
 }
 

@@ -12,7 +12,7 @@ export interface PeerInfo {
   readonly name: string
   readonly address: string
   readonly dialled: boolean
-  /** True if the peer is an observer, and not a member. */
+  /** True if the peer is an observer: it copies messages and serves clients, but is not a cluster member. */
   readonly observes: boolean
   readonly protocol: number
 }
@@ -40,15 +40,18 @@ export interface LinkEvents {
 const headerBytes = (bytes: number, isMasked: boolean): number =>
   (bytes < 126 ? 2 : bytes < 65_536 ? 4 : 10) + (isMasked ? 4 : 0)
 
-/** How many checks of a link fall into `silentMs`, which makes one check every 250 ms by default. */
+/**
+ * A link is dropped after this many periodic checks without a received frame. The checks are spread over `silentMs`,
+ * which gives one every 250 ms by default.
+ */
 export const checksUntilSilent = 32
 /** A link is pinged after this many checks without a received frame. */
 const pingAfter = 2
 /** A link counts as quiet after this many checks without a received frame, which is one second by default. */
 const quietAfter = 4
 /**
- * For this many silent checks, every check tries to open a second link. By default that lasts until the peer is
- * suspect. Afterwards only every fourth check does.
+ * While a link is quiet, each periodic check tries to open a replacement, until this many checks have passed without a
+ * frame. After that, only every fourth check tries.
  */
 const eagerChecks = 16
 
@@ -58,8 +61,8 @@ export const readFrame = (data: RawData, isBinary: boolean): Uint8Array | PeerEr
 
 /**
  * An authenticated WebSocket to one peer. If its send queue overflows, the link is closed, and the cluster excludes the
- * slow peer until it has caught up. Whether the peer is alive is decided by heartbeats. This class only detects a
- * broken connection, which TCP with its growing retry delays would notice too late.
+ * slow peer until it has caught up. The class uses pings to detect a broken connection sooner than TCP would. It does
+ * not decide whether the peer itself is alive; the cluster's heartbeats do that.
  */
 export class Link {
   readonly peer: PeerInfo
@@ -69,8 +72,8 @@ export class Link {
   #ignoresMessages = false
   #silentChecks = 0
   /**
-   * When this link must be closed, by `performance.now()`. It is finite if a reload may have removed the secret or CA
-   * that admitted the peer.
+   * The deadline for closing this link, by `performance.now()`. It is Infinity unless a reload has removed a secret or
+   * CA, which the peer may have used to authenticate.
    */
   endMs = Number.POSITIVE_INFINITY
 
@@ -100,7 +103,10 @@ export class Link {
     return this.endMs !== Number.POSITIVE_INFINITY
   }
 
-  /** True if a second link to this peer should be tried now, because this one is silent or outdated. */
+  /**
+   * True if the node should now try to open a replacement for this link, because the link is silent or must be
+   * authenticated again.
+   */
   get wantsAnother(): boolean {
     if (this.isOutdated) return this.open
     return this.isQuiet && this.open && (this.#silentChecks < eagerChecks || this.#silentChecks % 4 === 0)
@@ -123,7 +129,7 @@ export class Link {
     return 0
   }
 
-  /** Closes the link. Messages that the peer has sent before it notices are still handled. */
+  /** Closes the link. Messages that the peer sends before it notices the close are still handled. */
   close(code: number, reason: string): void {
     this.#socket.close(code, reason)
   }

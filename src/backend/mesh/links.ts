@@ -32,13 +32,13 @@ export interface LinksOptions extends BackendOptions {
 
 /**
  * All links of a node to its peers.
- * 1. A peer has at most one link. If both sides dialled simultaneously, the link that the lower id dialled stays,
+ * 1. A peer has at most one link. If both nodes dial at once, the link dialled by the node with the lower id is kept,
  *    unless it is dead.
- * 2. A node dials a peer only if it has no link to it, or a silent one. So a peer that dials again has given up its old
- *    link. TCP alone would notice the end of a short interruption seconds later.
- * 3. The accepting side makes the final decision, by sending its proof. So the dialling side never has a link that the
- *    other side lacks.
- * 4. When a secret or CA is removed, the existing links become outdated, and are replaced by new ones with a new proof.
+ * 2. A node dials a peer only if it has no link to it, or a silent one. So when a peer dials again, its old link can be
+ *    replaced without waiting for a TCP timeout.
+ * 3. The accepting node decides last, by sending the final handshake frame. So the dialling node never has a link that
+ *    the other node has refused.
+ * 4. When a secret or CA is removed, all existing links are replaced by newly authenticated ones.
  */
 export class Links {
   readonly #dependencies: LinksOptions
@@ -111,7 +111,8 @@ export class Links {
   applyConfig(tls: Tls | undefined): void {
     if (tls) {
       this.#listener.applyConfig(tls)
-      // Merge instead of replacing, because a worker's `isLocal` flag comes from no file and must survive a reload.
+      // Merge the new TLS settings into the old ones. A worker's `isLocal` flag is not read from any file, so replacing
+      // the settings would lose it.
       this.#acceptor.tls = { ...this.#acceptor.tls, ...tls }
     }
     const before = this.#trust
@@ -124,8 +125,9 @@ export class Links {
   }
 
   /**
-   * Returns when an outdated link must end. Only a link between members gets time to be replaced, because a member
-   * without links would soon form a view of its own.
+   * Returns the deadline for closing a link after a secret or CA was removed. Links between cluster members get a grace
+   * period to be replaced, because a member that lost all links would split off from the cluster. Links to observers
+   * are closed at once.
    */
   #endMsFor(isObserver: boolean): number {
     const { self, options } = this.#dependencies
@@ -155,8 +157,8 @@ export class Links {
     const bytes = encode(message)
     if (bytes.length <= this.#dependencies.options.frameBytes) for (const link of links) this.#count(link.send(bytes))
     else {
-      // The peer would close the link on such a frame, and again after every reconnection, so the message is logged and
-      // dropped.
+      // Log and drop a message that exceeds the frame size limit. The peer would close the link on receiving it, and
+      // again after each retransmission.
       const detail = { type: message.type, bytes: bytes.length }
       this.#dependencies.report({ event: 'peer_frame_too_large', detail })
     }
@@ -238,8 +240,8 @@ export class Links {
   }
 
   /**
-   * True if this node is an observer and may follow the peer of this link. It follows only the nodes that `--observe`
-   * leads to.
+   * True if this node is an observer and may copy messages from the peer of this link. It copies only from nodes that
+   * it reaches through `--observe`.
    */
   #isToFollow({ peer: { id, address, dialled } }: Link): boolean {
     return this.#dependencies.self.observes === true && (dialled || this.#dialer.isSeed(id, address))
@@ -268,7 +270,10 @@ export class Links {
     this.#replaceLinks()
   }
 
-  /** Closes outdated links whose time is over, and dials a second link beside each silent or outdated one. */
+  /**
+   * Closes the links whose deadline for authenticating again has passed. Dials a replacement for each link that is
+   * silent or must authenticate again.
+   */
   #replaceLinks(): void {
     const nowMs = performance.now()
     for (const link of this.#open) if (link.endMs <= nowMs) link.abort(closeCodes.tryLater)
@@ -298,8 +303,7 @@ export class RefusalLog {
     const key = `${address} ${reason}`
     const last = this.#reported.get(key)
     if (last !== undefined && now - last < this.everyMs) return
-    // Keep the memory bounded. With refusals from more addresses than this, some are logged more than once per
-    // interval.
+    // Clear the map when it is full, to bound its memory. Some refusals are then logged more than once per interval.
     if (this.#reported.size >= entriesMax) this.#reported.clear()
     this.#reported.set(key, now)
     this.report({ event: 'peer_rejected', detail: { address, reason, code } })
@@ -313,15 +317,18 @@ export interface Trust {
   readonly authorities: readonly string[]
 }
 
-/** Takes a snapshot of what this node trusts. It copies the secrets, because a reload changes their array in place. */
+/**
+ * Takes a snapshot of the secrets and CAs that this node trusts. The secrets are copied, because a reload changes their
+ * array in place.
+ */
 const createTrust = (secrets: readonly Uint8Array[], tls: Tls | undefined): Trust => ({
   secrets: [...secrets],
   authorities: tls?.peerCa?.match(/-----BEGIN .*?-----END /gs) ?? [],
 })
 
 /**
- * True if a peer that was accepted under the old trust could be refused under the new one. That includes adding the
- * first secret, since a node without secrets demands no proof.
+ * True if a peer that was accepted with the old secrets and CAs could be refused with the new ones. That is so if any
+ * were removed, or if the first secret was added, because a node without secrets accepts everyone.
  */
 const isNarrower = (before: Trust, after: Trust): boolean =>
   (before.secrets.length === 0 && after.secrets.length > 0) ||

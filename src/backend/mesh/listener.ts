@@ -1,8 +1,8 @@
 // The peer port, on which a node accepts WebSocket connections from other nodes.
 //
-// `Links` owns the listener, and runs the handshake on each connection that it accepts. From the first byte on, the
-// listener bounds the number of unauthenticated connections and their time, so that strangers can neither exhaust the
-// node nor keep real peers out.
+// `Links` owns the listener, and runs the handshake on each accepted connection. The listener limits how many
+// unauthenticated connections there are and how long they last, so that an attacker can neither exhaust the node nor
+// keep real peers out.
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from 'node:http'
 import { createServer as createSecureServer, Server as SecureServer } from 'node:https'
@@ -24,13 +24,13 @@ export interface UnauthenticatedPeer {
   /** The header in which the peer has announced its protocol versions. It is not validated yet. */
   readonly announced: unknown
   /**
-   * When the TCP connection was accepted, by `performance.now()`. The peer's certificate was checked against the CAs of
-   * that time.
+   * When the TCP connection was accepted, by `performance.now()`. This tells whether the peer's certificate was checked
+   * before or after a reload changed the CAs.
    */
   readonly sinceMs: number
   /**
-   * Must be called once the peer is authenticated, so that the connection no longer counts against the limits for
-   * strangers.
+   * Must be called once the peer is authenticated, so that the limits for unauthenticated connections no longer apply
+   * to it.
    */
   release(): void
 }
@@ -179,8 +179,8 @@ export class PeerListener {
   }
 
   /**
-   * Sends an error status before it closes the connection, because a new node that gets no response anywhere founds a
-   * cluster of its own.
+   * Refuses a connection with an HTTP error status. Just closing it would be unsafe: a new node that gets no response
+   * from any address assumes that there is no cluster, and starts its own.
    */
   #refuse(raw: Socket, reason: string, code: number, status = code): void {
     this.#on.refused(raw.remoteAddress ?? '', reason, code)
@@ -207,8 +207,8 @@ export class PeerListener {
   }
 
   /**
-   * Answers bytes that are not HTTP, and headers that are too large. With a listener for `clientError`, node:http sends
-   * no response itself.
+   * Responds to input that is not HTTP, or whose headers are too large. node:http leaves that response to us, because
+   * we listen for `clientError`.
    */
   #answerError(raw: Socket, { code, rawPacket }: ParseError): void {
     if (!raw.writable) {

@@ -1,4 +1,5 @@
-// The backend of a cluster that replicates between its own nodes. It turns the core's effects into calls of `Links`.
+// The backend of a cluster whose nodes replicate directly to each other. It carries out the core's network requests by
+// calling `Links`.
 import { Engine } from '../../core/engine.js'
 import { MeshLog } from '../../core/mesh/mesh-log.js'
 import { ObserverLog } from '../../core/observer/observer-log.js'
@@ -18,7 +19,10 @@ export interface MeshOptions {
   readonly cluster: string
   /** The peer addresses of `--join`, through which this node finds its cluster. */
   readonly join: readonly string[]
-  /** The peer addresses of `--observe`. If there are any, this node is an observer. */
+  /**
+   * The peer addresses of `--observe`. If there are any, this node is an observer: it copies messages from those nodes
+   * without being a cluster member.
+   */
   readonly observe: readonly string[]
   /** The address of the peer port, or undefined for a node that opens none. */
   readonly listen: Address | undefined
@@ -64,8 +68,8 @@ export class Mesh implements Backend {
   }
 
   /**
-   * The addresses to dial, without this node's own IP address. Its own host name stays, because that name may also
-   * stand for other nodes.
+   * The addresses from `--join` and `--observe`, without this node's own. Its own address is kept if it is a DNS name,
+   * because that name may also resolve to other nodes.
    */
   get #joinAddresses(): readonly string[] {
     const { join, observe } = this.#options

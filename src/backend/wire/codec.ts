@@ -51,8 +51,9 @@ import { badFrame, PeerError } from './peer-error.js'
 import { messageList, name, packCopies, packRecords, parseBorrowed, parseCopies, parseRecords } from './records.js'
 import { scan } from './scan.js'
 
-// A message is a MessagePack list: a tag, then the fields in the order of the tables below. Only this folder checks the
-// form of messages. The core checks what depends on the state of the cluster.
+// On the wire, a peer message is a MessagePack array: a numeric tag for its type, followed by its fields in the order
+// of the tables below. This folder validates the structure of messages, and the core validates whatever depends on the
+// state of the cluster.
 
 /** The maximum lengths of the lists in a message, which bound the memory that a peer can make this node allocate. */
 const nodesMax = 4096
@@ -148,7 +149,10 @@ const memberState = struct<MemberState>({
 
 const want = struct<FetchRequest['wants'][number]>({ origin: nodeId, after: count, to: count })
 
-/** The codec of a batch. It parses the records last, because their sequence numbers follow from the field `first`. */
+/**
+ * Encodes and parses a batch of log records. The field `first` is parsed before the records, because their sequence
+ * numbers count up from it.
+ */
 const batch: Field<FrameBody<RecordBatch>> = {
   pack: ({ view, row, first, records }) => [viewId.pack(view), row, first, packRecords(records)],
   parse: (raw) => {
@@ -182,7 +186,10 @@ const copies: Field<FrameBody<FetchResponse>> = {
   },
 }
 
-/** The codec of the message inside a relay. It refuses a nested relay, so that a message travels one hop at most. */
+/**
+ * Encodes and parses the inner message of a `relay`, by which a node forwards a message between two others. Nested
+ * relays are refused, so that a message is forwarded at most once.
+ */
 const direct: Field<Direct> = {
   pack: (message) => pack(message),
   parse: (raw) => {
@@ -334,8 +341,8 @@ export const packValue = (value: unknown): Uint8Array => packr.pack(value)
 export const encode = (message: PeerMessage): Uint8Array => packValue(pack(message))
 
 /**
- * Calls `read`, and returns a `PeerError` that it throws instead of passing it on. Other errors are bugs, and are
- * rethrown.
+ * Calls `read` and returns its result. If `read` throws a `PeerError`, that error is returned instead. Other errors are
+ * bugs, and are rethrown.
  */
 export const attempt = <T>(read: () => T): T | PeerError => {
   try {

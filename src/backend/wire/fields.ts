@@ -1,5 +1,4 @@
-// Combinators from which the codec of peer messages is built. Each field both encodes a value and validates it when it
-// is parsed.
+// The building blocks of the codec for peer messages. Each `Field` can encode a value, and parse and validate it.
 import { clockMostMs } from '../../core/log/lamport-order.js'
 import { type NodeId, parseNodeId } from '../../core/log/node-id.js'
 import { badFrame, type PeerError } from './peer-error.js'
@@ -32,7 +31,7 @@ export const oneOf = <const T extends readonly (string | undefined)[]>(...values
 
 export const flag = asIs('a boolean', (raw) => typeof raw === 'boolean')
 
-/** A field for a sequence number, Lamport time or ballot: an integer from 0 to 2^53 - 1. */
+/** A field for a sequence number, a logical time or another counter: an integer from 0 to 2^53 - 1. */
 export const count = asIs(
   'a non-negative integer',
   (raw): raw is number => Number.isSafeInteger(raw) && Number(raw) >= 0,
@@ -53,7 +52,8 @@ export const nodeId: Field<NodeId> = {
 const byteOrderMark = 0xfeff
 
 export const text = (maxBytes: number, minBytes = 0): Field<string> => ({
-  // msgpackr 2.1.3 drops a byte order mark at the start of a longer string, so such a string is sent as bytes.
+  // Send a string that starts with a byte order mark as raw bytes, because msgpackr 2.1.3 would drop that mark from a
+  // long string.
   pack: (value) => (value.charCodeAt(0) === byteOrderMark ? Buffer.from(value) : value),
   parse: (raw) => {
     const invalid = (): PeerError => notValid(`a string of ${minBytes} to ${maxBytes} bytes`)
@@ -132,8 +132,14 @@ export const ascends = (ids: readonly NodeId[]): boolean => ids.every((id, i) =>
 /** A field for the reading of a clock, in milliseconds since 1970. */
 export const clock = where(wholeMs, 'a time', (ms) => ms <= clockMostMs)
 
-/** The most origins that one peer message may name. */
+/**
+ * The most origins that one peer message may list. An origin is a node that has accepted messages and numbered them in
+ * its own log.
+ */
 export const originsMax = 65_536
 
-/** A field for a list of origins, each with the last sequence number of its log. */
+/**
+ * A field for a list of pairs: a node's id, and the last sequence number in the log of messages that this node has
+ * accepted.
+ */
 export const logEnds = list(pair(nodeId, count), originsMax)

@@ -2,7 +2,7 @@
 
 /** The codes with which a node closes a link. The peer gets no further details, because it may not be authenticated. */
 export const closeCodes = {
-  /** The connection has led back to the node that dialled it. */
+  /** The node has dialled an address that turned out to be its own. */
   itself: 1000,
   /** This node is stopping. */
   goingAway: 1001,
@@ -21,7 +21,7 @@ export const closeCodes = {
   doubled: 4409,
 } as const
 
-/** The explanation of a failed proof, which both nodes write to their logs. */
+/** The log text for a handshake that has failed because the two nodes have different secrets. Both nodes log it. */
 export const secretsDiffer = 'the secrets differ: all nodes need the same one (--secret-file)'
 
 /** Explanations for the close codes and errors that a dialling node may get from its peer. */
@@ -37,8 +37,8 @@ const meanings = new Map<number | string, string>([
 ])
 
 /**
- * Matches the network errors that involve no response at all. A connection that ends without a byte counts, because it
- * may come from a proxy without a backend.
+ * Matches the network errors that mean that no server has responded. That includes a connection that closes without
+ * sending a byte, which may be a proxy with nothing behind it.
  */
 const silence = /^(E(CONN|HOST|NET|PIPE|TIMEDOUT|NOTFOUND|AI_|ADDR)|socket hang up$)/
 
@@ -53,7 +53,8 @@ export const describeCloseCode = (code: number | string): string => {
   const known = meanings.get(code)
   if (known) return known
   if (typeof code === 'number' || !isAnswer(code)) return `no link (${code})`
-  // Status 400 is left out here, because a node with TLS gives that answer to a plain connection.
+  // An unexpected HTTP status means that a web server answers at the address. Status 400 is the exception, because a
+  // node with TLS sends it in response to a plain connection.
   if (/^Unexpected server response: (?!400)/.test(code))
     return `a web server answers there; --join needs the peer port of a node, usually 7500 (${code})`
   if (/^(EPROTO|HPE_|Unexpected server|ERR_SSL_(WRONG|PACKET|HTTP))/.test(code)) return `${otherTls} (${code})`

@@ -1,8 +1,8 @@
-// Encodes the records in peer messages, in columns instead of one object for each record.
+// Encodes the log records in peer messages in columns, instead of as one object for each record.
 //
-// `codec.ts` uses these functions for batches, copies and forwarded publishes. All payloads of a frame travel as one
-// block of bytes, which the receiver copies straight into its store. A field that equals that of the previous record is
-// left out, so a typical record costs four small numbers. Parsing validates every length and index.
+// `codec.ts` uses these functions for every peer message that carries records. All payloads of a frame are sent as one
+// block of bytes, which the receiver copies straight into its store. A field is left out if it is the same as in the
+// previous record, so a typical record costs only four small values. Parsing validates every length and index.
 import { copyContent } from '../../core/log/arena.js'
 import type { NodeId } from '../../core/log/node-id.js'
 import {
@@ -33,8 +33,8 @@ import { badFrame } from './peer-error.js'
 
 const recordsMax = 65_536
 /**
- * The longest name of a database or channel. It is one byte more than clients may use, because the hidden database of
- * leases adds a prefix.
+ * The longest name of a database or channel. It is one byte more than clients may use, because the internal databases
+ * for room presence add a prefix to the name.
  */
 const nameBytes = 257
 const channelsMax = 1000
@@ -55,7 +55,10 @@ const claim = struct<Required<Claim>>({
   holdMs: optional(count),
 }) as Field<Claim>
 
-/** The fields of a record that are sent only if it has them, and if they do not follow from the previous record. */
+/**
+ * The rarely needed fields of a record. They are sent only if the record has them and they cannot be derived from the
+ * previous record.
+ */
 type Details = { readonly headLength?: number } & Partial<
   Pick<Record, 'database' | 'claim' | 'number' | 'since' | 'run' | 'batchRemaining' | 'ttlMs' | 'attributes'>
 >
@@ -73,8 +76,8 @@ const details = struct({
 }) as Field<Details>
 
 /**
- * Encodes the rare fields of a record. Returns null if it simply continues the previous record: same database, and its
- * producer's next sequence number.
+ * Encodes the rarely needed fields of a record. Returns null if they can all be derived from the previous record: the
+ * database is the same, and the publisher's sequence number, if any, is one higher.
  */
 const packDetails = (record: BorrowedRecord, before: BorrowedRecord | undefined): unknown => {
   const { database, claim, number, head } = record
@@ -87,9 +90,9 @@ const packDetails = (record: BorrowedRecord, before: BorrowedRecord | undefined)
 }
 
 /**
- * Encodes consecutive records of one origin as three columns: all payloads in one block, the distinct channel names,
- * and four values for each record. Those are the Lamport time since the previous record, the length of the payload, the
- * index of the channel, and the rare fields.
+ * Encodes consecutive records of one node's log as three parts: all payloads in one block, the distinct channel names,
+ * and four values for each record. The four values are the increase in Lamport time since the previous record, the
+ * payload's length, the channel's index, and the rarely needed fields.
  */
 export const packRecords = (records: readonly BorrowedRecord[]): unknown[] => {
   if (records.length === 0) return []
@@ -130,8 +133,8 @@ const addDetails = (record: Mutable<BorrowedRecord>, raw: unknown, before: Borro
 }
 
 /**
- * Parses records whose sequence numbers count up from `first`. Their payloads are views into the frame, and are valid
- * only as long as it is.
+ * Parses records whose sequence numbers count up from `first`. Their payloads are not copied, but point into the
+ * frame's buffer, and so are valid only as long as that buffer is.
  */
 export const parseBorrowed = (raw: unknown, first: number): BorrowedRecord[] => {
   if (array(raw, 0, 3).length === 0) return []
@@ -173,8 +176,8 @@ export const parseRecords = (raw: unknown, first: number): Record[] =>
   parseBorrowed(raw, first).map((record) => Object.assign(record, { tail: record.tail.toString() }))
 
 /**
- * Returns a field for messages that are not in any log yet. They are encoded as records, with their index as sequence
- * number and time.
+ * Returns a field for messages that have not been added to a log yet. They reuse the encoding of log records, with
+ * their position in the list as a dummy sequence number and time.
  */
 export const messageList = (max: number): Field<readonly OwnedMessage[]> => ({
   pack: (all) => packRecords(all.map((message, i): Record => ({ ...message, seq: i + 1, time: i + 1 }))),
@@ -208,8 +211,8 @@ const parsePosition = (raw: unknown, before: Position | undefined): Position => 
 }
 
 /**
- * Encodes the records of a state transfer. Each also has its distance from the previous sequence number, its age and
- * its position.
+ * Encodes the records that are sent to a node that is catching up. With each record go the difference from the previous
+ * sequence number, the record's age, and its position in the commit order.
  */
 export const packCopies = (copies: readonly ReplicatedRecord[], after: number): unknown[] => [
   packRecords(copies),

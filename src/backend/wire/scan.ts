@@ -2,10 +2,7 @@
 // memory.
 import { isUtf8 } from 'node:buffer'
 
-/**
- * The deepest nesting of arrays in a frame. The deepest valid message has six levels: frame, relayed message, states,
- * state, log ends, log end.
- */
+/** The deepest nesting of arrays allowed in a frame. The deepest valid message, a relayed heartbeat, has six levels. */
 const depthMax = 8
 /** The most values in one frame. A value may take one byte on the wire, but takes at least eight in memory. */
 const itemsMax = 2 ** 19

@@ -8,14 +8,14 @@ export interface Protocols {
 }
 
 /**
- * The protocol versions that this node supports. The first change to a frame after a release raises `max`. `min` must
- * include the version of the previous release.
+ * The protocol versions that this node supports. Raise `max` when you first change a frame's format after a release.
+ * Keep `min` low enough to include the previous release's version, so that rolling upgrades work.
  */
 export const protocols: Protocols = { min: 1, max: 1 }
 
 /**
- * The header in which both sides of the WebSocket upgrade announce their protocol versions. It comes before any frame,
- * because it decides their format.
+ * The HTTP header in which both nodes announce their protocol versions during the WebSocket upgrade. A header is used
+ * because the version must be known before any frame can be parsed.
  */
 export const protocolHeader = 'Carillon-Protocol'
 

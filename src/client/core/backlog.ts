@@ -9,15 +9,16 @@ interface BacklogEntry {
 }
 
 /**
- * The total size of unprocessed messages, in characters, at which a subscription pauses (`pause`), and at which it also
- * discards messages that are still arriving (`drop`), to fetch them again later.
+ * Limits on the total size of a subscription's unprocessed messages, in characters. At `pause`, the client stops
+ * requesting messages. At `drop`, it also discards the messages that are still arriving, and fetches them again later.
  */
 export const backlogSizes = { pause: 2 ** 22, drop: 2 ** 23 }
 
 /**
- * The events that a subscription has received but the application has not processed yet. Two cursors bound them:
- * 1. A subscription from `cursor` would receive exactly the events that have not been processed.
- * 2. A subscription from `end` would receive exactly the events that have not been received.
+ * The events that a subscription has received but the application has not processed yet. Two cursors mark the ends of
+ * this queue:
+ * 1. `cursor` is the position after the last processed event.
+ * 2. `end` is the position after the last received event.
  */
 export class Backlog {
   cursor: string
@@ -32,8 +33,8 @@ export class Backlog {
   #first = 0
   #size = 0
   /**
-   * How many events remain to be processed before the subscription has caught up. It is Infinity until a node has
-   * marked the present.
+   * How many replayed events the application must still process before it has caught up. Infinity until the node has
+   * signalled that the replay is complete.
    */
   #behind = Number.POSITIVE_INFINITY
 
@@ -55,17 +56,23 @@ export class Backlog {
     return this.#size >= backlogSizes.drop
   }
 
-  /** True once the subscription has received all messages that the node had retained when it answered. */
+  /**
+   * True once the replay is complete: the subscription has received all messages that the node already had when it
+   * accepted the subscription.
+   */
   get hasReachedPresent(): boolean {
     return this.#behind !== Number.POSITIVE_INFINITY
   }
 
-  /** True once the application has processed every event from before the subscription reached the present. */
+  /** True once the application has processed all replayed (historical) events, so that only live events remain. */
   get isCaughtUp(): boolean {
     return this.#behind <= 0
   }
 
-  /** Records that the events received so far reach up to the present. Later calls have no effect. */
+  /**
+   * Records that the replay of historical events is complete, so that all further events are live. Only the first call
+   * has an effect.
+   */
   reachPresent(): void {
     if (!this.hasReachedPresent) this.#behind = this.#entries.length - this.#first
   }

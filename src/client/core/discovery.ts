@@ -5,11 +5,11 @@ import type { Attempt, Exchange, Network } from './network.js'
 import type { ReportedMember } from './pool.js'
 import type { Tokens } from './tokens.js'
 
-/** The timeout of a request to `/cluster`. The client leaves a node that exceeds it. */
+/** The timeout of a request to `/cluster`. If a node does not answer in time, the client fails over to another node. */
 const timeoutMs = 3000
 /**
- * The much shorter timeout of that request while the client is otherwise idle, so that discovery does not keep a
- * process alive.
+ * The much shorter timeout of a request to `/cluster` while the client is otherwise idle, so that discovery does not
+ * keep the process from exiting.
  */
 const idleTimeoutMs = 200
 
@@ -19,8 +19,8 @@ interface ClusterDirectory {
 }
 
 /**
- * Returns the path that lists the nodes. With access control, a node lists them only if `server` is that node's own
- * URL.
+ * Returns the request path for listing the cluster's nodes. `server` is the URL that the client uses. A node with
+ * access control reveals the list only if that URL is the node's own, and not a proxy's.
  */
 const directoryPath = (server: string): string => `/cluster?server=${encodeURIComponent(server)}`
 
@@ -32,8 +32,9 @@ const parseDirectory = (text: string): ClusterDirectory => {
 }
 
 /**
- * Asks a node for the nodes of its cluster and their load: regularly while there are subscriptions, and once for a
- * client that only publishes. A failed request also reveals a dead node long before the stream's silence would.
+ * Asks a node for the list of its cluster's nodes and their load: periodically while there are subscriptions, and only
+ * once for a client that just publishes. The request doubles as a health check, which detects a dead node long before
+ * the subscriptions' connection would time out.
  */
 export class Discovery {
   readonly #open = new Set<Exchange>()
@@ -59,8 +60,8 @@ export class Discovery {
     // Vary the interval by ±50 %, so that many clients do not send their requests at the same moment.
     this.#nextMs = now.ms + options.checkMs * (0.5 + network.random())
     const server = feed.server ?? pool.pick(now.ms)
-    // Half of the clients send one extra request. If all sent the same number, a round-robin proxy could route every
-    // client's stream to the same node.
+    // At start-up, send one extra dummy request with a probability of 50 %. If all clients sent the same number of
+    // requests, a round-robin proxy could route every client's subscription connection to the same node.
     if (this.#checks === 0 && pool.urls.length === 1 && network.random() < 0.5)
       this.#ask({ server, token }, directoryPath(server), () => {})
     this.#check(server, token)
@@ -106,7 +107,8 @@ export class Discovery {
   }
 
   /**
-   * Handles a failed request by leaving that node, unless the client knows no other, because its stream may still work.
+   * Handles a failed request to `/cluster` by failing over to another node. If the client knows no other node, it keeps
+   * its connection, which may still work.
    */
   #failed(server: string, failure: Failure): void {
     // A status below 500 means that a proxy hides `/cluster` or that the token is refused. The node itself may be

@@ -36,8 +36,8 @@ const notDone = {
 } as const
 
 /**
- * The request was not executed within its time limit, because no node was reachable and ready, or fewer than
- * `minCopies` were.
+ * The request was not executed within its time limit, because no node was reachable and ready, or because the cluster
+ * had fewer nodes than the publish's `minCopies`.
  */
 export class UnreachableError extends CarillonError {
   override readonly name = 'UnreachableError'

@@ -37,8 +37,8 @@ export interface Message<Body = Content, Channel extends string = string> {
 export interface Gap {
   readonly type: 'gap'
   /**
-   * Why messages are missing. `evicted`: they are no longer retained. `unknown_origin`: the cursor comes from nodes
-   * that this cluster does not know. `other_log`: the cursor comes from another cluster or stream.
+   * Why messages are missing. `evicted`: they are no longer retained. `unknown_origin`: the subscription's cursor
+   * refers to nodes that this cluster does not know. `other_log`: the cursor comes from another cluster or stream.
    */
   readonly reason: string
   /** The id of the oldest message that is still retained. */
@@ -64,15 +64,18 @@ export interface Frame
   /** The id of the client's request that this frame answers. */
   readonly id?: unknown
   readonly cursor?: string
-  /** In the heartbeat that ends a poll's response: true if more messages are waiting after its cursor. */
+  /**
+   * Set in the heartbeat frame that ends a poll's response. True if the node has more messages that did not fit into
+   * the response.
+   */
   readonly more?: boolean
   readonly error?: { readonly code?: string; readonly message?: string }
   readonly retry_after?: number
 }
 
 /**
- * Parses a frame. Returns undefined if the text cannot come from a node, so that a proxy's page never supplies a
- * cursor.
+ * Parses a frame. Returns undefined if the text does not look like a node's frame, so that the client never takes a
+ * cursor from something like a proxy's error page.
  */
 export const parseFrame = (text: string): Frame | undefined => {
   const frame = parseJson(text) as Frame | null | undefined
@@ -81,8 +84,8 @@ export const parseFrame = (text: string): Frame | undefined => {
 }
 
 /**
- * Returns the message or gap in a frame, if it has one. If the frame's `text` is given, the message's raw JSON is
- * extracted from it.
+ * Converts a frame to a message or gap event, or returns undefined for other frames. If the frame's raw `text` is
+ * given, the event also gets the message's original JSON text.
  */
 export const createEvent = (frame: Frame, text: string | undefined): Event | undefined => {
   const { type, channel = '', channels, message, late = false, traceparent, sender, reason = '', oldest } = frame

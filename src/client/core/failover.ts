@@ -8,11 +8,13 @@ import type { Tokens } from './tokens.js'
 const attemptMinMs = 50
 
 /**
- * Decides to which node and when the next attempt goes, and which failures are final. Publishes and subscriptions both
- * follow these rules:
- * 1. After a failure, the other nodes are tried immediately. When all have failed, the delay doubles.
- * 2. A refusal by a node is final. A refusal by a proxy is final only when all servers return it.
- * 3. An invalid token is replaced once before its refusal is final. A token that merely lacks a right stays in use.
+ * Decides when and at which node a failed request is retried, and which failures are final. Publishes and subscriptions
+ * both follow these rules:
+ * 1. After a failure, the other nodes are tried immediately. Each time all nodes have failed, the delay doubles.
+ * 2. If a node refuses the request as invalid, that is final. A proxy's refusal is final only when all servers return
+ *    one.
+ * 3. An invalid token is replaced once before the refusal is final. A valid token that only lacks a permission is not
+ *    discarded.
  */
 export class Failover {
   /** When the next attempt may begin. */
@@ -22,7 +24,10 @@ export class Failover {
   readonly #tried = new Set<string>()
   readonly #failures = new Map<string, Failure>()
   #hasRenewed = false
-  /** The number of the call to the application's token function whose result the next attempt must wait for. */
+  /**
+   * Calls of the application's token function are numbered. The next attempt waits until the call with this number has
+   * finished.
+   */
   #awaitedCall = 0
 
   constructor(
@@ -41,8 +46,9 @@ export class Failover {
   }
 
   /**
-   * Returns true if the refused publishes or subscriptions should be retried with a fresh token, because the user may
-   * have gained the right after the current token was issued. Each of them is retried only once.
+   * Returns true if publishes or subscriptions that were refused as `forbidden` should be retried with a fresh token,
+   * because the user may have gained the permission after the current token was issued. Each of them is retried only
+   * once.
    */
   retriesWithNewerToken({ code }: RefusedError, refused: readonly { hasRenewed: boolean }[]): boolean {
     if (code !== 'forbidden' || !this.tokens.canRenew || refused.every(({ hasRenewed }) => hasRenewed)) return false
@@ -78,8 +84,8 @@ export class Failover {
       const needsToken = why.startsWith('a token is needed') && network.options.token === undefined
       return new RefusedError(code, needsToken ? 'a token is needed: pass `token` to connect()' : why, status, server)
     }
-    // The client is being rate-limited. The node is healthy and other nodes would refuse, too, so wait here instead of
-    // failing over.
+    // If the client is being rate-limited, wait and retry at the same node. That node is healthy, and other nodes would
+    // apply the same limit.
     if (code === tooFast && hintMs > 0) {
       this.rounds++
       this.retryMs = now.ms + hintMs + network.backoffMs(0)
@@ -90,8 +96,8 @@ export class Failover {
     const isRound = pool.urls.every((url) => this.#tried.has(url))
     if (isRound) this.#tried.clear()
     const waitMs = isRound ? network.backoffMs(this.rounds++, hintMs) : network.backoffMs(0)
-    // Shorten the delay near the deadline, so that an attempt can still finish. An attempt that the deadline cuts off
-    // leaves the outcome unknown.
+    // Wait at most half of the time left until the request's deadline, so that the next attempt can still finish. If
+    // the deadline interrupted that attempt, the client would not know whether the request was executed.
     const leftMs = endMs - now.ms
     this.retryMs = leftMs < attemptMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
     return undefined

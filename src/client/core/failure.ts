@@ -77,8 +77,8 @@ export const parseErrorFrame = (frame: ErrorBody): Failure => {
 const passingStatuses = new Set([408, 425, 429])
 
 /**
- * Statuses with which a proxy refuses the request itself. The client gives up if all servers return one.
- * Other statuses, such as 403 and 404, may come from a proxy whose node is briefly unavailable.
+ * The statuses with which a proxy says that the request itself is invalid. The client gives up if every server returns
+ * one of them. 403 and 404 are not listed, because a proxy may return them while its node is briefly unavailable.
  */
 const requestRefused = new Set([400, 401, 409, 411, 413, 414, 415, 417, 422, 431])
 
@@ -110,8 +110,8 @@ export const parseErrorReply = (
     ...(status === 429 && { code: tooFast }),
     status,
     hintMs,
-    // A proxy's 5xx leaves the outcome unknown: Envoy and Varnish return even 503 when the node fails after receiving
-    // the request.
+    // Treat a proxy's 5xx as an unknown outcome: Envoy and Varnish return even a 503 when the node failed after it had
+    // received the request.
     inDoubt: status < 400 || status >= 500,
     isRefusal: requestRefused.has(status) || isPeerPort,
   }

@@ -1,6 +1,7 @@
-// The part of the client's core that keeps all subscriptions supplied from one connection: a WebSocket, an event stream
-// or a series of long polls. `ClientMachine` calls it on each step. It reconnects, fails over, renews tokens and changes
-// transports, and always resumes each subscription from its own cursor, so that no message is lost or delivered twice.
+// The receiving side of the client's state machine. It serves all subscriptions over one connection: a WebSocket, an
+// event stream or a series of long polls. It reconnects, fails over, renews tokens and changes transports, and always
+// resumes each subscription from its own cursor, so that no message is lost or delivered twice. `ClientMachine` calls
+// it on each step.
 import type { Backlog } from './backlog.js'
 import { type CarillonError, RefusedError } from './errors.js'
 import { createEvent, extractElements, type Frame, type Gap, parseFrame } from './event.js'
@@ -28,14 +29,17 @@ export interface SubscriptionInterest {
   readonly session?: string | undefined
   readonly info?: unknown
   /**
-   * True if only the channel's newest message matters, as for a room's member list. Each new connection then starts
-   * from `last` and not from a cursor, because the previous node may have died with a list that the others never saw.
-   * If the node has no message, the subscriber receives a gap with the reason `empty`.
+   * True if only the channel's newest message matters, as for a room's member list. Each new connection then asks for
+   * the newest message instead of resuming from a cursor, because the previous node may have died with a list that the
+   * other nodes never saw. If the channel has no message, the subscriber receives a gap event with the reason `empty`.
    */
   readonly isState?: true
 }
 
-/** `left`: the browser keeps the page for its back button. `frozen`: the browser has stopped a tab in the background. */
+/**
+ * The state of the browser page. `left`: the user has navigated away, and the page is in the back/forward cache.
+ * `frozen`: the browser has suspended the tab in the background.
+ */
 export type PageState = 'active' | 'frozen' | 'left'
 
 /**
@@ -59,9 +63,12 @@ interface FeedEntry {
   readonly subscriber: FeedSubscriber
   /** The deadline for the subscription's first connection. It becomes Infinity once the subscription has connected. */
   connectByMs: number
-  /** The server named in the last `connected` status of this subscription. A failure clears it. */
+  /** The server that was last reported to the application in a `connected` status. Undefined after a failure. */
   server: string | undefined
-  /** The reason given in the last `waiting` status, so that the same status is not repeated. Empty once connected. */
+  /**
+   * The reason that was last reported to the application in a `waiting` status, kept to avoid reporting it twice. Empty
+   * once connected.
+   */
   why: string
   /** The subscription's number on the current connection. Only frames that carry this number are accepted. */
   number: number | undefined
@@ -73,17 +80,24 @@ interface FeedEntry {
   /** When to request the subscription again, after a node has refused it for lack of capacity. */
   retryMs: number
   failures: number
-  /** True if the subscription was refused for a missing right, and is being tried once more with newer credentials. */
+  /**
+   * True if a node refused the subscription as `forbidden`, and the client is trying once more with a newer token or
+   * cookie.
+   */
   hasRenewed: boolean
   /** How many times the token function had been called when the subscription was created. */
   readonly callsBefore: number
-  /** The number of the call to the token function that must finish before this subscription is requested again. */
+  /**
+   * Calls of the application's token function are numbered. This subscription is not requested again until the call
+   * with this number has finished.
+   */
   awaitedCall: number
   /**
-   * For a subscription with `isState`: when it last asked for the newest message, and whether that answer is still
-   * pending.
+   * For a subscription that needs only its channel's newest message (`isState`): when it last asked the node for that
+   * message.
    */
   stateMs?: number
+  /** True while the subscription waits for the node to send the channel's newest message. */
   awaitsState?: boolean
 }
 
@@ -101,7 +115,7 @@ interface FeedConnection extends Attempt {
 }
 
 export const feedLimits = {
-  /** Messages for each subscription in the response to a poll. */
+  /** The maximum number of messages per subscription in the response to one poll. */
   pollLimit: 500,
   /**
    * How many times a transport that has worked before, or that the user chose, may fail to open before the client falls
@@ -113,7 +127,10 @@ export const feedLimits = {
    * try.
    */
   upgrade: { firstMs: 30_000, maxMs: 600_000 },
-  /** When a connection has worked for this long, the back-off is reset, so that its failure is retried immediately. */
+  /**
+   * Once a connection has worked for this long, the back-off is reset, so that the client reconnects promptly if the
+   * connection fails later.
+   */
   steadyMs: 1000,
   /** The largest factor by which time limits are extended on a slow line. See `Feed.patience`. */
   patienceMax: 16,
@@ -122,30 +139,32 @@ export const feedLimits = {
 const noState: Gap = { type: 'gap', reason: 'empty' }
 
 /**
- * Feeds all subscriptions from one connection. Each subscription is always requested from its own cursor, the end of
- * its backlog, so the connection may be replaced at any moment without losing or repeating a message.
- * 1. A subscription is requested only while its backlog has room. A full one is left out, and the others continue.
- * 2. A WebSocket changes its subscriptions and its token with frames. An event stream or a poll is replaced instead.
+ * Serves all subscriptions over one connection. Each subscription is always requested from the cursor of the last event
+ * that it received, so the connection can be replaced at any moment without losing or repeating a message.
+ * 1. A subscription whose backlog of unprocessed events is full is paused, while the others continue.
+ * 2. On a WebSocket, subscriptions and the token are changed by sending frames. An event stream or a poll must be
+ *    reopened instead.
  * 3. If a transport fails to open without any answer from a node, the next transport is tried at the same server.
  */
 export class Feed {
   /**
-   * The factor for the time limits of a WebSocket. A large frame gives no sign of life until it is complete, and on a slow
-   * line it would exceed the same limit again and again. So the factor doubles when a working socket falls silent, and
-   * halves with each heartbeat, which shows that the line is free.
+   * The factor by which a WebSocket's timeouts are multiplied. The client sees nothing of a large frame until the frame
+   * is complete, so on a slow link a fixed timeout would expire on every retry. The factor doubles when a working
+   * socket times out, and halves with each heartbeat received.
    */
   patience = 1
   readonly #entries = new Map<FeedSubscriber, FeedEntry>()
   readonly #failover: Failover
   readonly #transports: readonly TransportName[]
   #connection: FeedConnection | undefined
-  /** The server of the last connection, unless that failed. */
+  /** The server to reconnect to: that of the previous connection. Undefined if that connection failed. */
   #server: string | undefined
   #steadyFromMs = Number.POSITIVE_INFINITY
   /** When bytes last arrived on the connection, for any subscription. */
   #heardMs = Number.NEGATIVE_INFINITY
-  /** The positions in `#transports` of the transport to try next, and of the transport that worked last. */
+  /** The index in `#transports` of the transport to try next. */
   #level = 0
+  /** The index in `#transports` of the transport that worked last. */
   #workingLevel = 0
   #trust: number
   #upgrades = 0
@@ -158,8 +177,8 @@ export class Feed {
   #token: string | undefined
   #settledCall = 0
   /**
-   * How many subscriptions that no node has accepted yet may be requested together. It is lowered to isolate one that
-   * causes refusals.
+   * The maximum number of new (never accepted) subscriptions to request at once. When a node refuses a whole request,
+   * this limit is halved repeatedly to find the subscription that is at fault.
    */
   #unprovenMax = Number.POSITIVE_INFINITY
   #hasReported = false
@@ -214,8 +233,9 @@ export class Feed {
   }
 
   /**
-   * A page that was left holds no connection, and a frozen one is in no room. Otherwise the browser would keep its
-   * members present by answering pings. The subscriptions continue from their cursors when the page is active again.
+   * Reacts to the browser page's state: disconnects if the user has navigated away, and leaves all presence rooms if
+   * the tab is frozen. Otherwise the browser would keep answering pings, and the user would still appear present. The
+   * subscriptions resume from their cursors when the page is active again.
    */
   setPage(state: PageState): void {
     const holdsMember = this.#connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
@@ -225,26 +245,27 @@ export class Feed {
   }
 
   /**
-   * Closes the connection if it goes to this server, either because the server has failed or in order to move to an
-   * observer.
+   * Closes the connection if it goes to this server. Called when the server has failed, or to move the client to an
+   * observer (a read-only replica node).
    */
   leave(server: string, failure?: Failure): void {
     if (this.#connection?.server !== server) return
-    // Ignore a timeout while messages are still arriving: on a slow line, other requests wait behind those messages.
+    // Stay connected if another request timed out while messages are still arriving here: on a slow link, that request
+    // was merely queued behind the messages.
     if (failure?.isTimeout && this.#heardMs > this.network.now.ms - feedLimits.steadyMs) return
     if (failure) this.#failOver(this.#connection, failure)
     else this.#move(server)
   }
 
   /**
-   * Moves to another node because this one has asked for it. Nothing has failed, so the subscriptions get no `waiting`
-   * status.
+   * Reconnects to another node because the current node has asked the client to move. Nothing has failed, so the
+   * subscriptions get no `waiting` status.
    */
   #move(server: string): void {
     const { network } = this
     network.pool.release(server)
     this.#disconnect(undefined)
-    // Wait for a random time, because a node moves many clients at the same moment.
+    // Reconnect after a random delay, because a node asks many clients to move at the same moment.
     this.#failover.retryMs = network.now.ms + network.backoffMs(0)
   }
 
@@ -264,8 +285,8 @@ export class Feed {
   }
 
   /**
-   * Updates or replaces the connection so that it carries exactly the subscriptions that have room, with the current
-   * token.
+   * Updates or replaces the connection so that it uses the current token, and carries exactly the subscriptions whose
+   * backlog is not full.
    */
   #requestWanted(token: string | undefined): void {
     const wanted = this.#wanted()
@@ -309,8 +330,8 @@ export class Feed {
     }
     for (const [subscription, entry] of entries) {
       if (entry.state !== 'off' && !wanted.has(entry)) {
-        // Keep accepting frames that are already on their way, so that a slow subscriber does not fetch those messages
-        // twice.
+        // Unsubscribe, but keep the entry so that frames already in flight are still accepted. Otherwise a slow
+        // subscriber would have to fetch those messages twice.
         entry.state = 'off'
         network.send(exchange, { type: 'unsubscribe', subscription })
       }
@@ -325,8 +346,8 @@ export class Feed {
   }
 
   /**
-   * True if an event stream or poll must be replaced because the subscriptions or the token have changed. Pending
-   * subscriptions get their answer first.
+   * True if an event stream or poll must be reopened because the subscriptions or the token have changed. Always false
+   * while a subscription is still waiting for the node to accept it.
    */
   #isOutdated(
     { entries, transport, token: used }: FeedConnection,
@@ -336,20 +357,22 @@ export class Feed {
     const requested = [...entries.values()].filter(({ state }) => state !== 'off')
     if (requested.some((entry) => entry.state === 'pending' && wanted.has(entry))) return false
     if (wanted.size === 0 || [...wanted].some(({ state }) => state === 'off')) return true
-    // Replace the request when a member has left a room, because a waiting poll would keep that member present.
+    // Reopen the request if this client has left a presence room, because the node lists the client as present for as
+    // long as the old request is open.
     if (requested.some((entry) => isMember(entry) && !wanted.has(entry))) return true
     return transport === 'sse' && (token !== used || requested.length > wanted.size)
   }
 
   /**
-   * Returns the request for one subscription, under a new number, so that frames sent for an earlier request are
-   * ignored.
+   * Builds the request for one subscription, and gives the subscription a new number, so that frames sent under its
+   * previous number are ignored.
    */
   #request(connection: Pick<FeedConnection, 'entries' | 'numbers'>, entry: FeedEntry): object {
     const { channels, patterns, member, session, info, isState, backlog } = entry.subscriber
     const { now, options } = this.network
-    // Ask for the newest message again from time to time, because behind a proxy any poll may reach a different node.
-    // It cannot be done on every poll, because a poll from `last` returns immediately.
+    // A subscription that tracks only a channel's newest message must fetch that message again periodically, because
+    // behind a proxy each poll may reach a different node. Doing so on every poll would be a busy loop, because such a
+    // poll returns immediately.
     const isDue = !entry.server || entry.server !== this.#server || now.ms >= (entry.stateMs ?? 0) + options.waitMs
     if (isState && (isDue || this.#transports[this.#level] !== 'poll'))
       Object.assign(entry, { stateMs: now.ms, awaitsState: true })
@@ -394,12 +417,12 @@ export class Feed {
       const path = `${network.path}/${transport === 'sse' ? 'events?resumes=1' : 'poll'}`
       if (transport === 'sse')
         return network.fetch(attempt, { path, body: JSON.stringify({ subscriptions }) }, attemptMs, { frames, failed })
-      // A poll with a subscription that is new at this server returns immediately, so that the subscription gets a
-      // cursor and misses nothing.
+      // Check whether this server has already accepted every subscription. If not, the poll must return immediately, so
+      // that the new subscriptions get a cursor and miss nothing.
       const isKnown = [...wanted].every(({ server }) => server === attempt.server)
       if (isKnown) for (const entry of wanted) entry.state = 'on'
-      // A poll may wait only if all its subscriptions have caught up. Otherwise they would not learn that until a
-      // message arrives.
+      // Let the poll wait for new messages only if all subscriptions have caught up. Otherwise the application would
+      // not be told that it has caught up until the next message arrives.
       const isCurrent = ({ subscriber, awaitsState }: FeedEntry): boolean =>
         subscriber.backlog.hasReachedPresent && !awaitsState
       const ms = isKnown && [...wanted].every(isCurrent) ? waitMs : 0
@@ -423,9 +446,9 @@ export class Feed {
     }
     this.#receive(connection, extractElements(reply.text, 'frames'))
     if (this.#connection !== connection) return
-    // Move the subscriptions that were served to the back of the queue, so that those left out of a full response come
-    // first next time. Those that were not requested go behind them: a node refuses the last ones of too many, and a new
-    // subscription must not displace an established one.
+    // Reorder the subscriptions for the next poll. Those that this response served move to the back, so that those that
+    // did not fit into it come first next time. Those that were not part of this poll go last: if a poll has too many
+    // subscriptions, the node refuses the last ones, and a new subscription must not displace an established one.
     const served = (frames as readonly Frame[]).map(({ subscription = -1 }) => connection.entries.get(subscription))
     for (const entry of [...served, ...[...this.#entries.values()].filter(({ state }) => state === 'off')])
       if (entry && this.#entries.get(entry.subscriber) === entry && this.#entries.delete(entry.subscriber))
@@ -463,8 +486,8 @@ export class Feed {
     const cursor = frame.message?.message_id ?? frame.cursor
     if (cursor === undefined) return false
     if (backlog.isOverfull) {
-      // Ignore the subscription's later frames, too, or it would skip the dropped message. It is requested again when
-      // it has room.
+      // Drop this frame and all later frames of the subscription, because accepting a later one would skip this
+      // message. The subscription is requested again when its backlog has room.
       connection.entries.delete(frame.subscription ?? -1)
       if (connection.transport === 'ws')
         this.network.send(connection.exchange, { type: 'unsubscribe', subscription: entry.number })
@@ -489,8 +512,8 @@ export class Feed {
     connection.isLive = true
     pool.worked(connection.server)
     this.#failover.reset()
-    // Keep the back-off until the connection has proved steady, or a node that accepts and then fails immediately would
-    // be retried without a pause.
+    // Restore the back-off count that `reset` has just cleared. The count is kept until the connection has lasted a
+    // while; otherwise a node that accepts connections and then fails at once would be retried without a pause.
     this.#failover.rounds = rounds
     this.#steadyFromMs = Math.min(this.#steadyFromMs, now.ms + feedLimits.steadyMs)
     this.#hasReported = false
@@ -529,7 +552,8 @@ export class Feed {
     Object.assign(entry, { state: 'off', number: undefined, server: undefined })
     this.review()
     const isBusy = code === 'overloaded' || code === tooFast
-    // A WebSocket keeps the cookies with which it was opened, although the user may have logged in since.
+    // Check whether this is a WebSocket that authenticates by cookie. It keeps the cookies with which it was opened, so
+    // it must be reopened in case the user has logged in since.
     const hasOldCookies = connection.transport === 'ws' && connection.token === ''
     if (code === 'forbidden' && (tokens.canRenew || hasOldCookies) && !entry.hasRenewed) {
       entry.hasRenewed = true
@@ -550,8 +574,8 @@ export class Feed {
     const isAboutToken = frame.id !== undefined || (failure.code === 'unauthorized' && connection.isLive)
     if (failure.code === 'moved') this.#move(connection.server)
     else if (isAboutToken) {
-      // Just reconnect: the new request may carry a newer token or cookie, and its answer shows whether the client may
-      // continue.
+      // Discard the token if it was rejected, and reconnect without reporting an error. The new request may carry a
+      // newer token or cookie, and its answer shows whether the client may continue.
       if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
       this.#disconnect(connection.server)
     } else if (!failure.isRefusal && this.#mayBeRoutineEnd(connection)) {
@@ -562,8 +586,8 @@ export class Feed {
   }
 
   /**
-   * True if the end of the event stream may be routine. A node regularly ends a room member's stream, to learn whether
-   * the client is still there.
+   * True if the node may have closed this event stream on purpose. Nodes periodically close the streams of clients that
+   * are in a presence room, to check that the client is still there and reconnects.
    */
   #mayBeRoutineEnd({ transport, isLive, entries }: FeedConnection): boolean {
     const isSteady = isLive === true && this.network.now.ms >= this.#steadyFromMs
@@ -597,8 +621,8 @@ export class Feed {
       return
     }
     if (refusal) {
-      // Keep retrying, and report the refusal only once: the token may be signed with a key that the nodes do not know
-      // yet.
+      // Report the refused token only once, and keep retrying: the token may be signed with a new key that the nodes do
+      // not know yet.
       if (!this.#hasReported) network.effects.push({ type: 'report', error: refusal })
       this.#hasReported = true
       tokens.refuse(token)
@@ -610,8 +634,8 @@ export class Feed {
 
   /**
    * Ends the subscriptions that caused the node to refuse the whole connection. If the request was too large or
-   * malformed, the cause is a subscription that no node has accepted yet; to find it, fewer and fewer of those are
-   * requested together.
+   * malformed, one of the new (never accepted) subscriptions is at fault. To find it, the client halves the number of
+   * new subscriptions per request until only one is left.
    */
   #endRefused({ entries }: FeedConnection, refusal: RefusedError): void {
     const isAboutRequest = [400, 413].includes(refusal.status)
@@ -621,7 +645,10 @@ export class Feed {
     for (const entry of suspects.length > 0 ? suspects : [...this.#entries.values()]) this.#end(entry, refusal)
   }
 
-  /** Closes the connection. The next one goes to `server`, or to the one that the pool chooses. */
+  /**
+   * Closes the connection. The next connection goes to `server`, or, if that is undefined, to a node that the pool
+   * chooses.
+   */
   #disconnect(server: string | undefined): void {
     this.network.abort(this.#connection?.exchange)
     for (const entry of this.#connection?.entries.values() ?? [])
@@ -649,7 +676,7 @@ const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.member !== u
 
 /**
  * True if this frame shows that the subscription has caught up with the newest message. `from` is the subscription's
- * position before the frame; one that starts from `now` is caught up from the beginning.
+ * position before the frame. A subscription that starts from `now` is caught up from the beginning.
  */
 const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean =>
   from === 'now' || type === 'caught_up' || (transport === 'poll' && type === 'heartbeat' && !more)

@@ -1,4 +1,5 @@
-// The client library's state machine. Like the core of a node, it takes inputs and returns effects, and does no I/O.
+// The client library's state machine. It does no I/O itself: it takes inputs, and returns effects (descriptions of I/O)
+// for `Client` to perform.
 import { Discovery } from './discovery.js'
 import { ClosedError } from './errors.js'
 import { Feed, type FeedSubscriber, type PageState } from './feed.js'
@@ -13,12 +14,12 @@ import { Tokens } from './tokens.js'
  */
 type UserInput =
   | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: FeedSubscriber }
-  /** A backlog that was full has room again. */
+  /** Tells the state machine that a subscription's full backlog has room again, so that the subscription can resume. */
   | { readonly type: 'resume' }
   | { readonly type: 'page'; readonly state: PageState }
   | { readonly type: 'publish'; readonly publish: PublishCall }
   | { readonly type: 'cancel'; readonly publish: PublishCall; readonly reason: unknown }
-  /** Rejects all unfinished publishes. The shell closes the subscriptions before it sends this input. */
+  /** Rejects all unfinished publishes. `Client` closes its subscriptions before it sends this input. */
   | { readonly type: 'close' }
 
 export type ClientInput =
@@ -29,8 +30,9 @@ export type ClientInput =
   | { readonly type: 'tick' }
 
 /**
- * The client as a pure state machine, without clock, timer, socket or promise: `step(input, now)` returns effects. An
- * input only records a fact. Each part then compares its state with the desired one, and acts on the difference.
+ * The client as a pure state machine, without clock, timer, socket or promise: `step(input, now)` returns the I/O to
+ * perform. An input only updates the state. Each component (subscriptions, publishing, discovery) then compares its
+ * state with the desired state, and acts on the difference.
  */
 export class ClientMachine {
   readonly #network: Network
@@ -38,15 +40,15 @@ export class ClientMachine {
   readonly #feed: Feed
   readonly #outbox: Outbox
   /**
-   * A second outbox for presence updates and leaves. Nodes accept them only in separate requests, and they must not
-   * wait behind other messages.
+   * A separate publish queue for presence requests (state updates and leaves). Nodes do not accept them in a batch with
+   * ordinary messages, and they must not wait behind such messages.
    */
   readonly #presenceOutbox: Outbox
   readonly #discovery: Discovery
 
   /**
-   * Creates the core. `random` returns a number in [0, 1), and `createId` a globally unique string. Throws TypeError
-   * for invalid servers or an invalid token.
+   * Creates the state machine. `random` returns a number in [0, 1), and `createId` a globally unique string. Throws
+   * TypeError for invalid servers or an invalid token.
    */
   constructor(
     options: ClientOptions,
@@ -109,8 +111,8 @@ export class ClientMachine {
     this.#outbox.evaluate()
     this.#presenceOutbox.evaluate()
     this.#discovery.evaluate(!this.#outbox.isEmpty)
-    // Cancel the timer once nothing is open. A subscription that ended in this step may have requested a tick before
-    // that.
+    // Cancel the next tick if there are no subscriptions and no pending publishes. A subscription may have scheduled
+    // that tick just before it ended in this step.
     if (this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty)
       network.wakeAt = Number.POSITIVE_INFINITY
     network.watch()

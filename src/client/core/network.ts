@@ -1,11 +1,12 @@
-// The boundary between the client's pure core and its shell: the effects that the core emits, the inputs that it
-// receives about requests and sockets, and the timeouts of those.
+// The network interface of the client's I/O-free state machine. It defines the effects (I/O actions) that the state
+// machine asks `Client` to perform, and the network events that `Client` reports back. It also tracks the timeouts of
+// open requests and sockets.
 import type { CarillonError } from './errors.js'
 import { type Failure, type HttpReply, parseErrorReply } from './failure.js'
 import type { ClientOptions } from './options.js'
 import { Pool } from './pool.js'
 
-/** An action that the core asks the shell to perform. `io` is the id of a request or a socket. */
+/** An action that the state machine asks `Client` to perform. `io` is the id of a request or a socket. */
 export type ClientEffect =
   | {
       readonly type: 'fetch'
@@ -19,18 +20,21 @@ export type ClientEffect =
     }
   | { readonly type: 'connect'; readonly io: number; readonly url: string; readonly token: string }
   | { readonly type: 'send'; readonly io: number; readonly text: string }
-  /** Ends a request or socket if it is still open. The core emits this exactly once for each of them. */
+  /**
+   * Ends a request or socket if it is still open. The state machine emits this effect exactly once for every request
+   * and socket.
+   */
   | { readonly type: 'abort'; readonly io: number }
   | { readonly type: 'getToken'; readonly call: number; readonly isRefused: boolean }
-  /** Reports an error that no call of the application would otherwise receive, by way of `onError`. */
+  /** Passes a background error, which cannot be thrown to any caller, to the application's `onError` callback. */
   | { readonly type: 'report'; readonly error: CarillonError }
   /**
-   * Calls one of the application's callbacks. This is an effect so that the application's code never runs inside a
-   * step.
+   * Calls one of the application's callbacks. The call is left to `Client`, so that application code never runs in the
+   * middle of a state machine step.
    */
   | { readonly type: 'notify'; readonly notify: () => void }
 
-/** An event on a request or socket, which the shell reports to the core. */
+/** An event on a request or socket, which `Client` reports to the state machine. */
 export type NetworkInput = { readonly io: number } & (
   | { readonly type: 'response'; readonly reply: HttpReply }
   | { readonly type: 'opened' }
@@ -82,18 +86,21 @@ export interface Exchange {
 }
 
 /**
- * A program cannot see how much of a request has left its machine, so the client estimates the speed of its uplink from
- * earlier requests. Until it knows better, it assumes this many characters in a millisecond: 400 kbit/s.
+ * The initial estimate of the client's upload speed, in characters per millisecond (400 kbit/s). The client cannot
+ * observe the progress of an upload, so it refines this estimate from the duration of completed requests.
  */
 export const assumedUploadRate = 50
 
-/** What all parts of the core share: the time, the effects of the current step, the nodes, and open exchanges. */
+/**
+ * The state that all parts of the client's state machine share: the current time, the effects (I/O actions) collected
+ * in the current step, the known nodes, and the open requests and sockets.
+ */
 export class Network {
   now: ClientTime = { ms: 0, wall: 0 }
   effects: ClientEffect[] = []
-  /** The earliest future time that was passed to `isDue`. The shell must step the core again at that time. */
+  /** When the state machine must be run again: the earliest future time that was passed to `isDue`. */
   wakeAt = Number.POSITIVE_INFINITY
-  /** The estimated speed of the uplink, in characters for each millisecond. */
+  /** The estimated upload speed, in characters per millisecond. */
   uploadRate = assumedUploadRate
   readonly pool: Pool
   /** The URL path of the bus in the client's database: `/{database}/bus`. */
@@ -109,7 +116,10 @@ export class Network {
     this.path = `/${encodeURIComponent(options.database)}/bus`
   }
 
-  /** True if the time `ms` has come. If not, schedules a step for that time. All timeouts in the core work this way. */
+  /**
+   * True if the time `ms` has been reached. If not, schedules the state machine to run again at that time. All of the
+   * client's timeouts work this way.
+   */
   isDue(ms: number): boolean {
     if (ms <= this.now.ms) return true
     this.wakeAt = Math.min(this.wakeAt, ms)
@@ -132,7 +142,8 @@ export class Network {
     const { path, body } = request
     const method = body === undefined ? 'GET' : 'POST'
     const size = body?.length ?? 0
-    // Half of `attemptMs` is meant for the upload. Extend the timeout if the body needs longer at the estimated speed.
+    // Extend the timeout for a large body. The normal timeout allows half of `attemptMs` for the upload, so add
+    // whatever the estimated upload time exceeds that by.
     const extraMs = Math.max(0, size / this.uploadRate - this.options.attemptMs / 2)
     const exchange = this.#add(path, limitMs + Math.round(extraMs), listener, size)
     const headers = {
@@ -182,19 +193,20 @@ export class Network {
   }
 
   /**
-   * Updates the estimated upload speed from a request that was answered in `elapsedMs`. A small request proves little,
-   * and only moves the estimate back towards the default.
+   * Updates the estimated upload speed from a request that was answered in `elapsedMs`. A small request says little
+   * about the speed, so it only moves the estimate back towards the default.
    */
   measureUpload({ size }: Exchange, elapsedMs: number): void {
     this.uploadRate = Math.max(size / Math.max(1, elapsedMs), Math.min(2 * this.uploadRate, assumedUploadRate))
   }
 
-  /** Ends the exchanges that have exceeded their time limit. */
+  /** Aborts and fails the requests and sockets that have timed out. */
   expire(): void {
     for (const exchange of this.#open.values()) {
       if (exchange.sinceMs + exchange.limitMs > this.now.ms) continue
       this.abort(exchange)
-      // If the line is slower than estimated, the same request would fail in the same way again.
+      // Lower the estimated upload speed if a large request timed out, so that its retry gets more time instead of
+      // timing out again.
       if (exchange.size > this.uploadRate * (this.options.attemptMs / 10))
         this.uploadRate = Math.max(1, Math.min(this.uploadRate, assumedUploadRate) / 2)
       exchange.listener.failed({ why: `no answer within ${exchange.limitMs / 1000} s`, inDoubt: true, isTimeout: true })

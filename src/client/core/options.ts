@@ -4,7 +4,7 @@ import type { CarillonError } from './errors.js'
 /** How messages arrive: by WebSocket, server-sent events or long polls. */
 export type TransportName = 'ws' | 'sse' | 'poll'
 
-/** A token, or a function that gets one. `isRefused` is true if a node has refused the last one. */
+/** An access token, or a function that fetches one. `isRefused` is true if a node has refused the previous token. */
 export type Token = string | ((isRefused: boolean) => string | PromiseLike<string>)
 
 /** Limits of the random delay after a failure. It doubles from `firstMs` up to `maxMs`. */
@@ -15,7 +15,10 @@ export interface BackoffOptions {
 
 /** Options of a client. Times are in milliseconds. */
 export interface ConnectOptions {
-  /** URLs of nodes, or of a proxy in front of them. One reachable node is enough. A page may give a path: `/push`. */
+  /**
+   * URLs of nodes, or of a proxy in front of them. One reachable node is enough. In a browser, an entry may also be a
+   * path on the page's own host, such as `/push`.
+   */
   readonly servers: readonly string[]
   /** The database whose channels are used. Default: `main`. */
   readonly database?: string | undefined
@@ -35,23 +38,23 @@ export interface ConnectOptions {
    */
   readonly discover?: boolean | undefined
   /**
-   * How long a node may be silent before another is tried, and the time limit of the token function. A large request
-   * gets additional time for its upload. Default: 5 s.
+   * How long the client waits for a silent node before it tries another node. A large request gets additional time for
+   * its upload. The same limit applies to each call of the token function. Default: 5 s.
    */
   readonly attemptMs?: number | undefined
   /** How long a publish is retried, over all nodes, before it is rejected. Default: 30 s. */
   readonly publishMs?: number | undefined
   /** How long a poll waits for messages. Default: 25 s. */
   readonly waitMs?: number | undefined
-  /** A stream that is silent for this long is replaced. Default: 40 s. */
+  /** The client reconnects if a WebSocket or event stream is silent for this long. Default: 40 s. */
   readonly silenceMs?: number | undefined
   /** The approximate interval at which the client refreshes its list of nodes. Default: 10 s. */
   readonly checkMs?: number | undefined
   /** The range of the random delay between retries. Default: from 250 ms up to 10 s. */
   readonly backoff?: BackoffOptions | undefined
   /**
-   * Receives errors that no call can return, unless the subscription has its own `onError`. Default: they are logged to
-   * the console.
+   * Receives background errors, which cannot be thrown to any caller. A subscription's own `onError` takes precedence.
+   * Default: the errors are logged to the console.
    */
   readonly onError?: ((error: CarillonError) => void) | undefined
   /** Called once when all nodes have failed to accept a message, and the client will try again. */
@@ -74,7 +77,7 @@ const defaults = {
 
 export type ClientOptions = Readonly<typeof defaults> & Pick<ConnectOptions, 'servers' | 'token'>
 
-/** The transports that each choice tries, in this order. */
+/** For each value of the `transport` option, the transports that the client tries, in order. */
 export const transportsFor: { readonly [choice in ClientOptions['transport']]: readonly TransportName[] } = {
   auto: ['ws', 'sse', 'poll'],
   ws: ['ws', 'poll'],
@@ -83,8 +86,9 @@ export const transportsFor: { readonly [choice in ClientOptions['transport']]: r
 }
 
 /**
- * Throws TypeError if `given` has an option that the function `what` does not know, so that a typo is not silently
- * ignored. Options ending in `Ms` must be valid times, because `NaN` would turn a timeout off.
+ * Throws TypeError if `given` has an option that is not in `known`, so that a typo is not silently ignored. `what`
+ * names the calling function in the error message. Options ending in `Ms` must be non-negative numbers, because `NaN`
+ * would disable a timeout.
  */
 export const checkOptions = (what: string, given: object, known: readonly string[]): void => {
   if (typeof given !== 'object') throw new TypeError(`the options of ${what} must be an object`)

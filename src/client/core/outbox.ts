@@ -16,8 +16,8 @@ export interface PublishOptions {
   /** A `traceparent` header (W3C Trace Context) that is passed on to subscribers. It is ignored if malformed. */
   readonly traceparent?: string | undefined
   /**
-   * `all` (default) waits until every member of the view holds the message. `local` does not wait: the message may be
-   * lost with its node.
+   * When the publish is confirmed. `all` (default): once every active node of the cluster holds the message. `local`:
+   * once the receiving node holds it, so the message is lost if that node dies before replicating it.
    */
   readonly ack?: 'all' | 'local' | undefined
   /**
@@ -42,7 +42,10 @@ export interface Published {
   readonly message_id: string
   /** Number of nodes that hold the message. */
   readonly copies: number
-  /** True if the key was used before. `message_id` is then the id of the first message. */
+  /**
+   * True if the idempotency key was used before, so nothing new was stored. `message_id` is then the id of the original
+   * message.
+   */
   readonly duplicate?: true
 }
 
@@ -51,7 +54,8 @@ export interface PublishCall {
   /** The message as JSON text. */
   readonly json: string
   /**
-   * Set if this publish updates a member's presence instead of sending a message. `json` is then the value of `field`.
+   * Set if this publish updates a member's presence instead of sending a message. `json` is then sent as the request's
+   * `state` or `leave` property, as chosen by `field`.
    */
   readonly presence?:
     | {
@@ -68,13 +72,16 @@ export interface PublishCall {
 
 interface QueuedMessage {
   readonly publish: PublishCall
-  /** The application's idempotency key, or the key that `#retireProducer` has made of the message's sequence number. */
+  /**
+   * The message's idempotency key: either given by the application, or built by `#retireProducer` from the message's
+   * former producer id and sequence number.
+   */
   key: string | undefined
   /** The message's sequence number under the current producer id. It is assigned when the message is first sent. */
   number: number | undefined
   /**
-   * The start of the message's entry in a request: its JSON properties except the idempotency key, up to the colon
-   * before the payload.
+   * The message's pre-serialized JSON properties, except the idempotency key and the payload, as in
+   * `"channel":"a","message":`. The payload is appended when the request is built.
    */
   readonly text: string
   /**
@@ -84,7 +91,7 @@ interface QueuedMessage {
   readonly endMs: number
   /** True if an earlier attempt may have stored the message. */
   inDoubt: boolean
-  /** True if the message was refused for a missing right, and is being retried once with a newer token. */
+  /** True if a node refused the message as `forbidden`, and the client is trying once more with a newer token. */
   hasRenewed: boolean
 }
 
@@ -96,7 +103,10 @@ export const outboxLimits = {
   batchCount: 1000,
   /** The maximum size of one request, in characters. A larger message is sent in a request of its own. */
   batchSize: 2 ** 20,
-  /** A request is limited to the messages that the client's uplink is expected to carry in this time. */
+  /**
+   * Limits the size of a request to what the client can upload in this many milliseconds, at its estimated upload
+   * speed.
+   */
   batchMs: 1000,
   /** The maximum number of messages that may wait to be sent. Further publishes are refused. */
   queueCount: 100_000,
@@ -118,15 +128,15 @@ interface PublishRequest {
   readonly exchange: Exchange
 }
 
-/** The HTTP statuses that a single invalid message can cause for its whole batch. */
+/** The HTTP statuses with which a node may refuse a whole batch because of a single invalid message. */
 const causedByOne = new Set([400, 403, 409, 413])
 
 /**
- * Publishes messages in order, and each of them once, however often a request is repeated.
+ * Publishes messages in order and exactly once, however often a request is retried.
  *
- * The client is an idempotent producer: it numbers its messages, and the cluster drops a number that it has already
- * stored. Messages that are published while a request is in progress form the next request. If they fill it, it is sent
- * immediately, and the node holds it back until the previous request is stored.
+ * The client is an idempotent producer: it numbers its messages, and the cluster drops a message whose number it has
+ * already stored. Messages that are published while a request is in flight form the next batch. A full batch is sent
+ * without waiting for the previous response, and the node keeps the two batches in order.
  */
 export class Outbox {
   /** The messages that have not been resolved or rejected yet, in the order in which they were published. */
@@ -205,8 +215,8 @@ export class Outbox {
     const attempt = this.#requests.length > 0 ? undefined : failover.next()
     if (attempt) this.#send(attempt, this.#nextBatch(0))
     const [first, second] = this.#requests
-    // Send a second request only if the first ends with a numbered message, because the node orders the two by that
-    // number.
+    // Pipeline a second request only if the last message of the first request has a sequence number, because the node
+    // uses that number to keep the two requests in order.
     if (!first || second || !this.#mayOverlap || first.batch.at(-1)?.number === undefined) return
     const batch = this.#items.size - first.open.size < first.batch.length ? [] : this.#nextBatch(first.open.size)
     if (this.#isFull(batch, first) && batch[0]?.key === undefined) this.#send(first.attempt, batch, first)
@@ -292,8 +302,8 @@ export class Outbox {
     const { attempt, batch } = request
     const failover = this.#failover
     this.#end(request, failure.inDoubt === true)
-    // Only the oldest request's failure counts. A later request may have failed just because of it, and is repeated in
-    // its turn.
+    // Ignore the failure unless this request carries the oldest pending message. A later request may have failed only
+    // because an earlier one did, and its messages are sent again afterwards.
     const [oldest] = this.#items.values()
     if (!oldest || !request.open.has(oldest)) return
     const refusal = failover.failed(attempt, failure, Math.min(...batch.map(({ endMs }) => endMs)))
@@ -320,7 +330,8 @@ export class Outbox {
     this.network.notify(() =>
       batch.forEach(({ publish }, i) => {
         const published = { message_id: ids[i] ?? '', copies }
-        // Without a key of the application, a duplicate is the client's own retry, so it is not reported.
+        // Report a duplicate only if the application gave an idempotency key. Any other duplicate comes from the
+        // client's own retry.
         const isDuplicate = publish.options.key !== undefined && repeated.has(i)
         if (open[i]) publish.resolve(isDuplicate ? { ...published, duplicate: true } : published)
       }),
@@ -345,10 +356,10 @@ export class Outbox {
   }
 
   /**
-   * Switches to a new producer id, after a numbered message has been rejected with an unknown outcome. The application
-   * may retry that message much later, so the cluster must keep its number, and the old producer may never report a
-   * later number as settled. The other unfinished messages continue with idempotency keys that encode their old
-   * numbers.
+   * Switches to a new producer id after giving up on a message that was sent with a sequence number and may have been
+   * stored. The application may retry that message much later, so the cluster must remember its number for
+   * deduplication. Further requests under the old id would let the cluster forget that number. The other pending
+   * messages get idempotency keys that encode their old producer id and number.
    */
   #retireProducer(): void {
     for (const item of this.#items.values()) {
@@ -368,8 +379,8 @@ const notJson = (what: string): RefusedError =>
  */
 function unchanged(this: { readonly [name: string]: unknown }, name: string, value: unknown): unknown {
   const original = this[name]
-  // Judge the original value where `toJSON` would hide a problem: a Buffer would become a list of numbers, and an
-  // invalid Date null.
+  // Check the value from before `toJSON` in the cases where `toJSON` would hide a problem: a Buffer would become a list
+  // of numbers, and an invalid Date would become null.
   const judged = ArrayBuffer.isView(original) || original instanceof Error || value === null ? original : value
   const kind = Object.prototype.toString.call(judged).slice(8, -1)
   const isFine = /^(Object|Array|String|Boolean|Null|Undefined)$/.test(kind) || Number.isFinite(judged)
@@ -381,8 +392,8 @@ function unchanged(this: { readonly [name: string]: unknown }, name: string, val
 }
 
 /**
- * True if the value consists only of plain JSON types, so that it can skip the replacer, which makes `JSON.stringify`
- * three times slower.
+ * True if the value consists only of plain JSON types. Such a value is serialized without the validating replacer
+ * function, which makes `JSON.stringify` three times slower.
  */
 const isPlain = (value: unknown, depth: number): boolean => {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return true
@@ -407,8 +418,8 @@ export const encodeMessage = (message: unknown): string => {
 }
 
 /**
- * Returns the text if it is exactly one JSON object, and throws otherwise, because other text could alter the request
- * around it.
+ * Returns the text if it is exactly one JSON object, and throws otherwise. The text is inserted verbatim into a request
+ * body, so anything else could inject JSON into that request.
  */
 export const checkJson = (json: unknown): string => {
   const isObject = typeof json === 'string' && /^\s*\{/.test(json) && parseJson(json) !== undefined

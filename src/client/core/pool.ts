@@ -1,4 +1,4 @@
-// The nodes that a client knows, and the choice between them.
+// Keeps the list of nodes that a client knows, and chooses which node the client uses.
 
 /** A node in the response of `/cluster`. */
 export interface ReportedMember {
@@ -10,8 +10,8 @@ export interface ReportedMember {
   /** The number of the node's processes that serve clients. A node's load is its subscribers divided by this weight. */
   readonly weight?: number
   /**
-   * True if the node is an observer. Subscribers prefer observers, so that the cluster's members have time for
-   * publishes.
+   * True if the node is an observer (a read-only replica). Subscribers prefer observers, which leaves the other nodes
+   * more time for publishes.
    */
   readonly observes?: boolean
 }
@@ -26,7 +26,10 @@ interface PoolNode {
   readonly url: string
   /** True if the application listed this node in `servers`. Such a node is never removed from the pool. */
   readonly given: boolean
-  /** True if the client has reached this node. Nodes that were only reported may be unreachable from here. */
+  /**
+   * True if the client may use this node: the application listed it, or it has answered this client. A node that is
+   * known only from discovery may be unreachable from here.
+   */
   proven: boolean
   load: number | undefined
   /** True if the cluster considers this node ready. */
@@ -55,13 +58,13 @@ const preferred = (nodes: readonly PoolNode[]): readonly PoolNode[] => {
 }
 
 /**
- * The nodes that a client knows, and the one that it uses.
+ * The nodes that a client knows, and the choice of the node to use.
  * 1. Nodes that the application listed are never removed. Discovered nodes are used only after they have responded
  *    once.
- * 2. There is always a node to try. If all have failed, it is the one with the shortest remaining back-off.
- * 3. The client stays at its node until the node fails, or asks it to move because other nodes have fewer subscribers.
- * 4. Nodes are chosen partly at random. Reported loads are slightly stale, and all clients would otherwise pick the
- *    same node.
+ * 2. There is always a node to try. If all have failed, the node with the shortest remaining back-off is chosen.
+ * 3. The client stays with its node until that node fails, or asks the client to move to a less loaded node.
+ * 4. Nodes are chosen partly at random. Reported loads are slightly stale, so all clients would otherwise pick the same
+ *    node.
  */
 export class Pool {
   readonly #nodes = new Map<string, PoolNode>()
@@ -83,7 +86,10 @@ export class Pool {
     return [...this.#nodes.values()].filter(({ proven }) => proven).map(({ url }) => url)
   }
 
-  /** The node that the client uses as long as it works. This keeps connections open and published messages in order. */
+  /**
+   * The client's current node. Staying with one node for as long as it works keeps connections open and published
+   * messages in order.
+   */
   get home(): string | undefined {
     return this.#home
   }
@@ -95,8 +101,8 @@ export class Pool {
   }
 
   /**
-   * Makes the client choose a node anew, although this one works. It stays a candidate, because another of its workers
-   * may have room.
+   * Stops using this node without marking it as failed, so that the next `pick` chooses again. The same node may be
+   * chosen, because another of its worker processes may be less loaded.
    */
   release(url: string): void {
     if (this.#home === url) this.#home = undefined
@@ -120,7 +126,10 @@ export class Pool {
     node.avoidUntilMs = 0
   }
 
-  /** Records that a node failed or is not ready. `hintMs` is the shortest pause that it asked for. */
+  /**
+   * Records that a node failed or is not ready, and avoids it for a while: at least for `hintMs`, the node's
+   * `Retry-After` delay.
+   */
   failed(url: string, nowMs: number, hintMs = 0): void {
     if (this.#home === url) this.#home = undefined
     const node = this.#nodes.get(url)
@@ -130,7 +139,10 @@ export class Pool {
     node.avoidUntilMs = nowMs + Math.max(hintMs, windowMs * (0.5 + this.#random() / 2))
   }
 
-  /** Updates the nodes from the response of `/cluster`. Returns URLs that must respond before they are used. */
+  /**
+   * Updates the list of nodes from the response of `/cluster`. Returns the URLs of the nodes that the caller must probe
+   * before they can be used.
+   */
   learn(members: readonly ReportedMember[]): readonly string[] {
     const reported = new Set<string>()
     for (const member of members) {
@@ -145,7 +157,7 @@ export class Pool {
     }
     for (const node of this.#nodes.values()) {
       if (reported.has(node.url)) continue
-      // Keep the current node: it works, even if the cluster does not list it.
+      // Forget a discovered node that the cluster no longer lists, unless the client is currently using it.
       if (!node.given && node.url !== this.#home) this.#nodes.delete(node.url)
       node.load = undefined
       node.available = true
@@ -153,11 +165,15 @@ export class Pool {
     return [...this.#nodes.values()].filter((node) => !node.proven && node.available).map(({ url }) => url)
   }
 
-  /** True if the node at this URL is a cluster member, and the client could move to an observer instead. */
+  /**
+   * True if the client should move from the node at this URL to an observer (a read-only replica): this node is not an
+   * observer, and a usable observer exists.
+   */
   hasObserverFor(url: string, nowMs: number): boolean {
     const isUsable = (node: PoolNode): boolean => node.proven && node.available && node.avoidUntilMs <= nowMs
     const nodes = [...this.#nodes.values()].filter(isUsable)
-    // A URL without a reported load is a proxy rather than a node, and the client must not bypass it.
+    // Require a reported load. A URL without one belongs to a proxy rather than a node, and the client must not bypass
+    // its proxy.
     return nodes.some((node) => node.url === url && node.load !== undefined && !preferred(nodes).includes(node))
   }
 
@@ -169,7 +185,10 @@ export class Pool {
     return node
   }
 
-  /** False for a discovered URL that the client must not follow: to its own machine, or from HTTPS to plain HTTP. */
+  /**
+   * True if the client may use a discovered URL. A loopback URL is allowed only if the application listed a loopback
+   * server, and a plain HTTP URL only if the application listed a plain HTTP server.
+   */
   #isAllowed(url: string): boolean {
     const given = [...this.#nodes.values()].filter((node) => node.given)
     if (loopback.test(url) && !given.some((node) => loopback.test(node.url))) return false

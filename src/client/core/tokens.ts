@@ -1,4 +1,5 @@
-// Gets a client's token from the program, and replaces it before it expires or after a node has refused it.
+// Gets a client's access token from the application, and replaces the token before it expires or after a node has
+// refused it.
 import { CarillonError } from './errors.js'
 import { messageOf, parseJson } from './failure.js'
 import type { Network } from './network.js'
@@ -23,8 +24,9 @@ const decodeClaims = (token: string): { readonly exp?: unknown; readonly iat?: u
 }
 
 /**
- * Returns how long a token remains valid, or Infinity if it has no expiry. The device's clock may be wrong, so the
- * result is capped at the token's whole lifetime, which is also used if the token seems to have expired.
+ * Returns how many milliseconds a token remains valid, or Infinity if it has no expiry. The device's clock may be
+ * wrong, so the result never exceeds the token's total lifetime (`exp - iat`). If the token seems to have expired
+ * already, that total lifetime is returned.
  */
 const computeLifeMs = (token: string, wallMs: number): number => {
   const { exp, iat } = decodeClaims(token)
@@ -37,21 +39,27 @@ const computeLifeMs = (token: string, wallMs: number): number => {
 export class Tokens {
   /** Why no token is available, if the application's token function has failed. */
   why = ''
-  /**
-   * Calls of the token function are numbered: `calls` is the last one started, and `settled` the last one that returned
-   * or failed.
-   */
+  /** How many calls of the application's token function have been started. This count also numbers the calls. */
   calls = 0
+  /** The number of the latest call of the token function that has returned or failed. */
   settled = 0
-  /** True if a function can replace a refused token. */
+  /**
+   * True if the application gave a token function rather than a fixed token, so that a refused token can be replaced.
+   */
   readonly canRenew: boolean
   #token: string | undefined
   #refreshMs = Number.POSITIVE_INFINITY
   #expiresMs = Number.POSITIVE_INFINITY
   #isRefused = false
-  /** The number of the call of the token function that returned the current token. */
+  /**
+   * Calls of the application's token function are numbered. This is the number of the call that returned the current
+   * token.
+   */
   #givenBy = 0
-  /** The number of the call that `askForNewer` has told its callers to wait for. */
+  /**
+   * The call number that `askForNewer` last returned. Refused requests are retried once that call of the token function
+   * has finished.
+   */
   #promised = 0
   /** The deadline of the call of the token function that is in progress, if there is one. */
   #returnByMs: number | undefined
@@ -93,9 +101,9 @@ export class Tokens {
   }
 
   /**
-   * Requests a token from a call later than `after`, because the user may have gained a right since the current token
-   * was issued. The current token stays in use meanwhile. Returns the call number to wait for, or 0 if there is no
-   * token function.
+   * Arranges for the token function to be called again, because the user may have gained a permission since the current
+   * token was issued. A pending call is reused if its number is above `after`. The current token stays in use
+   * meanwhile. Returns the number of the call to wait for, or 0 if there is no token function.
    */
   askForNewer(after = this.calls): number {
     if (!this.canRenew || this.#promised > Math.max(after, this.settled)) return this.#promised
@@ -104,7 +112,10 @@ export class Tokens {
     return this.#promised
   }
 
-  /** True while a call is in progress. Fails a call that has exceeded its time limit. */
+  /**
+   * True while a call of the token function is in progress. A call that has exceeded its time limit is first recorded
+   * as failed.
+   */
   #isCalling(): boolean {
     const { network } = this
     if (this.#returnByMs !== undefined && network.isDue(this.#returnByMs))

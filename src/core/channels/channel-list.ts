@@ -4,7 +4,10 @@ import type { Channel } from './channel.js'
 import type { Channels } from './channels.js'
 import { isLeaseDatabase, isPatternName } from './names.js'
 
-/** The most channels that one request looks at. A node may have a million, and serves nobody else during the search. */
+/**
+ * The maximum number of channels that one request examines. A node may have a million channels, and the search blocks
+ * all other clients.
+ */
 const searchedMax = 10_000
 const listedMax = 100
 /** The message rate of a channel is averaged over this many milliseconds. */
@@ -21,7 +24,8 @@ const leastSpanMs = 100
 const rateOf = ({ ring, retention }: Channel, nowMs: number): number => {
   const since = nowMs - rateMs
   const oldestMs = ring.at(0)?.bornMs ?? since
-  // A full ring has evicted its older messages, and so may cover a shorter time than `rateMs`.
+  // If the channel is at its message limit, average over the time that its retained messages cover, which may be
+  // shorter than `rateMs`.
   const spanMs = ring.length >= retention.count && oldestMs > since ? nowMs - oldestMs : rateMs
   const rate = (ring.length - ring.search((entry) => entry.bornMs < since)) / (Math.max(leastSpanMs, spanMs) / 1000)
   return Math.round(rate * 10) / 10

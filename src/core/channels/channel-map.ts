@@ -10,20 +10,23 @@ import { PatternIndex } from './patterns.js'
 import { createRetentionLookup } from './retention.js'
 import { costs } from './usage.js'
 
-/** The units of work for linking a channel to a pattern, in addition to the one unit for comparing its name. */
+/**
+ * The cost of linking a channel to a pattern that matches it, in units of the per-step work budget. Comparing one name
+ * costs one unit.
+ */
 const linkWork = 4
 
 class DatabaseChannels {
   /** All channels of this database by name, including its patterns. */
   readonly channels = new Map<string, Channel>()
   /**
-   * The channels with messages or floors in sorted order, which new patterns search. The hidden database of leases
-   * needs no such index.
+   * A sorted index of the channels that have messages or eviction marks, in which a new pattern subscription searches
+   * for matches. It is undefined for the internal presence database, which has no pattern subscriptions.
    */
   readonly names: NameIndex<Channel> | undefined
   readonly patterns = new PatternIndex()
 
-  /** `name` must be a detached copy, because a substring of a request would keep that whole request in memory. */
+  /** `name` must be a copy made by `detachString`. A substring of a request would keep that whole request in memory. */
   constructor(readonly name: string) {
     this.names = isLeaseDatabase(name) ? undefined : new NameIndex()
   }
@@ -54,8 +57,8 @@ export abstract class ChannelMap {
   }
 
   findAll({ database, channels: names }: Pick<Poll, 'database' | 'channels'>): Channel[] {
-    // Most requests name one channel, and waiting polls keep this array. So give it its exact size, since V8 reserves
-    // 17 slots at the first push.
+    // Handle the common case of one channel with an array literal, because waiting polls keep the returned array.
+    // Pushing to an empty array would make V8 reserve 17 slots.
     const [first = ''] = names
     if (names.length === 1) {
       const only = this.find(database, first)
@@ -108,8 +111,8 @@ export abstract class ChannelMap {
   }
 
   /**
-   * Links a channel that has got its first message or floor to the patterns that match it. So its name is tested once,
-   * not for every message.
+   * Links a channel to the patterns that match it, when the channel gets its first message or eviction mark. Its name
+   * is thus matched once, instead of for every message.
    */
   protected index(channel: Channel): void {
     const database = this.#of(channel.database)

@@ -79,8 +79,8 @@ export class Ring {
 }
 
 /**
- * An eviction mark: the channel has evicted all messages of one origin up to `seq`. `first` is the lowest such message
- * that this node knows of, and `atMs` the time of the last eviction.
+ * An eviction mark: the channel has evicted all its messages from one origin node up to sequence number `seq`. `first`
+ * is the lowest evicted sequence number that this node knows of, and `atMs` is the time of the last eviction.
  */
 interface LocalFloor {
   first: number
@@ -105,7 +105,7 @@ export class Channel implements ChannelRef {
   dirty = false
   /**
    * True while the channel counts towards the node's limit on channels: from its first message until it has neither
-   * messages nor floors.
+   * messages nor eviction marks.
    */
   isCounted = false
   /**
@@ -116,8 +116,8 @@ export class Channel implements ChannelRef {
   /** True if this object was removed from the node. A new channel may have the same name by now. */
   gone = false
   /**
-   * The subscription patterns that match this channel while it has messages or floors. Patterns that were removed may
-   * still be listed.
+   * The subscription patterns that match this channel. The list is filled only while the channel has messages or
+   * eviction marks, and may still contain patterns that were removed.
    */
   patterns = noPatterns
   /** The user whose request created this channel, and who is charged its `heapBytes`. See `Usage`. */
@@ -139,8 +139,9 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * The floors that give older cursors a gap. A channel that keeps only its newest message has none while it holds one,
-   * but still records floors, because other nodes may have other retention rules.
+   * The eviction marks that subscribers are checked against to detect missed messages. A channel that keeps only its
+   * newest message reports none while it has a message. It still records them in `floors`, because other nodes may have
+   * different retention rules.
    */
   get losses(): ReadonlyMap<OriginLog, LocalFloor> {
     return this.retention.isState && this.ring.length > 0 ? noFloors : this.floors
@@ -188,8 +189,9 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * Merges the floors that are older than `atMs` into their origin's low-water mark, which applies to all channels.
-   * That frees memory and may report needless gaps, but never hides one.
+   * Removes this channel's eviction marks that are older than `atMs`, and raises each origin's `evictedUpTo` instead,
+   * which is one mark for all channels. This frees memory. It may cause false reports of missed messages, but never
+   * hides a real loss.
    */
   mergeFloors(atMs: number): void {
     for (const [origin, floor] of this.floors) {
@@ -207,12 +209,13 @@ export class Channel implements ChannelRef {
 }
 
 /**
- * A subscription pattern such as `orders.*`, represented as a channel without messages. It has subscribers and the
- * highest floors of the channels that it matches, so waiting, quotas and gaps use the same code as for names.
+ * A subscription pattern such as `orders.*`, represented as a channel without messages. It has its own subscribers, and
+ * takes over the eviction marks of the channels that it matches. So waiting, quotas and the detection of missed
+ * messages use the same code as for plain channels.
  */
 export class Pattern extends Channel {
   readonly glob: Glob
-  /** The channels with messages or floors that this pattern matches. */
+  /** The channels that this pattern matches, among those that have messages or eviction marks. */
   readonly channels = new Set<Channel>()
   /**
    * The name at which the search for matching channels continues in the next step. Undefined once the search is
@@ -227,8 +230,8 @@ export class Pattern extends Channel {
   }
 
   /**
-   * Raises the floors of this pattern to those of a channel that it matches, so that its subscribers receive that
-   * channel's gaps.
+   * Copies the eviction marks of a matching channel to this pattern, so that the pattern's subscribers learn when they
+   * have missed messages on that channel.
    */
   cover({ losses }: Channel): void {
     if (losses.size === 0) return
@@ -237,11 +240,11 @@ export class Pattern extends Channel {
 }
 
 /**
- * The channels of a message that was published on several. The message is stored once, and kept while any of their
- * rings holds it.
+ * The channels of a message that was published to several channels at once. The message is stored once, and kept as
+ * long as any of these channels retains it.
  */
 export class SharedChannels implements ChannelRef {
-  /** The channels whose rings have not evicted the message yet. */
+  /** The channels that have not evicted the message yet. */
   readonly channels: Set<Channel>
 
   constructor(
@@ -254,13 +257,13 @@ export class SharedChannels implements ChannelRef {
   }
 }
 
-/** Returns the channels whose rings currently hold this message. */
+/** Returns the channels that currently retain this message. */
 export const channelsOf = ({ channelRef }: Entry): readonly Channel[] =>
   channelRef instanceof SharedChannels ? [...channelRef.channels] : [channelRef as Channel]
 
 /**
- * An element of a circular linked list of polls with nearly the same timeout. Subscriptions extend this class, which
- * saves one object for each.
+ * A node of a circular linked list that groups polls with nearly the same timeout. Subscriptions extend this class
+ * instead of being wrapped in it, which saves one object per subscription.
  */
 export class TimeoutNode {
   next: TimeoutNode = this
@@ -273,7 +276,10 @@ export class TimeoutNode {
  * cursor, in `ahead`.
  */
 export class WaitingSubscription extends TimeoutNode {
-  /** A gap that this subscriber is owed, and that is reported together with its next message. */
+  /**
+   * Set if this subscriber has missed messages and has not been told yet. The gap is reported together with its next
+   * message.
+   */
   gap: GapReason | undefined
   /**
    * True while the subscriber is reading missed messages, or was deferred. It is offered no new messages until it has
@@ -288,8 +294,8 @@ export class WaitingSubscription extends TimeoutNode {
   /** A temporary mark that `groupAudiences` uses while it groups the subscribers of changed channels. */
   group: AudienceGroup | undefined
   /**
-   * This subscription's index in the `subscribers` of its only channel. With several channels, `#places` has one index
-   * for each.
+   * This subscription's index in its channel's `subscribers` array, if it has exactly one channel. With several
+   * channels, `#places` holds one index for each.
    */
   #place = 0
   #places: number[] | undefined
@@ -327,7 +333,7 @@ export class WaitingSubscription extends TimeoutNode {
     this.subscriber.subscription = undefined
   }
 
-  /** Records that this subscription has moved to another place among the subscribers of its `index`-th channel. */
+  /** Records that this subscription is now at position `place` in the `subscribers` array of its `index`-th channel. */
   moved(index: number, place: number): void {
     if (this.#places) this.#places[index] = place
     else this.#place = place
@@ -338,15 +344,18 @@ export class WaitingSubscription extends TimeoutNode {
   }
 }
 
-/** Subscribers whose changed channels are exactly `channels`. They can share one response. */
+/**
+ * A group of subscribers that follow exactly the same subset (`channels`) of the channels that have just changed. They
+ * can share one response.
+ */
 export interface Audience {
   readonly channels: readonly Channel[]
   readonly subscriptions: readonly WaitingSubscription[]
 }
 
 /**
- * The most changed channels that a group lists explicitly. Beyond that, the lists of all groups would take too much
- * memory.
+ * The maximum number of changed channels for which a group of subscribers stores a list. Longer lists are computed on
+ * demand, because storing them for every group would take too much memory.
  */
 const listedMax = 16
 
@@ -357,7 +366,7 @@ const listedMax = 16
 class AudienceGroup implements Audience {
   readonly subscriptions: WaitingSubscription[] = []
   size = 0
-  /** The group to which the subscribers of this group move if they also follow the channel that is being visited. */
+  /** Caches the result of `with`: the group to which this group's subscribers move if they also follow `channel`. */
   #next: { readonly channel: Channel; readonly group: AudienceGroup } | undefined
 
   constructor(
@@ -374,8 +383,8 @@ class AudienceGroup implements Audience {
   with(channel: Channel): AudienceGroup {
     if (this.#next?.channel !== channel) {
       const listed = this.listed && this.listed.length < listedMax ? [...this.listed, channel] : undefined
-      // A subscriber that is alone in its group keeps that group, which avoids one new object for each of its changed
-      // channels.
+      // If the subscriber is alone in this group, reuse the group. That avoids allocating a new group for each of its
+      // changed channels.
       if (this.size === 1) {
         this.listed = listed
         return this

@@ -16,8 +16,8 @@ import { isJoined, isLeaseDatabase, isPatternName, namesIn, plainName, splitPres
 import { costs, Usage } from './usage.js'
 
 /**
- * A channel's floors (its records of evicted messages) are kept for this many retention times. After that, the origin's
- * coarser `evictedUpTo` replaces them.
+ * A channel's eviction marks (floors) are kept for this many retention periods. After that, they are merged into
+ * `OriginLog.evictedUpTo`, a coarser mark that covers all channels.
  */
 const floorLives = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
@@ -30,17 +30,22 @@ const sweepCount = 4000
 const patternIdleMs = 60_000
 
 /**
- * Limits on the long-lived objects that one user may have at a node. `count` limits presence leases and pattern
- * subscriptions together, because the node keeps renewing each lease and tests new channels against patterns.
- * Overlapping patterns have a limit of their own. Presence states and leaves are counted too, but are refused only at
- * `withStates`, so that a member at the limit can still leave its rooms.
+ * Limits on the long-lived objects that one user may have at a node.
+ * - `count`: room memberships (leases) plus pattern subscriptions. Both cause ongoing work, because the node renews
+ *   each lease and tests new channels against each pattern.
+ * - `withStates`: a higher limit on the same total, for presence states and records of leaving. It lets a user who has
+ *   reached `count` still leave rooms.
+ * - `overlappingPatterns`: patterns whose prefixes can all match the same channel.
  */
 export const standingLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
 
 /** Anything that names a channel which must exist: a message to be published, or a room membership. */
 type ChannelUser = { readonly channel: string }
 
-/** Is called whenever a presence lease or a member list changes. `isKept` is false if the channel's message is gone. */
+/**
+ * Called whenever an internal presence channel changes, which holds either a user's lease on a room or a room's member
+ * list. `isKept` is false if the channel no longer has a message.
+ */
 export type PresenceListener = (channel: Channel, isKept: boolean) => void
 
 /**
@@ -60,7 +65,7 @@ export class Channels extends ChannelMap {
   #messageHeap = 0
   bytes = 0
   count = 0
-  /** The number of channels that have had messages, and so count towards the limit on channels. */
+  /** The number of channels that have messages or eviction marks. Only these count towards the limit on channels. */
   size = 0
 
   constructor(
@@ -75,9 +80,10 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Creates the channels that a request will leave behind: those of its messages, rooms, leases and patterns. They
-   * count towards the limits immediately, because thousands of requests may be waiting for their commit, and the payer
-   * is charged for as long as they exist. If there is no room, returns the refusal and creates nothing.
+   * Creates the channels that a request needs for its messages, rooms or patterns, and charges the account `payer` for
+   * as long as they exist. If a limit would be exceeded, returns a refusal and creates nothing. The channels are
+   * created before the request is committed, because thousands of uncommitted requests could otherwise overshoot the
+   * limits together.
    */
   reserve(
     database: string,
@@ -149,8 +155,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Finds or creates the channels of a subscriber. Idle channels are removed beforehand, so that none of the new ones
-   * can be removed by mistake.
+   * Finds or creates the channels of a subscriber. Idle channels are cleaned up first, because a cleanup afterwards
+   * could remove the new channels, which have no subscribers yet.
    */
   openAll({ database, channels }: Pick<Poll, 'database' | 'channels'>): Channel[] {
     this.#removeReleased(2 * channels.length)
@@ -158,8 +164,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Counts a channel towards the limit, from its first message until its floors have expired. A channel that only has
-   * subscribers is not counted.
+   * Starts counting a channel towards the limit on channels. A channel counts from its first message until its eviction
+   * marks have expired, but not if it only has subscribers.
    */
   #count(channel: Channel): void {
     if (channel.isCounted) return
@@ -182,8 +188,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Removes up to `count` idle channels. It is called with two for each channel that is opened, so that removal
-   * outpaces creation.
+   * Removes up to `count` idle channels. `openAll` removes two for each channel that it opens, so that removal outpaces
+   * creation.
    */
   #removeReleased(count: number): void {
     for (let i = 0; i < count; i++) {
@@ -194,7 +200,10 @@ export class Channels extends ChannelMap {
     }
   }
 
-  /** Stops counting a channel that has no messages or floors left, and deletes it if it has no subscribers either. */
+  /**
+   * Cleans up a channel that has no messages or eviction marks left: it stops counting towards the limit on channels,
+   * and is deleted if it has no subscribers either.
+   */
   #settle(channel: Channel): void {
     const hasContent = !(channel.isEmpty || channel instanceof Pattern)
     if (hasContent || this.#nowMs < channel.reservedUntilMs || channel.gone) return
@@ -246,13 +255,13 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Notes that a channel's messages or floors have changed, so that its subscribers, and those of matching patterns,
-   * are woken.
+   * Notes that a channel has gained or evicted messages, so that its subscribers, and those of matching patterns, are
+   * woken.
    */
   #changed(channel: Channel, hasLost: boolean): void {
     this.#touch(channel)
-    // Notify presence only when at most one message is left. With two, the older one is about to be replaced, and this
-    // method runs again.
+    // For a presence channel, notify the listener, unless the channel briefly holds two messages. In that case the
+    // older message is about to be evicted, which calls this method again.
     if (channel.retention.pinnedMs !== undefined && channel.ring.length < 2)
       this.onPresence?.(channel, channel.ring.length > 0)
     for (const pattern of channel.patterns) {
@@ -300,7 +309,8 @@ export class Channels extends ChannelMap {
 
   #insert(entry: Entry): void {
     const { channelRef } = entry
-    // Usually the channel was already resolved when the record arrived; otherwise open it now.
+    // Look up or create the record's channel, unless that was already done when the record arrived and the channel
+    // still exists.
     if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
     const channels = channelsOf(entry)
     for (const channel of channels) {
@@ -312,8 +322,8 @@ export class Channels extends ChannelMap {
     entry.isPinned = channels[0]?.retention.pinnedMs !== undefined
     entry.origin.keep(entry.seq)
     this.#charge(entry, 1)
-    // Evict a message that is already older than the retention time. It comes from a node that was cut off for long,
-    // and other nodes may have evicted it.
+    // Immediately evict a message that is already older than the retention time. Such a message comes from a node that
+    // was cut off for long, and other nodes may have evicted it already.
     if (this.#nowMs - entry.bornMs > this.options.retentionMs) this.#evict(entry)
     for (const channel of channels)
       while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
@@ -351,8 +361,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Evicts a message from all its channels. Errors are contained, because all nodes evict the same message together,
-   * and a bug here would stop the whole cluster.
+   * Evicts a message from all its channels. An exception is logged instead of thrown, because all nodes evict the same
+   * message at about the same time, so a bug here would crash the whole cluster.
    */
   #evict(entry: Entry): void {
     try {
@@ -369,8 +379,9 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Removes a message from one ring, and raises the channel's floor so that subscribers who missed it receive a gap. No
-   * gap is due for a message whose time to live is over, or for a state or lease that a newer one has replaced.
+   * Removes a message from one channel, and raises the channel's eviction mark, so that subscribers who missed the
+   * message get a gap event. The mark is not raised for a message with a time to live that has expired or has been
+   * replaced by a newer message.
    */
   #evictFrom(channel: Channel, entry: Entry): void {
     channel.ring.remove(entry)
@@ -392,13 +403,14 @@ export class Channels extends ChannelMap {
   #discard(entry: Entry): void {
     if (entry.isHolder) {
       entry.strip()
-      // Detach the record from its channel, or it would keep a removed channel in memory without being counted.
+      // Point the record at a placeholder channel. A reference to its real channel would keep that channel in memory
+      // after its removal, without the memory being accounted for.
       if (this.#nowhere.database !== entry.database) this.#nowhere = { database: entry.database, name: '\0' }
       entry.channelRef = this.#nowhere
     } else entry.origin.drop(entry.seq)
   }
 
-  /** Evicts old messages and releases old keys. */
+  /** Evicts the messages that are older than the retention time, and forgets expired idempotency keys. */
   expire(nowMs: number): void {
     this.#nowMs = nowMs
     this.claims.expire(nowMs)
@@ -407,7 +419,10 @@ export class Channels extends ChannelMap {
       for (let entry = origin.oldest(); entry && entry.bornMs <= bornMs; entry = origin.oldest()) this.#evict(entry)
   }
 
-  /** Applies a floor received from another node: the channel has lost this origin's messages up to that point. */
+  /**
+   * Applies an eviction mark received from another node, which says that a channel has evicted this origin's messages
+   * up to `floor.seq`.
+   */
   raise(origin: OriginLog, floor: Floor, nowMs: number): void {
     const channel = this.open(floor.database, floor.channel)
     channel.raise(origin, floor.seq, nowMs)
@@ -421,8 +436,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Checks the next few channels: removes expired messages, merges old floors into their origins, and removes idle
-   * channels.
+   * Cleans up the next few channels: removes their expired messages, merges their old eviction marks into the mark for
+   * all channels, and removes idle channels.
    */
   sweep(nowMs: number): void {
     this.#nowMs = nowMs
@@ -446,8 +461,9 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Removes old presence messages. An expired lease is kept for a while, because after a split it must still override
-   * an older lease from the other side.
+   * Evicts a channel's oldest messages while they have expired. A presence message is kept for `pinnedMs` regardless of
+   * its time to live, because after a network split it must still override an older presence message from the other
+   * side.
    */
   #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): void {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
@@ -471,10 +487,13 @@ export class Channels extends ChannelMap {
     return floors
   }
 
-  /** Removes the messages, keys and floors of an origin up to `seq`, because the cluster has agreed to forget them. */
+  /**
+   * Removes the messages, idempotency keys and eviction marks that belong to one node's log, up to `seq`, because the
+   * cluster has agreed to discard that log.
+   */
   forget(origin: OriginLog, seq = Number.POSITIVE_INFINITY): void {
     for (let entry = origin.oldest(); entry && entry.seq <= seq; entry = origin.oldest()) this.#evict(entry)
-    // Uncommitted records are in no ring, so drop them from the origin directly.
+    // Drop uncommitted records directly from the log, because no channel holds them yet.
     for (const unseen of origin.between(origin.committed, seq)) origin.drop(unseen.seq)
     this.claims.forget(origin, seq)
     for (const channel of this.all()) {
@@ -485,7 +504,7 @@ export class Channels extends ChannelMap {
   }
 }
 
-/** Returns the largest number of these prefixes that a single channel name can begin with. */
+/** Returns the maximum number of these prefixes that any one channel name could match at the same time. */
 const countOverlap = (prefixes: readonly string[]): number => {
   const chain: string[] = []
   let most = 0

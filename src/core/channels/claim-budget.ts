@@ -1,10 +1,11 @@
-// Limits the memory of idempotency keys, or of producers. A full budget never refuses a publish: it ends the least
-// recently used claims of the owner that holds most, so that one busy publisher cannot push out the keys of the others.
+// Limits the memory used for deduplication, with one budget for idempotency keys and one for producers. A full budget
+// never causes a publish to be refused. Instead, it forgets the least recently used entries of the user who has the
+// most, so that one busy publisher cannot push out the keys of the others.
 import type { Results } from '../results.js'
 
 /**
- * The record-store cells of the records that hold one idempotency key or producer id, by ascending sequence number. A
- * single record needs no array, which saves a fifth of a key's memory.
+ * The storage addresses (cells) of the records that are kept to remember one idempotency key or producer, in ascending
+ * order of sequence number. A single address is stored without an array, which saves a fifth of a key's memory.
  */
 export type Holders = number | number[]
 
@@ -20,15 +21,15 @@ export interface ClaimOwner {
   readonly store: { releaseAll(holders: Holders): void }
   /** The records that remember each idempotency key or producer of this subject, the least recently used first. */
   readonly claims: Map<string, Holders>
-  /** The number of records that this owner keeps for its claims. */
+  /** The number of records that are kept to remember this user's idempotency keys or producers. */
   size: number
 }
 
-/** The memory of an owner's own bookkeeping, in multiples of the memory of one idempotency key. */
+/** The memory overhead of one `ClaimOwner`, in multiples of the memory of one idempotency key. */
 export const ownerCost = 1.25
 /**
- * Eviction continues until this part of the budget is free, because finding the largest owners means visiting all of
- * them.
+ * Once the budget is exceeded, keys are evicted until this fraction of it is free. Evicting in bulk is cheaper, because
+ * each round has to sort all users by their usage.
  */
 const freedShare = 0.01
 /** While a budget stays full, the node logs that at most once in this many milliseconds. */
@@ -43,19 +44,22 @@ export class ClaimBudget {
 
   constructor(
     private readonly kind: 'keys' | 'producers',
-    /** The most records that all owners together may keep for their claims. */
+    /** The maximum number of records that may be kept to remember keys or producers, over all users. */
     private readonly max: number,
   ) {}
 
   /**
-   * The used part of the budget, in records. The first owner's overhead is not charged, so that a single publisher can
-   * use the whole limit.
+   * The used part of the budget, measured in records. The overhead of the first user is not counted, so that a single
+   * publisher can use the whole limit.
    */
   get used(): number {
     return this.holders + ownerCost * Math.max(0, this.owners.size - 1)
   }
 
-  /** Counts records that an owner now keeps for its claims, or releases if `count` is negative. */
+  /**
+   * Adds `count` to the number of records kept for this user's keys or producers. `count` is negative when records are
+   * released.
+   */
   add(owner: ClaimOwner, count: number): void {
     if (owner.size === 0) this.owners.set(owner.name, owner)
     owner.size += count
@@ -63,12 +67,13 @@ export class ClaimBudget {
     if (owner.size === 0) this.owners.delete(owner.name)
   }
 
-  /** If the budget is exceeded, forgets the least recently used claims of the largest owners. */
+  /** If the budget is exceeded, forgets the least recently used keys or producers of the users who have the most. */
   enforce(results: Pick<Results, 'nowMs' | 'report'>): void {
     if (this.used <= this.max) return
     const largestFirst = [...this.owners.values()].sort((a, b) => b.size - a.size)
     const [database, subject] = largestFirst[0]?.name.split('\0') ?? []
-    // Iterators are reused, because a new one would have to skip all the entries that were just deleted from its Map.
+    // Keep one Map iterator for each user throughout the loop. A new iterator would have to skip over all the entries
+    // that were just deleted.
     const queues: Iterator<Holders>[] = []
     const target = Math.ceil(this.max * (1 - freedShare))
     for (let level = largestFirst[0]?.size ?? 0, i = 0; level > 0 && this.used > target; i++) {

@@ -27,21 +27,24 @@ import type { ClaimBudget, ClaimOwner, Holders } from './claim-budget.js'
 const graceMs = 10_000
 
 /**
- * The most records that are kept to remember one producer's sequence numbers. Only a producer that skips numbers or
- * never settles them comes near it.
+ * The maximum number of records that are kept to remember which sequence numbers one producer has used. A producer
+ * comes near it only if it skips numbers, or never confirms that it has received its results.
  */
 export const holdersMax = 4096
 
 /** The result of finding a duplicate: the message that was stored first. */
 export interface Repeat {
   readonly id: string
-  /** Set if the publish must be refused: the two messages differ, or the id of the first one is forgotten. */
+  /**
+   * Set if the publish must be refused instead of answered as a duplicate: either its content differs from the
+   * original's, or the original's id is no longer known.
+   */
   readonly conflict?: Refusal | undefined
 }
 
 /**
- * The most records that are searched to find the message id of a producer's sequence number. More than one record
- * covers a number only after a network split.
+ * The maximum number of records that are examined to find the message id for a producer's sequence number. Normally the
+ * first record has the answer, and more are needed only after a network split.
  */
 const searchedMax = 16
 
@@ -52,14 +55,26 @@ interface ClaimsContext {
   readonly holdMs: number
 }
 
-/** The keys and producers of one store. */
+/**
+ * Detects duplicate publishes in one message store, by remembering idempotency keys and the sequence numbers of
+ * producers.
+ */
 export class Claims {
   readonly #context: ClaimsContext
-  /** For each origin, the sequence number up to which all holders have been released. */
+  /**
+   * For each node's log, the sequence number up to which the idempotency keys and producer entries of its records have
+   * been expired.
+   */
   readonly #expiredUpTo = new WeakMap<OriginLog, number>()
-  /** The numbered messages of a request share one claim object, so its owner is looked up once. */
+  /**
+   * Caches the last result of `#findOwner`. A producer's messages in one request share one `Claim` object, so the
+   * lookup runs once per request.
+   */
   #recent: { readonly claim: Claim; readonly owner: ClaimOwner } | undefined
-  /** The producer's claim that `hold` was last called with. A different object means that a new request begins. */
+  /**
+   * The producer `Claim` object from the last call of `hold`. All messages of a request share that object, so a
+   * different object means that a new request begins.
+   */
   #lastHeld: Claim | undefined
 
   constructor(context: ClaimsContext) {
@@ -80,8 +95,8 @@ export class Claims {
   }
 
   /**
-   * Returns the stored message of which a committed record is a duplicate. If there is none, the record now remembers
-   * its claim.
+   * Checks a record that is being committed. If it is a duplicate, returns the original message. Otherwise the record
+   * is kept to remember its idempotency key or producer number.
    */
   admit(entry: Entry, nowMs: number): Repeat | undefined {
     const { database, claim, number } = entry
@@ -94,8 +109,8 @@ export class Claims {
   }
 
   /**
-   * Describes the original of a duplicate, and checks that both have the same content. A key has a digest for that. A
-   * producer's message is compared with the original, if that is still kept.
+   * Returns the id of a duplicate's original, with a conflict if the two differ in content. With an idempotency key,
+   * their digests are compared. For a producer, the payloads are compared, if the original's payload is still stored.
    */
   #describe(holder: Entry, claim: Claim, message: NewMessage): Repeat {
     const { database, number = 0 } = message
@@ -110,8 +125,8 @@ export class Claims {
       const first = later.origin.at(later.seq - distance)
       return { id: idBefore(later, distance), conflict: first && differs(first, message) ? keyConflict : undefined }
     }
-    // The original is stored, but its exact id is no longer known. The id of a later message of the producer is still a
-    // valid cursor.
+    // The original was stored, but its exact id is no longer known. Answer with the id of a later message from the same
+    // producer, which is still a valid cursor.
     const settled = this.#entryOrNone(cells.at(-1))?.claim?.settled ?? 0
     return {
       id: formatId(holder),
@@ -120,8 +135,9 @@ export class Claims {
   }
 
   /**
-   * Makes a stored record the holder of its claim. If both sides of a network split accepted the claim, every node
-   * keeps the same holder: the one that knows more ids, or else the later one in the order.
+   * Makes a record the "holder" of its idempotency key or producer number: the record that is kept to detect later
+   * duplicates. If both sides of a network split accepted the same key or number, every node picks the same holder: the
+   * one from which more message ids can be computed, or else the later one.
    */
   hold(entry: Entry): void {
     const { database, claim, number } = entry
@@ -137,8 +153,9 @@ export class Claims {
     const rival = next?.number === number ? next : undefined
     const isAdjacent = previous !== undefined && previous.number + 1 >= entry.since
     entry.since = Math.min(entry.since, next?.since ?? number, isAdjacent ? previous.since : number)
-    // The number ranges from two sides of a split may overlap. Give every holder within the merged range that range's
-    // start, as `#cover` expects.
+    // Extend the range of the producer's earlier records back to the new record's `since`. After a network split, the
+    // ranges of stored sequence numbers from the two sides may overlap, and `#cover` expects all records in a merged
+    // range to have the same start.
     for (let i = rival ? index : index - 1; i >= 0 && this.#entry(cells[i] ?? 0).since > entry.since; i--)
       this.#entry(cells[i] ?? 0).since = entry.since
     if (rival && (rival.run === entry.run ? !precedes(rival, entry) : rival.run > entry.run)) {
@@ -147,8 +164,8 @@ export class Claims {
     }
     entry.isHolder = true
     cells.splice(index, rival ? 1 : 0, entry.cell)
-    // There may be a million keys. To save memory, the stored claim leaves out `keyCheckedUpTo` and shares the owner's
-    // subject string.
+    // For an idempotency key, store a slimmer object that omits `keyCheckedUpTo` and shares the user's subject string.
+    // This matters because there may be a million keys.
     if (claim.digest !== undefined)
       entry.claim = { subject: owner.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
     const settled = isNewRequest && claim.settled ? this.#takeSettled(cells, claim.settled) : []
@@ -161,8 +178,9 @@ export class Claims {
   }
 
   /**
-   * The fast path within a request: the record replaces its predecessor as the producer's newest holder. Returns false
-   * if it does not directly follow that one.
+   * A fast path for consecutive messages of one producer: the new record replaces the previous one as the record that
+   * remembers the producer's sequence numbers. Returns false if the new record does not directly follow the previous
+   * one.
    */
   #extend(entry: Entry, claim: Claim): boolean {
     const { claims } = this.#findOwner(entry.database, claim)
@@ -179,9 +197,9 @@ export class Claims {
   }
 
   /**
-   * Releases the records of sequence numbers that the producer has declared settled and will not retry, as in RIFL (Lee
-   * et al., SOSP 2015). A later record still covers those numbers, so an old attempt that wakes up in a paused node is
-   * refused instead of stored.
+   * Removes from `cells`, and returns, the records for sequence numbers below `settled`, which the producer has
+   * promised not to retry (as in RIFL, Lee et al., SOSP 2015). A record is removed only if a later record's range
+   * includes its number. So a delayed old attempt is still recognized, and is not stored again.
    */
   #takeSettled(cells: number[], settled: number): number[] {
     const taken: number[] = []
@@ -197,8 +215,8 @@ export class Claims {
   }
 
   /**
-   * Releases the holders whose claims have expired. Within one origin, records expire in the order of their sequence
-   * numbers.
+   * Forgets the idempotency keys and producer entries that have expired. Within one node's log, they expire in the
+   * order of the records' sequence numbers.
    */
   expire(nowMs: number): void {
     const { orderedLog, budgets } = this.#context
@@ -208,7 +226,10 @@ export class Claims {
       else this.#expiredUpTo.set(origin, origin.committed)
   }
 
-  /** Releases all holders of an origin up to sequence number `seq`, because the origin is being forgotten. */
+  /**
+   * Forgets the idempotency keys and producer entries of this log's records up to sequence number `seq`, because the
+   * log is being discarded.
+   */
   forget(origin: OriginLog, seq: number): void {
     this.#releaseWhile(origin, (entry) => entry.seq <= seq)
   }
@@ -236,7 +257,10 @@ export class Claims {
     for (const cell of listCells(holders).toReversed()) this.release(this.#entry(cell))
   }
 
-  /** Returns the claims of this subject. A new, empty owner enters its budget only when it gets its first holder. */
+  /**
+   * Returns the `ClaimOwner` that holds this user's keys or producers, or a new empty one. A new owner is registered in
+   * the budget only when its first record is added.
+   */
   #findOwner(database: string, claim: Claim): ClaimOwner {
     if (this.#recent?.claim === claim && this.#recent.owner.size > 0) return this.#recent.owner
     const { subject, digest } = claim
@@ -248,8 +272,8 @@ export class Claims {
   }
 
   /**
-   * Returns the holder that vouches for this sequence number of a producer. For an idempotency key, the number is
-   * always 0.
+   * Returns the record which proves that this producer's message with sequence number `number` is stored, or undefined
+   * if there is none. For an idempotency key, `number` is always 0.
    */
   #cover(database: string, claim: Claim, number: number): Entry | undefined {
     const cells = listCells(this.#findOwner(database, claim).claims.get(claim.key))
@@ -257,7 +281,7 @@ export class Claims {
     return holder && holder.since <= number ? holder : undefined
   }
 
-  /** Returns the index of the first holder in `cells` whose sequence number is at least `number`. */
+  /** Returns the index of the first record in `cells` whose producer sequence number is at least `number`. */
   #search(cells: readonly number[], number: number): number {
     let low = 0
     let high = cells.length
@@ -278,8 +302,8 @@ export class Claims {
   }
 
   /**
-   * True if a holder's claim has expired. This uses the monotonic clock, so a wall clock that is wrong or jumps never
-   * ends a claim early.
+   * True if this record's idempotency key or producer entry has expired. The check uses the monotonic clock, so a wrong
+   * or jumping wall clock cannot expire a key early.
    */
   #isOver({ bornMs, claim }: Entry, nowMs: number): boolean {
     return nowMs - bornMs > (claim?.holdMs ?? this.#context.holdMs)
@@ -289,7 +313,7 @@ export class Claims {
 const listCells = (holders: Holders | undefined): number[] =>
   typeof holders === 'number' ? [holders] : (holders ?? [])
 
-/** Stops keeping a record for the sake of its idempotency key. It is freed unless a channel's ring still holds it. */
+/** Stops keeping a record for duplicate detection. The record is freed, unless a channel still retains its message. */
 const letGo = (entry: Entry): void => {
   entry.isHolder = false
   entry.claim = undefined

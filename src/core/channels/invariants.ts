@@ -7,13 +7,16 @@ import type { OriginLog } from '../log/record-store.js'
 import { type Channel, channelsOf } from './channel.js'
 import type { Channels } from './channels.js'
 
-/** Checks that the log's vector of committed numbers agrees with its origins (invariant I1). */
+/** Checks that the array `orderedLog.committed` matches the `committed` field of each origin's log (invariant I1). */
 export const auditCommitted = (orderedLog: OrderedLog): string[] =>
   orderedLog.origins.some(({ committed, slot }) => orderedLog.committed[slot] !== committed)
     ? ['I1: the committed vector is off']
     : []
 
-/** Checks that every payload and every cell belongs to a record. Any other would be a memory leak. */
+/**
+ * Checks that all allocated payload bytes and record slots belong to some record in a log. Anything else is a memory
+ * leak.
+ */
 export const auditMemory = (orderedLog: OrderedLog): string[] => {
   const { records, origins } = orderedLog
   let bytes = 0
@@ -68,8 +71,8 @@ const auditChannel = ({ ring, floors, name }: Channel): string[] => {
 }
 
 /**
- * Checks that the log of every origin is in order, and is committed and evicted no further than it is held (invariants
- * I1, I3 and I7).
+ * Checks each node's log: its records must be in order, nothing may be committed that was not received, and nothing may
+ * be evicted that was not committed (invariants I1, I3 and I7).
  */
 export const auditOrigins = (orderedLog: OrderedLog): string[] => orderedLog.origins.flatMap(auditOrigin)
 

@@ -39,7 +39,10 @@ export const leaseDatabaseOf = (database: string): string => `${database}\u0001`
 
 export const isLeaseDatabase = (database: string): boolean => database.endsWith('\u0001')
 
-/** Returns the name of a database for the status and the log, in which that of a lease database would be unreadable. */
+/**
+ * Returns a database's name as it is shown in the status and in log output. The name of an internal presence database
+ * contains a control character, which is replaced by " (presence)".
+ */
 export const describeDatabase = (database: string): string =>
   isLeaseDatabase(database) ? `${publicDatabaseOf(database)} (presence)` : database
 
@@ -48,15 +51,17 @@ export const publicDatabaseOf = (database: string): string =>
   isLeaseDatabase(database) ? database.slice(0, -1) : database
 
 /**
- * The kinds of channels in the hidden lease database. A session has a `lease`, and after leaving a tombstone, `left`. A
- * member has the latest `update` of its state, and a `copy` of that update, which is rewritten to keep it from
- * expiring.
+ * The kinds of channels in the internal presence database:
+ * - `lease`: says that a user's session is in a room.
+ * - `left`: says that the session has left the room.
+ * - `update`: the latest presence state that the user has published.
+ * - `copy`: a copy of that state, which is republished so that the state does not expire.
  */
 export type PresenceKind = 'lease' | 'left' | 'update' | 'copy'
 
 /**
- * The parts of a channel's name in the lease database. The session is empty for a member's state, and if the client
- * gave none.
+ * The parts of a channel name in the internal presence database. `session` is empty in the channels for a user's state,
+ * and for clients that gave no session.
  */
 export type PresenceName = readonly [room: string, member: string, session: string, kind: PresenceKind]
 
@@ -68,8 +73,8 @@ export const leaseName = ({ channel, id, session = '' }: Membership): string =>
   joinPresenceName(channel, id, session, 'lease')
 
 /**
- * Given the name of one channel in the lease database, returns that of the channel of another kind for the same member
- * and session.
+ * Takes a channel name in the internal presence database, and returns the name with the same room, user and session but
+ * a different `kind`.
  */
 export const siblingName = (name: string, kind: PresenceKind): string =>
   name.slice(0, name.lastIndexOf('\0') + 1) + kind

@@ -3,7 +3,10 @@ import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
 import { isLeaseDatabase, isPresenceName } from './names.js'
 
-/** The retention rule of one channel: how many messages it keeps, and whether old ones may vanish without a gap. */
+/**
+ * The retention rule of one channel: how many messages it keeps, and whether subscribers are told when they have missed
+ * older ones.
+ */
 export interface Retention {
   readonly count: number
   /** True if the newest message replaces all earlier ones. A replaced message is skipped, and no gap is reported. */
@@ -27,8 +30,9 @@ export const parseRetentionRule = (text: string): (Retention & { readonly glob: 
 export const createRetentionLookup = (options: CoreOptions): ((database: string, name: string) => Retention) => {
   const rules = options.channelRetention.flatMap((text) => parseRetentionRule(text) ?? [])
   const usual = { count: options.retentionCount, isState: false }
-  // Keep the record of a leave for two presence timeouts. A proxy may hold the member's connection open that long, and
-  // its lease must not be renewed.
+  // Keep presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough. A
+  // proxy may keep the user's old connection open for that long, and the node must not renew the membership for that
+  // connection.
   const lease = { count: 1, isState: true, pinnedMs: 2 * options.presenceTimeoutMs }
   const list = { count: 1, isState: true, pinnedMs: options.retentionMs }
   return (database, name) => {

@@ -9,9 +9,10 @@ import type { Subscriber } from '../step.js'
 import { ClaimBudget } from './claim-budget.js'
 
 /**
- * The heap memory of each kind of object in bytes, as measured by `bench/compare/memory.ts`, without the text of names
- * and keys. A subscriber includes its connection, and a channel has a margin for floors. `message` and `attributes` are
- * estimates. `nameCharacter` applies to messages on several channels.
+ * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. The values were
+ * measured with `bench/compare/memory.ts`, except `message` and `attributes`, which are estimates. `subscriber`
+ * includes the connection, and `channel` includes a margin for eviction marks. `nameCharacter` is charged per character
+ * of the channel names of a message that is on several channels.
  */
 export const costs = {
   channel: 900,
@@ -33,29 +34,32 @@ export const costs = {
 const messageShare = 0.25
 
 /**
- * The budgets for idempotency keys and for producers, as fractions of `memoryBytes` but in addition to it. Half of
- * their memory lies outside the heap.
+ * The memory budgets for idempotency keys and for producers, as fractions of `memoryBytes`. They come on top of
+ * `memoryBytes`, not out of it. Half of this memory lies outside the heap.
  */
 const claimShares = { keys: 0.25, producers: 0.1 }
 
 /**
- * The last third of each limit is reserved for payers that use at most 0.5 % of it. Unlike a fixed share for each
- * subject, this also protects small users if one subject fills the memory through many nodes and workers.
+ * The last third of each limit is reserved for users who use at most 0.5% of that limit. Unlike a fixed quota per user,
+ * this protects light users even if one user fills the memory through many nodes and workers.
  */
 export const reserve = { share: 1 / 3, smallShare: 0.005, smallBytesMax: 2 ** 21, smallChannelsMin: 16 }
 
 /**
- * The maximum number of channel subscriptions of one payer. It bounds the work of a publish, which visits the affected
- * subscriptions in one step.
+ * The maximum number of channel subscriptions of one user. It bounds the work for a publish, which visits all affected
+ * subscriptions without yielding.
  */
 export const subscriptionsPerPayer = 250_000
 
-/** The memory, subscribers and subscriptions that the node holds on behalf of one payer. */
+/** The memory, subscribers and subscriptions that the node holds on behalf of one user (the payer). */
 interface PayerAccount {
   bytes: number
   subscribers: number
   subscriptions: number
-  /** The payer's leases and patterns. They cause work for as long as they exist, so their number is limited, too. */
+  /**
+   * The user's presence leases and pattern subscriptions. They cause ongoing work for as long as they exist, so their
+   * number is limited too.
+   */
   standing?: Set<ChannelRef>
 }
 
@@ -68,8 +72,8 @@ interface Counted {
 }
 
 /**
- * A limit that several tenants share. Each may use a part of what the others leave. So there is always some room for
- * the next tenant, and a tenant alone has nearly all of the limit.
+ * A limit that several tenants share. Each tenant may use the fraction `share` of what the other tenants have not
+ * taken. So some room always remains for the next tenant, while a single tenant can use nearly the whole limit.
  */
 export class SharedLimit {
   used = 0
@@ -97,7 +101,10 @@ export class SharedLimit {
     return shareRoom(Math.min(this.max - this.used, outerRoom), this.usedBy(tenant), this.share)
   }
 
-  /** True if taking `count` more would eat into the reserve, either of the whole limit or of this tenant's share. */
+  /**
+   * True if using `count` more would reach into the part that is reserved for light users: the last third of either the
+   * whole limit or this tenant's share.
+   */
   isScarce(tenant: string, count: number): boolean {
     const room = this.roomFor(tenant)
     const isScarceForAll = this.max - this.used - count < this.max * reserve.share
@@ -121,10 +128,7 @@ export class SharedLimit {
 /** A limit on two levels: databases share the whole, and the subjects of each database share that database's part. */
 export class Quota {
   readonly byDatabase: SharedLimit
-  /**
-   * The usage of each subject, kept separately for each database, because equal subjects in different databases are
-   * different users.
-   */
+  /** The usage of each token subject, by database. The same subject name in two databases means two different users. */
   readonly #bySubject = new Map<string, SharedLimit>()
   readonly #subjectShare: number
 
@@ -165,7 +169,7 @@ export class Usage {
   readonly memory: SharedLimit
   /** The size of the kept messages of all stores. */
   messageBytes = 0
-  /** Heap of kept messages, in bytes, and its limit. */
+  /** The heap memory of all retained messages, in bytes. Its limit is `messageHeapMax`. */
   messageHeap = 0
   readonly messageHeapMax: number
   readonly #subscribers: SharedLimit
@@ -187,8 +191,8 @@ export class Usage {
   }
 
   /**
-   * Returns a refusal if the payer may not make the node hold `bytes` more, including `newChannels` new channels.
-   * Returns undefined if there is room.
+   * Checks whether the node may allocate `bytes` more memory and `newChannels` more channels for the account `payer`.
+   * Returns a refusal, or undefined if there is room.
    */
   checkMemory(database: string, payer: string | undefined, bytes: number, newChannels = 0): Refusal | undefined {
     const { memory, channels } = this
@@ -251,8 +255,8 @@ export class Usage {
 }
 
 /**
- * Returns the heap memory of a subscriber, without its subscriptions. A cursor that is ahead of this node is stored,
- * and so adds to the cost.
+ * Returns the heap memory of a subscriber, excluding its channel subscriptions. If the subscriber's cursor is ahead of
+ * this node's log, the cursor has to be kept in memory, and its size is included.
  */
 const bytesOf = ({ subscriber, ahead }: Counted): number =>
   costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)

@@ -34,7 +34,10 @@ import type { Quorum } from './quorum.js'
 import type { Staging } from './state-transfer.js'
 import { Tombstones } from './tombstones.js'
 
-/** The time that a slow node may need to learn of a new node, in addition to the time for noticing a silent one. */
+/**
+ * How long a slow node may take to learn that a new node has joined. It is added to the time needed to detect a failed
+ * node.
+ */
 const newsMs = 2000
 
 /**
@@ -88,7 +91,7 @@ export abstract class ClusterLog {
 
   /** The refusal that polls and publishes get while this node is still copying messages. */
   abstract readonly notCaughtUp: Refusal
-  /** When the current view began, by the earliest clock of all nodes. */
+  /** When the current view (cluster membership) began, measured by whichever node's clock is furthest behind. */
   abstract readonly viewSinceMs: number
   /** The latest time that the clock of any known node shows. */
   abstract readonly latestMs: number
@@ -99,14 +102,15 @@ export abstract class ClusterLog {
   protected abstract readonly reportedObservers: readonly ObserverState[]
   /** The latest time, by the monotonic clock, at which this node is sure to have known all members of the cluster. */
   abstract readonly currentMs: number
-  /** How far this node lags behind the members. This and `rank` are reported to observers in `Pong`. */
+  /** How many milliseconds this node lags behind the members. It is reported to observers in `Pong`. */
   abstract readonly behindMs: number
+  /** How suitable this node is for an observer to follow; higher is better. It is reported to observers in `Pong`. */
   abstract readonly rank: number
   /** Returns the latest sign of life of a member, which this node passes on to its observers. */
   abstract pulse(): Pulse
   /** Returns how many milliseconds ago some node accepted this message, by the cluster's clock. */
   abstract ageMs(entry: Entry): number
-  /** Takes a publish that an observer has forwarded on behalf of its client. */
+  /** Handles a publish that an observer has forwarded on behalf of its client. */
   abstract forwarded(from: NodeId, forward: Forward): void
 
   /** Why this node refuses requests, or undefined if it serves them. */
@@ -174,7 +178,7 @@ export abstract class ClusterLog {
     this.store.subscribers.refreshCursors(subscribers)
   }
 
-  /** Tells the observers to look for another source, because this node is stopping. Nothing else waits on the log. */
+  /** Called when this node begins to stop. Tells the observers that follow it to choose another node. */
   drain(): void {
     this.followers.restart()
   }
@@ -189,8 +193,8 @@ export abstract class ClusterLog {
   }
 
   /**
-   * All observers of the cluster. An observer that has just changed its source is reported twice, and the newer report
-   * wins.
+   * All observers of the cluster. An observer that has just switched to following another node may be reported by both
+   * nodes, and is listed only once.
    */
   get allObservers(): readonly ObserverState[] {
     return [...new Map([...this.reportedObservers, ...this.otherObservers].map((each) => [each.id, each])).values()]

@@ -9,7 +9,8 @@ import { type CoreOptions, shownMs } from '../options.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
 
 /**
- * What this node knows about one incarnation of another node. A restart creates a new incarnation with the same name.
+ * What this node knows about one run (incarnation) of another node. A restart creates a new incarnation, with the same
+ * name and a new id.
  */
 export class PeerState {
   linked = false
@@ -21,29 +22,38 @@ export class PeerState {
    * The last time at which the peer was ready but outside this node's view, and so may have served clients separately.
    */
   otherViewMs = Number.NEGATIVE_INFINITY
-  /** True if a neighbour still hears the peer. Refused connections then do not prove that its process has ended. */
+  /**
+   * True if another node still receives messages from the peer. In that case, the peer's process is running even if it
+   * refuses our connections.
+   */
   heardByOthers = false
   /** The last time at which the direct link had been silent for half of the suspect timeout. */
   quietMs = Number.NEGATIVE_INFINITY
   /**
-   * When the peer last sent a message through a neighbour although its direct messages arrive here. That means that the
-   * link is broken in the other direction.
+   * When the peer last relayed a message to this node through a third node, although its direct messages do arrive.
+   * Such a detour means that our direct messages are not reaching the peer.
    */
   detouredMs = Number.NEGATIVE_INFINITY
   /** The neighbour that currently relays messages to this peer, or undefined if they go over the direct link. */
   neighbour: NodeId | undefined
   /**
-   * True if a newer incarnation has this node's name. This incarnation then counts as dead, whatever gossip says about
-   * it.
+   * True if another process has taken over this peer's name, usually after a restart. The peer then counts as dead,
+   * whatever gossip says about it.
    */
   superseded = false
   /** True if an operator has removed the peer with `carillon remove`. A newer heartbeat from the peer undoes that. */
   isRemoved = false
-  /** The state that was last written to the log and told to the dialer, so that each change is reported only once. */
+  /**
+   * The peer's status as it was last logged and passed to the code that dials peers, so that each change is reported
+   * only once.
+   */
   reported: 'alive' | 'lost' | 'forgotten' = 'alive'
   /** True until `learn` has returned this peer as newly discovered. */
   isNew = true
-  /** The peer has stalled or ignored a proposal, and is left out of every view until this time. */
+  /**
+   * The peer is left out of every proposed view until this time, because it stopped acknowledging records or ignored a
+   * proposal.
+   */
   excludedUntilMs = 0
   excludedMs = 0
   /** The peer has rejected a proposal of this node, and is not asked again until this time. */
@@ -94,8 +104,8 @@ export class PeerState {
   }
 
   /**
-   * Called when the peer has installed a view with this node. Ends its exclusion, or the next view would leave it out
-   * again.
+   * Called when the peer and this node have installed a view together. Lifts the peer's temporary exclusion, which
+   * would otherwise make the next view drop the peer again.
    */
   settled(): void {
     this.busyMs = 0
@@ -114,7 +124,7 @@ export class PeerState {
   }
 }
 
-/** Gossip stops passing on the state of a node that has been silent for this many suspect timeouts. */
+/** Gossip stops passing on the state of a node that has been silent for this many times `suspectMs`. */
 const gossipLives = 3
 /**
  * When the table of peers is full, a peer without a link that has been silent for this long makes room for a new one.
@@ -150,7 +160,9 @@ export class FailureDetector {
     return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
   }
 
-  /** True if this incarnation will not return: it has left, was removed, or has been silent for `--gone-timeout`. */
+  /**
+   * True if the node with this id will not return: it has left, was removed, or has been silent for `--gone-timeout`.
+   */
   isGone(id: NodeId, nowMs: number): boolean {
     const peer = this.#peers.get(id)
     if (!peer) return this.#removedUnknown.has(id)
@@ -230,7 +242,8 @@ export class FailureDetector {
    */
   resetTimers(nowMs: number): void {
     for (const peer of this.#peers.values()) {
-      // A peer that had already failed before the pause must not look alive again.
+      // Restart the timeout only for peers that were alive before the pause. A peer that had already failed must not
+      // look alive again.
       if (peer.reported === 'alive' && !peer.state.leaving) peer.aliveMs = nowMs
       if (peer.linked) peer.heardMs = nowMs
     }
@@ -258,8 +271,8 @@ export class FailureDetector {
   }
 
   /**
-   * Several incarnations may share a name. This picks the one that counts, and marks the others as superseded. It
-   * prefers a live incarnation, then a ready one, then the newest.
+   * Resolves name conflicts, which arise because a restarted node keeps its name and gets a new id. For each name, one
+   * peer is chosen (a live one first, then a ready one, then the newest), and the others are marked as superseded.
    */
   #judgeNames(nowMs: number) {
     const holders = new Map<string, PeerState>()
@@ -270,8 +283,8 @@ export class FailureDetector {
     const fresh: PeerState[] = []
     const replaced: PeerState[] = []
     for (const peer of this.#peers.values()) {
-      // An incarnation with this node's own name is never a peer: either it is a former self, or one of the two nodes
-      // must stop.
+      // A peer is superseded if another peer has won its name, or if it has this node's own name. In the latter case it
+      // is either an earlier run of this node, or a duplicate, and then one of the two will stop.
       const superseded = peer.state.name === this.options.name || holders.get(peer.state.name) !== peer
       if (superseded && !peer.superseded && !peer.isNew) replaced.push(peer)
       else if (!superseded && (peer.superseded || peer.isNew)) fresh.push(peer)
@@ -282,14 +295,15 @@ export class FailureDetector {
   }
 
   /**
-   * True if `a` rather than `b` should hold their common name. Liveness comes before age, because ids follow the wall
-   * clock: after that clock was set back, a restarted node looks older than its former incarnation.
+   * True if peer `a` wins over peer `b`, which has the same name. A live peer wins even over one that seems newer,
+   * because age is read from the id's wall-clock time: if the clock was set back, a restarted node looks older than its
+   * previous run.
    */
   #outranks(a: PeerState, b: PeerState, nowMs: number): boolean {
     const [aLives, bLives] = [a, b].map((peer) => this.showsLife(peer, nowMs))
     if (aLives !== bLives) return aLives === true
-    // Between two dead incarnations, readiness says nothing, since a crashed one still claims to be ready. The current
-    // holder keeps the name.
+    // If both peers are dead, the one that has the name now keeps it. Their `ready` flags mean nothing, since a crashed
+    // node's last state still says ready.
     if (!aLives && a.superseded !== b.superseded) return b.superseded
     return aLives && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
   }
@@ -352,9 +366,9 @@ export class FailureDetector {
   }
 
   /**
-   * Returns the neighbour through which messages to this peer should go, or undefined if the direct link works. The
-   * route changes before the peer becomes suspect. Otherwise one broken link would look like a failed member, and split
-   * the cluster.
+   * Returns the node through which messages to this peer should be relayed, or undefined to send them directly.
+   * Relaying starts after half of the suspect timeout, before the peer counts as failed. Otherwise one broken link
+   * would look like a failed member, and split the cluster.
    */
   neighbourFor(peer: PeerState, nowMs: number): PeerState | undefined {
     if (!this.direct(peer, nowMs)) return this.via(peer, nowMs)
@@ -366,15 +380,15 @@ export class FailureDetector {
   }
 
   /**
-   * Records whether a message from the peer came directly or through a neighbour. A detour shows that the peer does not
-   * hear this node on the direct link.
+   * Records whether a message from the peer arrived directly, or was relayed by another node. A relayed message shows
+   * that the peer does not receive what this node sends on the direct link.
    */
   noteRoute(id: NodeId, direct: boolean, nowMs: number): void {
     const peer = this.#peers.get(id)
     if (!peer) return
     if (direct) peer.detouredMs = Number.NEGATIVE_INFINITY
-    // If this node has recently used a detour itself, the peer's detour is only the reply to that, and says nothing
-    // about the link.
+    // Record the detour, unless this node has recently found the direct link silent and relayed its own messages. The
+    // peer would then be relaying only in response to that, which says nothing about the link.
     else if (nowMs - peer.quietMs > 2 * this.options.suspectMs && !this.#isQuiet(peer, nowMs)) peer.detouredMs = nowMs
   }
 
@@ -402,8 +416,9 @@ export class FailureDetector {
   }
 
   /**
-   * True if a node outside this view may still be running. It could return with old records, and its clients could
-   * continue here. A silent node may merely be cut off, so it counts until `--gone-timeout` has passed.
+   * True if a node outside this view may still be running. Such a node could return with old records, and its clients
+   * could bring their cursors to this node. A silent node may merely be cut off, so it counts as running until
+   * `--gone-timeout` has passed.
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {
     for (const { superseded, refused, id } of this.#peers.values())
@@ -418,8 +433,8 @@ export class FailureDetector {
   }
 
   /**
-   * True if some live node does not hear another live node. Gossip may then be their only sign of each other's life, so
-   * it must be sent more often.
+   * True if some live node receives nothing directly from another live node. Those two can then learn that the other is
+   * alive only through gossip, so heartbeats must pass on the states of all nodes more often.
    */
   hasBrokenLinks(nowMs: number): boolean {
     const living = this.living(nowMs)

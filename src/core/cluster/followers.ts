@@ -1,8 +1,9 @@
-// The source's side of following: sends this node's commits to the observers that follow it, and takes their publishes.
+// Serves the observers that follow this node: sends them this node's commits, and accepts the publishes that they
+// forward.
 //
 // Both members and observers have a `Followers`, which the message store calls for each commit. An observer first gets
-// the committed records that it lacks, and then every later commit in order, so it never shows a message that could
-// still be lost with its node.
+// the committed records that it lacks, and then every later commit in order. So it never delivers a message that a node
+// failure could still undo.
 import type { CommitListener } from '../delivery/message-store.js'
 import type { Refusal } from '../errors.js'
 import type { NodeId } from '../log/node-id.js'
@@ -55,8 +56,9 @@ export class Followers implements CommitListener {
    */
   readonly #incomplete = new Map<NodeId, Forward>()
   readonly #followers = new Set<NodeId>()
-  /** The records that were committed since the last frame. `#before` is the position of the log before them. */
+  /** The records that were committed since the last frame was sent to the followers. */
   #runs: { origin: NodeId; first: number; records: Record[] }[] = []
+  /** How far each node's log was committed before the first record in `#runs`. */
   #before: readonly LogEnd[] = []
   #bytes = 0
   #sentMs = Number.NEGATIVE_INFINITY
@@ -66,8 +68,8 @@ export class Followers implements CommitListener {
   }
 
   /**
-   * All observers that follow this node, directly or through others. If they form a circle, this node itself is left
-   * out.
+   * All observers that follow this node, directly or through other observers. This node itself is never listed, even if
+   * observers follow each other in a cycle.
    */
   get known(): readonly ObserverState[] {
     const byId = new Map([...this.#announced.values()].flat().map((observer) => [observer.id, observer]))
@@ -124,8 +126,8 @@ export class Followers implements CommitListener {
   }
 
   /**
-   * Sends an observer the records that it lacks. If they all fit into one response, the observer becomes a follower in
-   * the same step, so that no commit can fall between the two.
+   * Sends an observer the records that it lacks. If they all fit into one response, the observer is also registered as
+   * a follower right away, so that it cannot miss a commit in between.
    */
   #follow(from: NodeId, { have, number }: Follow): void {
     const { orderedLog, results } = this.#log
@@ -147,7 +149,8 @@ export class Followers implements CommitListener {
       emit({ type: 'send', to: [from], message: isComplete ? { ...message, last: false } : message })
     if (!isComplete) return
     emit({ type: 'send', to: [from], message: this.#state(number) })
-    // Commits are not collected while there are no followers, so anything that is left in the buffer is outdated.
+    // If this is the first follower, clear the buffer of unsent commits. Anything in it is left over from earlier
+    // followers, and is out of date.
     if (this.#followers.size === 0) this.#clear()
     this.#followers.add(from)
   }
@@ -224,8 +227,8 @@ export class Followers implements CommitListener {
   }
 
   /**
-   * Makes all followers synchronize again, because the log has changed by something other than a commit, or because
-   * this node is stopping.
+   * Tells all followers to resynchronize, and stops sending to them. Called when the log has changed other than by a
+   * commit, and when this node is stopping.
    */
   restart(): void {
     if (this.#runs.length > 0) this.#send(this.#log.now.ms)

@@ -9,16 +9,19 @@ import type { NamedNode, Roster, ViewId } from '../peer-messages.js'
 
 /** A node that would be a member of the proposed view. */
 export interface Voter extends NamedNode {
-  /** The view that it installed last. The ballot is 0 if it has never installed one. */
+  /** The view that this node installed last. Its ballot is 0 if the node has never installed a view. */
   readonly view: ViewId
   readonly roster: Roster
 }
 
 export interface QuorumRules {
   readonly minMembers: number
-  /** True if every member of the proposer's view is a voter or has said goodbye, so that no later view can exist. */
+  /**
+   * True if every member of the proposer's current view is either in the proposed view or has announced that it is
+   * leaving. No newer view can then exist elsewhere.
+   */
   readonly isHandedOver: boolean
-  /** True if this incarnation has left, was removed, or has been silent for `--gone-timeout`. */
+  /** True if the node with this id has left, was removed, or has been silent for `--gone-timeout`. */
   isGone(id: NodeId): boolean
 }
 
@@ -29,7 +32,10 @@ export interface Quorum {
   readonly roster: Roster
 }
 
-/** Counts the voters that this roster lists. A voter from a separately founded cluster does not count. */
+/**
+ * Counts how many of `voters` are listed in this roster of voting nodes. A voter from a separately founded cluster does
+ * not count.
+ */
 const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): number =>
   voters.filter(
     ({ id, roster }) =>
@@ -37,8 +43,8 @@ const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): numbe
   ).length
 
 /**
- * Decides whether these voters may form a view, and returns its roster. `voters` begins with the proposer, which
- * becomes the founder if no voter has a roster yet.
+ * Decides whether these nodes may form a view, and returns that view's roster (the nodes that may vote afterwards). The
+ * first of `voters` must be the proposer, which is recorded as the cluster's founder if no voter has a roster yet.
  */
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
   const { minMembers, isHandedOver, isGone } = rules
@@ -48,14 +54,14 @@ export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: Quorum
   const votes = countVotes(best, voters)
   const known = new Map([...rosters, best].flatMap(({ nodes }) => nodes.map((node) => [node.name, node])))
   const absent = [...known.values()].filter(({ id, name }) => !isGone(id) && voters.every((each) => each.name !== name))
-  // In a cluster such as 2 of 2 or 3 of 4, fewer votes than `minMembers` already overlap every earlier view. But
-  // admitting a new name needs the full quorum, because an absent node would go on counting with the old size of the
-  // cluster.
+  // Check that some voter took part in every earlier quorum. `minMembers` votes guarantee that, and so do fewer if the
+  // quorum is large, such as 2 of 2 or 3 of 4. But fewer votes may not add a new node while another is absent, because
+  // the absent node would keep computing quorums with the old cluster size.
   const keepsSize = absent.length === 0 || voters.every(({ name }) => known.has(name))
   const remembers = known.size === 0 || votes >= minMembers || (votes + minMembers > known.size && keepsSize)
   const isSafe = remembers || isHandedOver
-  // If `minMembers` is a majority, the cluster has at most this many nodes. With all of them present, there is nobody
-  // left to wait for.
+  // Check whether the whole cluster is present, in which case there is nobody to wait for. `minMembers` is meant to be
+  // a majority, so the cluster has at most `2 * minMembers - 1` nodes.
   const isComplete = voters.length >= 2 * minMembers - 1
   const isForeign = ({ view, roster }: Voter): boolean =>
     view.ballot > 0 && roster.nodes.length > 0 && roster.founder !== best.founder

@@ -1,9 +1,9 @@
 // State transfer: how one node sends its records to a node that lacks them, and where the receiver keeps them
 // meanwhile.
 //
-// `serve` answers the requests of joining members and of observers. `Staging` collects the responses until they can
-// enter the log together. Evicted records travel as holes with their floors, the marks of what each channel has
-// evicted, so that the receiver reports the same gaps as the sender.
+// `serve` answers the requests of joining members and of observers. `Staging` buffers the responses until they can
+// enter the log together. In place of evicted records, the sender transmits floors, which mark how far each channel has
+// evicted. So the receiver can report the same gaps to subscribers as the sender.
 import type { MessageStore } from '../delivery/message-store.js'
 import type { Now } from '../log/lamport-order.js'
 import { byOrder } from '../log/lamport-order.js'
@@ -15,8 +15,8 @@ import type { CoreOptions } from '../options.js'
 import type { FetchRequest, FetchResponse, Floor } from '../peer-messages.js'
 
 /**
- * The most records in one response, and the most floors in one frame. This keeps a response to a few milliseconds, so
- * that its sender can serve clients in between.
+ * The maximum number of records in one response, and of eviction marks in one frame. It limits the work for a response
+ * to a few milliseconds, so that the sender can serve clients in between.
  */
 const itemsMax = 500
 
@@ -27,8 +27,8 @@ export interface TransferContext {
 }
 
 /**
- * The evictions that another node has reported for an origin. They take effect when the records around them are
- * committed.
+ * The eviction marks that another node has sent along with the records of one log. They are applied once those records
+ * are committed here.
  */
 export interface HeldFloors {
   readonly origin: OriginLog
@@ -49,15 +49,18 @@ interface Staged {
 }
 
 /**
- * Holds fetched records until the whole target of a view is here, and only then moves them into the log (rule R6).
- * Otherwise a failed transfer could leave a message in the log without the messages that preceded it.
+ * Buffers fetched records, and moves them into the log only when all records that a new view requires have arrived
+ * (rule R6). Otherwise a failed transfer could leave a message in the log without the messages that preceded it.
  */
 export class Staging {
   /** The total size of all staged records, in bytes. */
   bytes = 0
   readonly #staged = new Map<NodeId, Staged>()
 
-  /** Returns how far an origin's log is held if its staged records count, too. `have` is the end of the log itself. */
+  /**
+   * Returns the last sequence number that this node has of the log `id`, including staged (buffered) records. `have` is
+   * the last number in the log itself.
+   */
   reach(id: NodeId, have: number): number {
     return Math.max(have, this.#staged.get(id)?.to ?? 0)
   }
@@ -67,8 +70,8 @@ export class Staging {
   }
 
   /**
-   * Stages the records of a response if they continue what is already held. Otherwise they are ignored, and requested
-   * again later.
+   * Buffers the records of a response if they follow on from the records already held. If there would be a hole, the
+   * response is ignored, and its records are requested again later.
    */
   add(copies: FetchResponse, have: number, nowMs: number, sender?: NodeId): void {
     const empty = { senders: new Set<NodeId>(), to: have, time: 0, lost: 0, atMs: 0, copies: [], floors: [] }
@@ -90,8 +93,8 @@ export class Staging {
   }
 
   /**
-   * Moves the staged records up to `target` into the log. Returns their floors, which the caller applies once the
-   * records are committed.
+   * Moves the buffered records up to `target` into the log. Returns the eviction marks that came with them, which the
+   * caller must apply once the records are committed.
    */
   commit(orderedLog: OrderedLog, target: readonly LogEnd[], nowMs: number): HeldFloors[] {
     const held: HeldFloors[] = []
@@ -101,7 +104,7 @@ export class Staging {
       if (!staged || origin.received >= seq) continue
       held.push(this.#move(origin, staged, Math.min(seq, staged.to), nowMs))
     }
-    // Discard the staged records of every origin whose log has reached them by now.
+    // Discard the buffer of each log that now contains all of its buffered records.
     for (const [id, staged] of this.#staged) if (staged.to <= orderedLog.received(id)) this.#close(id, staged)
     return held
   }
@@ -124,8 +127,8 @@ export class Staging {
   }
 
   /**
-   * Returns the ends of the staged logs in which every record came with its position, which means that its sender had
-   * committed it.
+   * Returns the last buffered sequence number of each log whose buffered records were all committed by their sender. A
+   * committed record is recognized by having a position.
    */
   decided(): LogEnd[] {
     const isDecided = ({ copies }: Staged): boolean => copies.every(({ copy }) => copy.position !== undefined)
@@ -133,9 +136,9 @@ export class Staging {
   }
 
   /**
-   * Called when a change to a view with these members begins. Drops staged records without a position, because another
-   * view may order them differently. Also drops records whose sender is not a member, because their positions may refer
-   * to messages that no member has.
+   * Called when a change to a view with these members begins. Drops buffered records that their sender had not
+   * committed, because another view may order them differently. Also drops records from senders outside the new view,
+   * because their positions may refer to messages that no member has.
    */
   begin(members: readonly NodeId[]): void {
     for (const [id, staged] of this.#staged)
@@ -143,7 +146,10 @@ export class Staging {
       else this.dropUndecided(id, Number.POSITIVE_INFINITY)
   }
 
-  /** Drops all staged records of an origin if any of them up to sequence number `to` lacks a position. */
+  /**
+   * Drops all buffered records of this log if any of them, up to sequence number `to`, was not committed by its sender
+   * and so has no position.
+   */
   dropUndecided(id: NodeId, to: number): void {
     const staged = this.#staged.get(id)
     if (staged?.copies.some(({ copy }) => copy.position === undefined && copy.seq <= to)) this.#close(id, staged)
@@ -180,7 +186,8 @@ export const isInOrder = ({ after, to, time, records, lost }: FetchResponse): bo
 }
 
 /**
- * Returns the position with `ids` as its list of origins if the lists are equal, so that many records share one array.
+ * Returns an equal position that uses the array `ids` as its list of origins, if the two lists have the same content.
+ * Many records can then share one array.
  */
 export const intern = (position: Position, ids: readonly NodeId[]): Position =>
   position.origins.length === ids.length && position.origins.every((id, i) => id === ids[i])
@@ -204,9 +211,9 @@ export const uncommitted = (
 }
 
 /**
- * Answers a request for records with one frame for each origin. All frames end at about the same Lamport time, so the
- * receiver can commit them immediately. The receiver asks again for the rest, and so never gets more than it can
- * process. Outside of a view change only committed records are sent, because only those have positions.
+ * Answers a request for records with one frame for each requested log. The response is limited in size, and the
+ * receiver asks again for the rest. All frames end at about the same Lamport time, so the receiver can commit them
+ * immediately. Uncommitted records are sent only during a view change (`frozen`), because they have no positions yet.
  */
 export const serve = (
   log: TransferContext,
@@ -235,8 +242,8 @@ export const serve = (
 }
 
 /**
- * Returns a lookup of what each of these origins has evicted. It includes the fetched floors that still wait for a view
- * to take effect here.
+ * Returns a function that gives the eviction marks for each of these logs. It includes the marks in `held`, which this
+ * node has fetched from others and not applied yet.
  */
 const collectGone = (
   origins: ReadonlySet<OriginLog>,
@@ -262,7 +269,8 @@ const createFrame = (
 ): FetchResponse => {
   const own = limits.floors.filter((floor) => floor.seq > after && floor.seq <= end)
   const records: ReplicatedRecord[] = []
-  // A frame never ends within the floors of one record, however many channels that record had.
+  // End the frame early if it would have too many eviction marks. Always cover at least one sequence number, even if
+  // that record alone has more marks because it was on many channels.
   let to = own.length > itemsMax ? Math.max(after + 1, (own[itemsMax]?.seq ?? end) - 1) : end
   let { lost } = limits
   let bytes = 0
@@ -275,8 +283,8 @@ const createFrame = (
     try {
       records.push(entry.copy(limits.nowMs))
     } catch (error) {
-      // Every member would fail at the same record, and the transfer would never end. So the receiver gets a hole
-      // instead, and its subscribers get a gap.
+      // Skip a record that cannot be copied, and report it as lost, so that the receiver's subscribers get a gap event.
+      // Retrying would not help: every member would fail on the same record, and the transfer would never finish.
       origin.records.onFailure(error)
       lost = Math.max(lost, entry.seq)
     }

@@ -1,9 +1,10 @@
-// Decides when the log of a dead node may be forgotten, and remembers enough about it to judge old cursors.
+// Decides when the log of a dead node may be discarded ("forgotten"), and remembers enough about it to check old
+// cursors.
 //
-// Each restart of a node adds an origin, and a cursor has one number for every origin, so dead origins must go
-// eventually (rule R8). `ViewChange` asks `expired` which origins this node can do without, and all members forget an
-// origin in the same view. Afterwards, a subscriber that has missed any of its messages still receives a gap, and one
-// that has read them all does not.
+// Each run of a node is an origin with its own log, and a cursor has one number for every origin. So dead origins must
+// be dropped eventually, or cursors would grow with every restart (rule R8). `ViewChange` calls `expired` to learn
+// which origins this node no longer needs, and all members forget an origin in the same view. Afterwards, a subscriber
+// that has missed any of the origin's messages still receives a gap event, and one that has read them all does not.
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { LogEnd } from '../log/record.js'
@@ -13,45 +14,52 @@ import type { DeadEnd } from '../peer-messages.js'
 import type { FailureDetector } from './failure-detector.js'
 
 /**
- * A dead origin is kept for this many retention times after its last record, because cursors may still name it for that
- * long.
+ * A dead node's log is kept for this many retention periods after its last record, because subscribers' cursors may
+ * still refer to it.
  */
 const lives = 4
-/** The most forgotten origins whose last sequence number is remembered. */
+/** The maximum number of discarded logs whose last sequence number is remembered. */
 const forgottenMax = 1024
 
 /**
- * The part of a cursor's capacity that dead origins may take. It is a third, because three sides of a network split may
- * each know different ones.
+ * The fraction of a cursor's entries that the logs of dead nodes may take up. It is a third, so that cursors still fit
+ * after a three-way network split in which each side has different dead nodes.
  */
 const deadShare = 1 / 3
 /**
- * When dead origins exceed their share, they are reduced to this part of it, so that not every further restart needs a
- * view change.
+ * When there are more dead nodes' logs than `deadShare` allows, they are cut down to this fraction of that limit. The
+ * headroom avoids a further cleanup at every restart.
  */
 const keptShare = 3 / 4
 
 /**
- * Once a record that follows a dead origin's end is this many retention times old, it is certainly evicted, and reveals
- * the gap by itself.
+ * After this many retention periods, a record that was committed after a dead node's last record has certainly been
+ * evicted. A cursor that missed the dead node's last record has missed this record too, and so gets a gap event even
+ * without the dead node's log.
  */
 const laterLives = 3
 
-/** Where the log of a dead origin ends, and which records of other origins are known to come after that end. */
+/** The last sequence number of a dead node's log, and which records of other nodes are known to be ordered after it. */
 interface OriginEnd {
   readonly seq: number
   /**
-   * For each member that has committed the whole dead log, the end of its own log at that moment. Its next record is
-   * ordered after the dead log.
+   * For each member, the last sequence number of its own log at the moment when it had committed all of the dead node's
+   * records. That member's next record is therefore ordered after all of them.
    */
   readonly after: Map<NodeId, number>
-  /** The first committed record that is known to come after the dead log, and when this node noticed its commit. */
+  /**
+   * The first committed record that is known to be ordered after all of the dead node's records, and when this node
+   * noticed its commit.
+   */
   later?: { readonly member: NodeId; readonly seq: number; readonly sinceMs: number }
 }
 
 /** Keeps the logs of dead nodes until no cursor needs them (rule R8). All members then drop them in one view change. */
 export class Tombstones {
-  /** The last sequence number of each forgotten origin. After a long network split, a cursor may name a higher one. */
+  /**
+   * The last sequence number of each dead node's log that has been discarded. After a long network split, a cursor may
+   * contain a higher number for that log.
+   */
   readonly #forgotten = new Map<NodeId, number>()
   readonly #ends = new Map<NodeId, OriginEnd>()
 
@@ -61,8 +69,8 @@ export class Tombstones {
   ) {}
 
   /**
-   * Compares a cursor's number for a forgotten origin with that origin's end: the subscriber has read all of it
-   * (`known`), has `missed` some, or has read `beyond` what this cluster knew.
+   * Compares a cursor's sequence number for a discarded log with the last number of that log. The subscriber has read
+   * the whole log (`known`), has `missed` some of it, or has read `beyond` the records that this cluster knew of.
    */
   originStatus(id: NodeId, seq: number): 'known' | 'missed' | 'beyond' {
     const forgotten = this.#forgotten.get(id) ?? -1
@@ -70,48 +78,49 @@ export class Tombstones {
   }
 
   /**
-   * The forgotten origins with their last numbers, including those that have since returned. Joining nodes need them to
-   * judge old cursors.
+   * The id and last discarded sequence number of every discarded log, even if its node has since returned. Joining
+   * nodes need these to tell whether an old cursor has missed messages.
    */
   get forgotten(): readonly LogEnd[] {
     const returned = this.orderedLog.origins.filter(({ forgotten }) => forgotten > 0)
     return [...this.#forgotten, ...returned.map(({ id, forgotten }): LogEnd => [id, forgotten])]
   }
 
-  /** Returns the sequence number up to which an origin is forgotten, or 0 if it is not. */
+  /** Returns the last sequence number of this node id's discarded log, or 0 if its log has not been discarded. */
   forgottenOf(id: NodeId): number {
     return this.#forgotten.get(id) ?? 0
   }
 
   /**
-   * Returns the sequence number up to which an origin's records need not be fetched, because they are either here or
-   * forgotten.
+   * Returns the sequence number up to which this log's records need not be fetched, because this node either holds them
+   * or has deliberately discarded them.
    */
   held(id: NodeId): number {
     return Math.max(this.orderedLog.received(id), this.forgottenOf(id))
   }
 
   /**
-   * Returns the origins that this node could forget in a view of the `proposed` members, each with the Lamport time of
-   * its last record. All members must forget an origin together, because cursors from a node that has forgotten it look
-   * incomplete to a node that has not.
+   * Returns the dead nodes whose logs this node is ready to discard in a view of the `proposed` members, each with the
+   * Lamport time of its last record. All members must discard a log together. Otherwise cursors from a member without
+   * the log would look incomplete to a member that still has it.
    */
   expired(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): LogEnd[] {
     const atMs = nowMs - lives * this.options.retentionMs
     const isPresent = (id: NodeId): boolean => view.includes(id) || members.isAlive(members.get(id), nowMs)
-    // True if some node has served clients in another view since this origin's last record. Those clients may not have
-    // seen that record.
+    // True if some node has served clients separately from this view since the log's last record arrived. Those clients
+    // may not have seen that record.
     const missed = ({ id, touchedMs }: OriginLog): boolean => members.servedOtherViews(id, touchedMs)
     const dead = this.orderedLog.origins.filter(
       ({ id, received, committed }) => committed === received && !isPresent(id),
     )
     const crowding = this.#crowding(dead)
     const mayForget = !members.mayLiveOutside(proposed, nowMs)
-    // Observers forget an origin later than members do. Until then, they need a later record to see that a cursor
-    // without this origin has read all of it.
+    // True if no subscriber can have missed the end of this log, and a later record from another node exists (or the
+    // log is empty). Observers discard a log later than members do, and meanwhile need that later record to tell that a
+    // cursor without an entry for the log has read all of it.
     const isRead = (origin: OriginLog): boolean => !missed(origin) && (origin.received === 0 || this.#hasLater(origin))
-    // A lagging observer may not know yet that this origin has died, and keeps serving clients for up to
-    // `--observer-lag`.
+    // True if the log's node died so recently that a lagging observer may not know it yet. Such an observer keeps
+    // serving clients for up to `--observer-lag`.
     const isNews = ({ id }: OriginLog): boolean =>
       (this.#ends.get(id)?.later?.sinceMs ?? Number.NEGATIVE_INFINITY) > nowMs - this.options.observerLagMs
     const isOver = (origin: OriginLog): boolean =>
@@ -126,8 +135,8 @@ export class Tombstones {
   }
 
   /**
-   * Returns the dead origins that must be forgotten early, with their messages. A node in a crash loop leaves more dead
-   * origins than a cursor has room for, and the oldest of them go first.
+   * Returns the dead nodes' logs that must be discarded early, oldest first, even if they still have messages. This
+   * happens when a node in a crash loop leaves more logs than a cursor has room for.
    */
   #crowding(dead: readonly OriginLog[]): ReadonlySet<OriginLog> {
     const most = Math.floor(this.options.cursorOriginsMax * deadShare)
@@ -138,16 +147,17 @@ export class Tombstones {
   }
 
   /**
-   * True if a record is committed that comes after this origin's end. A cursor that lacks the end also lacks that
-   * record, which reveals the gap.
+   * True if some committed record is ordered after the last record of this dead node's log. A subscriber that missed
+   * the end of the log has also missed that later record, so the loss can be detected without the log.
    */
   #hasLater({ id }: OriginLog): boolean {
     return this.#ends.get(id)?.later !== undefined
   }
 
   /**
-   * True if a cursor that lacks the end of this origin gets a gap even after the origin is forgotten. Such a cursor
-   * also lacks a later record of a member, which is evicted by now.
+   * True if a subscriber that missed the end of this dead node's log will get a gap event even after the log is
+   * discarded. That is so once a later record, which the subscriber has also missed, is old enough to have been
+   * evicted.
    */
   #isGapRevealed({ id }: OriginLog, nowMs: number): boolean {
     const later = this.#ends.get(id)?.later
@@ -155,8 +165,8 @@ export class Tombstones {
   }
 
   /**
-   * True if this origin is being forgotten because no subscriber can have missed its end, so that forgetting it needs
-   * no gap.
+   * True if no subscriber can have missed the end of this dead node's log, so that discarding the log requires no gap
+   * event.
    */
   #isMissedByNone(origin: OriginLog | undefined, nowMs: number): boolean {
     const isEarly = origin === undefined || origin.touchedMs >= nowMs - lives * this.options.retentionMs
@@ -164,8 +174,9 @@ export class Tombstones {
   }
 
   /**
-   * True if a subscriber has read all of a dead origin, although its cursor may not name it. That is so if the cursor
-   * has `reached` a record that a member accepted after committing the whole dead log.
+   * True if a subscriber has read the whole log of the dead node `id`, even if its cursor has no entry for that log.
+   * This is known if the subscriber has read a record that some member accepted after committing that whole log.
+   * `reached` returns the cursor's sequence number for a member.
    */
   isOver(id: NodeId, reached: (member: NodeId) => number): boolean {
     const end = this.#ends.get(id)
@@ -173,16 +184,16 @@ export class Tombstones {
   }
 
   /**
-   * The ends of all dead logs, for observers and joining nodes, which have not seen the views in which those origins
-   * died.
+   * Where each dead node's log ends. This is sent to observers and joining nodes, which did not see the view changes
+   * that removed those nodes.
    */
   get deadEnds(): readonly DeadEnd[] {
     return [...this.#ends].map(([id, { seq, after }]) => ({ id, seq, after: [...after] }))
   }
 
   /**
-   * Adopts the ends of dead logs from another node, and drops those of the `known` origins. An end is ignored if this
-   * node holds records beyond it.
+   * Replaces what this node knows about where dead nodes' logs end: deletes the entries for the logs in `known`, and
+   * adds the `ends` received from another node. A received end is ignored if this node holds records beyond it.
    */
   learnEnds(known: readonly LogEnd[], ends: readonly DeadEnd[]): void {
     for (const [id] of known) this.#ends.delete(id)
@@ -190,20 +201,23 @@ export class Tombstones {
       if (this.orderedLog.received(id) <= seq) this.#ends.set(id, { seq, after: new Map(after) })
   }
 
-  /** Looks for the first committed record after the end of each dead log. See `OriginEnd.later`. */
+  /**
+   * For each dead node's log, looks for the first committed record that is ordered after the whole log. See
+   * `OriginEnd.later`.
+   */
   findLaterRecords(nowMs: number): void {
     for (const end of this.#ends.values()) {
       if (end.later && this.orderedLog.has(end.later.member)) continue
-      // The members are listed in the order in which they learned of this end, so the first match has the earliest
-      // record.
+      // Find a member that has a committed record after the dead node's log. Members are listed in the order in which
+      // they learned of the death, so the first match has the earliest such record.
       const [first] = [...end.after].filter(([member, seq]) => (this.orderedLog.get(member)?.committed ?? 0) > seq)
       if (first) end.later = { member: first[0], seq: first[1] + 1, sinceMs: nowMs }
     }
   }
 
   /**
-   * Called when a view is installed. Every origin outside the view is now dead, and each member's next record comes
-   * after its end.
+   * Called when a view is installed. Every node outside the view now counts as dead, so this records where its log
+   * ends, and that each member's next record comes after that end.
    */
   begin(members: readonly NodeId[]): void {
     for (const { id, received } of this.orderedLog.origins) {
@@ -219,8 +233,8 @@ export class Tombstones {
   }
 
   /**
-   * Removes a dead origin, and returns its log. If a subscriber may have missed its end, every cursor before the first
-   * later record receives a gap from now on.
+   * Removes a dead node's log from this node, and returns it. If a subscriber may have missed the end of that log, then
+   * from now on every cursor that has not reached the first record after it gets a gap event.
    */
   forget(id: NodeId, seq: number, nowMs: number): OriginLog | undefined {
     const origin = this.orderedLog.get(id)
@@ -240,7 +254,7 @@ export class Tombstones {
     this.#ends.clear()
   }
 
-  /** Reopens a forgotten origin, because its node has returned after a very long absence or network split. */
+  /** Recreates a discarded log, because its node has returned after a very long absence or network split. */
   revive(id: NodeId, nowMs: number): void {
     const seq = this.forgottenOf(id)
     this.#forgotten.delete(id)
@@ -248,8 +262,8 @@ export class Tombstones {
   }
 
   /**
-   * Records that other members had forgotten this origin up to `seq`, although this node may still keep such records.
-   * Returns its log.
+   * Notes that other members have discarded this log up to `seq`, although this node may still hold those records.
+   * Returns the log, if this node has it.
    */
   returned(id: NodeId, seq: number): OriginLog | undefined {
     const origin = this.orderedLog.get(id)

@@ -41,11 +41,15 @@ export interface StoreContext extends MessageStoreOptions {
   readonly channels: Channels
 }
 
-/** The work budget that a request with `from=last` gets for each channel that it may read. */
+/**
+ * The work budget of a request with `from=last`, per channel that the request is allowed to read. See `Results.work`
+ * for the unit.
+ */
 const freshStartWork = 6
 
 /**
- * The work units charged for putting a message into an answer: per message, per byte, and per unknown origin in its id.
+ * The estimated cost of putting a message into a response, in units of the per-step work budget: per message, per byte,
+ * and per entry in its id for a node that is unknown here.
  */
 const answerWork = { message: 8, byte: 1 / 128, origin: 3 }
 
@@ -108,8 +112,8 @@ export class AnswerBuilder {
   }
 
   /**
-   * Returns `before` without the origins that were forgotten before this node had fetched them, if the subscriber had
-   * already read them elsewhere. Otherwise it would get a false gap.
+   * Returns `before` without the entries for discarded logs that the subscriber has already read that far at another
+   * node, according to its cursor `ahead`. Those entries would make it look as if the subscriber had missed messages.
    */
   #without(before: Position, ahead: Cursor): Position {
     const { orderedLog } = this.context
@@ -141,11 +145,11 @@ export class AnswerBuilder {
     const { options } = this.context
     if (start.last === undefined && start.recentMs === undefined)
       return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
-    // `last` and `recentMs` are not positions from which a later step could continue, so they get a work budget that is
-    // large enough to finish now.
+    // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
+    // yet, so it could not be resumed in a later step.
     const page = this.#page(limit, bytes, freshStartWork * options.lastChannelsMax)
-    // Allow four times the limit here, because a pattern also matches empty channels, which are remembered for three
-    // more retention times.
+    // Give up early if the patterns match more than four times the channel limit. The count includes empty channels,
+    // which linger for three retention periods, so the exact limit is checked below.
     if (countMatches(channels) > 4 * options.lastChannelsMax) return undefined
     const all = [...new Set(listed(channels))].filter(({ ring }) => ring.length > 0)
     page.step.work += all.length
@@ -157,7 +161,7 @@ export class AnswerBuilder {
     return found
   }
 
-  /** Returns the current lists of the presence channels among these, for a subscriber that starts at this cursor. */
+  /** Returns the current member list of each presence channel in `channels`, as messages whose id is `cursor`. */
   lists(channels: readonly Channel[], cursor: string): readonly DeliveredMessage[] {
     return channels.flatMap(({ name, ring }) => {
       const list = isPresenceName(name) ? ring.at(0) : undefined
@@ -166,8 +170,8 @@ export class AnswerBuilder {
   }
 
   /**
-   * Returns the answer that a waiting poll gets now, or an empty list. Only the changed `channels` need to be read,
-   * because the poll had read everything else.
+   * Returns the answer for a waiting poll after new commits, or an empty array if there is nothing to send. Only the
+   * changed `channels` are read, because the poll is up to date on all others.
    */
   offer(poll: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Answer[] {
     const reading = this.ofSubscription(poll, before)
@@ -201,11 +205,11 @@ export class AnswerBuilder {
   ): Answer {
     const { orderedLog, results, options } = this.context
     if (gap === 'unknown_origin') reading.markGapReported()
-    // Clear the flag, so that the gap for deleted messages is reported only once.
+    // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
     let last = ''
-    // Fill the array in a loop. `map` would create a different kind of array in V8, and all code that reads answers
-    // would be compiled twice.
+    // Fill the array in a loop instead of using `map`. In V8, `map` would give the array a different element kind,
+    // which makes the code that reads answers polymorphic.
     const messages = new Array<DeliveredMessage>(entries.length)
     let i = 0
     let isSelected: ((channel: Channel) => boolean) | undefined
@@ -225,10 +229,11 @@ export class AnswerBuilder {
         messages[i++] = onChannels(message, names)
       } else messages[i++] = message
     }
-    // Advance over the scanned records only now. Earlier, the cursor could have passed an evicted message before its
-    // gap was reported.
+    // If the search scanned the log and stopped early, move the cursor to where it stopped. This must come after the
+    // gap check, or the cursor could skip an evicted message without the gap being reported.
     if (reading.scanned) {
-      // Format a fresh cursor, because the id of an old record may name origins that have since been forgotten.
+      // Format a new cursor instead of reusing the record's id, because the id of an old record may refer to logs that
+      // have since been discarded.
       reading.take(reading.scanned)
       last = reading.text()
     }
@@ -238,8 +243,9 @@ export class AnswerBuilder {
       gap && (oldest(countMatches(channels) > options.patternChannelsMax ? [] : listed(channels)) ?? entries[0])
     const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && formatId(first))
     if (!reading.hasMore) return answer
-    // Record in the cursor which losses were reported. A quiet channel may still have messages older than those that a
-    // busy one has evicted, and the following pages must not repeat the gap.
+    // Note in the cursor which evictions the subscriber has been told about, so that the next pages do not report the
+    // same gap again. The cursor itself may still be before those evictions, because a quiet channel can have messages
+    // older than those that a busy channel has evicted.
     if (gap || reading.reported || reading.isFresh) reading.reported = lossesAhead(channels, reading)
     const cursor = reading.reported ? withReported(answer.cursor, reading.reported) : answer.cursor
     // Avoid the object spread in the common case, because it would add a fifth to the cost of a short page.
@@ -277,8 +283,8 @@ export const findGap = (channels: readonly Channel[], reading: ReadPosition): Ga
 }
 
 /**
- * Returns the position up to which these channels have lost messages, or undefined if the subscriber is already past
- * all those losses.
+ * Returns the position up to which these channels have evicted messages, or undefined if the subscriber is already past
+ * all of those evictions.
  */
 const lossesAhead = (channels: readonly Channel[], reading: ReadPosition): Position | undefined => {
   const { origins, ids, horizon } = reading.orderedLog

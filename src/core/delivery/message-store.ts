@@ -1,4 +1,4 @@
-// Joins the parts that hold one ordered set of messages: the log, the channels and the subscribers.
+// Combines an ordered log, its channels and their subscribers into one message store.
 
 import { Channels } from '../channels/channels.js'
 import type { Repeat } from '../channels/claims.js'
@@ -11,8 +11,8 @@ import type { MessageStoreOptions } from './answer-builder.js'
 import { Subscribers } from './subscribers.js'
 
 /**
- * Is told of each commit while the record still has its payload. `Followers` implements it to pass commits on to
- * observers.
+ * A listener that is called for each commit, while the record still has its payload. `Followers` implements it to pass
+ * commits on to observers.
  */
 export interface CommitListener {
   commit(entry: Entry, nowMs: number): void
@@ -75,8 +75,8 @@ export class MessageStore {
   }
 
   /**
-   * Gives up on a message after a bug, so that its subscribers receive a gap. Observers synchronize again, and so learn
-   * of that gap.
+   * Drops a message that could not be stored because of a bug, and marks it as lost, so that subscribers get a gap
+   * event. Observers are made to resynchronize, so that they learn of the loss too.
    */
   #lose(entry: Entry): undefined {
     const { origin, seq } = entry
@@ -106,8 +106,8 @@ export class MessageStore {
   }
 
   /**
-   * Records that other nodes have evicted messages that this node never received: those below the floors, and all up to
-   * sequence number `lost`.
+   * Records that other nodes have evicted messages that this node never received. `floors` gives the last evicted
+   * sequence number for individual channels, and `lost` gives one that applies to all channels.
    */
   skip(origin: OriginLog, floors: readonly Floor[], lost: number): void {
     for (const floor of floors) this.channels.raise(origin, floor, this.context.results.nowMs)
@@ -117,8 +117,8 @@ export class MessageStore {
   }
 
   /**
-   * Gives a gap to every cursor that is older than the Lamport time `horizon`, including the subscribers that have been
-   * waiting at `before`.
+   * Declares that subscribers with a cursor older than the Lamport time `horizon` may have missed messages. If the
+   * subscribers that are waiting at position `before` are affected, they are marked to be woken with a gap event.
    */
   raiseHorizon(horizon: number, before: Position): void {
     this.orderedLog.raiseHorizon(horizon)

@@ -16,7 +16,9 @@ import type { GapReason } from '../step.js'
 
 const { none, gapReported, gapPending } = originMarks
 
-/** An origin that a cursor names, but whose log this node does not have. */
+/**
+ * An entry in a subscriber's cursor for an origin (a node that accepted messages) whose log this node does not have.
+ */
 interface UnknownOrigin {
   readonly id: NodeId
   readonly seq: number
@@ -29,9 +31,9 @@ interface UnknownOrigin {
 }
 
 /**
- * The position of a subscriber: a sequence number for each origin that this node knows, and separately those of unknown
- * origins. The latter stay in the cursor, or their messages would be delivered twice when the subscriber returns to a
- * node that has them (rule R7).
+ * A subscriber's position in the log: one sequence number for each origin (a node that accepted messages). Origins that
+ * this node does not know are kept separately and copied into the next cursor. Otherwise their messages would be
+ * delivered twice when the subscriber returns to a node that has them (rule R7).
  */
 export class ReadPosition {
   /** The origins in the subscriber's cursor that this node does not know. */
@@ -48,7 +50,7 @@ export class ReadPosition {
   recentMs: number | undefined
   /** If set, only this many of the newest messages of each channel are read. */
   last: number | undefined
-  /** The names that the poll asks for, including those of channels that do not exist at this node. */
+  /** The channel names that the poll asks for, including channels that do not exist at this node. */
   names: readonly string[] | undefined
   /**
    * The position up to which losses were already reported to this subscriber, so that a gap is not repeated on every
@@ -56,7 +58,8 @@ export class ReadPosition {
    */
   reported: Position | undefined
   /**
-   * The last record that a scan of the log has looked at before it ran out of work. The next cursor continues after it.
+   * If a scan of the log has used up its work budget, the last record that it examined. The next cursor continues after
+   * that record.
    */
   scanned: Entry | undefined
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
@@ -71,15 +74,16 @@ export class ReadPosition {
 
   static at(orderedLog: OrderedLog, cursor: Position | Cursor, unknownOrigins: UnknownOrigins): ReadPosition {
     const isOurs = cursor.origins === orderedLog.ids
-    // If an origin has returned after being forgotten, a cursor that does not name it has read the forgotten part.
+    // Start each log at its last discarded sequence number, which is nonzero only if the log was discarded and its node
+    // has returned. A cursor without an entry for such a log counts as having read the discarded part.
     const seqs = isOurs ? cursor.seqs.slice() : orderedLog.origins.map(({ forgotten }) => forgotten)
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
     const { originsMax } = unknownOrigins.options
     reading.originsMax = originsMax
     if ('reported' in cursor) reading.reported = cursor.reported
     if (isOurs) return reading
-    // If a cursor names both known and unknown origins, the unknown ones belong to the other side of a network split,
-    // and nothing is lost.
+    // Track whether the cursor names any node that is known here. If it does, its unknown nodes are on the other side
+    // of a network split, and their messages are delayed but not lost.
     let isRelated = false
     cursor.origins.forEach((id, i) => {
       const seq = cursor.seqs[i] ?? 0
@@ -87,17 +91,18 @@ export class ReadPosition {
       const mark = 'marks' in cursor ? (cursor.marks[i] ?? none) : none
       if (origin) {
         reading.seqs[origin.slot] = seq
-        // An origin whose gap was reported does not relate the cursor to this cluster: its subscriber has since moved
-        // to a cluster that was founded without it.
+        // Do not count a known node whose entry is marked `gapReported`. The mark shows that the subscriber has since
+        // used a different cluster, which did not know that node.
         isRelated ||= mark !== gapReported
       } else reading.#meet(id, seq, mark, unknownOrigins)
     })
     reading.#addForgotten(cursor.origins, unknownOrigins)
-    // A cursor with too many origins drops unknown ones whose gap was reported. So if this cursor is full, report the
-    // gaps now to make room.
+    // Check whether the cursor has too many entries. If so, the gaps for its unknown nodes are reported now, because an
+    // entry can be dropped from a cursor only after its gap was reported.
     const isCrowded = reading.unknownOrigins.length + orderedLog.ids.length > originsMax
-    // A pending gap stays pending until some node knows all origins of the cursor. An observer of the former cluster
-    // knows only the old ones.
+    // The cursor comes from another cluster if it names no known node, or if an earlier request has already marked a
+    // gap as pending. That mark must persist even at a node that knows some of the entries, such as an observer that
+    // still has the old cluster's data.
     const isApart = !isRelated || ('marks' in cursor && cursor.marks.includes(gapPending))
     for (const origin of reading.unknownOrigins) {
       if (isCrowded) origin.inGracePeriod = false
@@ -107,8 +112,8 @@ export class ReadPosition {
   }
 
   /**
-   * Counts dead origins as fully read if the cursor does not name them but lies after their end. The node that issued
-   * the cursor may have forgotten them already.
+   * Marks a dead node's log as fully read if the cursor has no entry for it, but is known to lie after its end. The
+   * node that issued the cursor may have discarded that log already.
    */
   #addForgotten(named: readonly NodeId[], unknownOrigins: UnknownOrigins): void {
     const reached = (id: NodeId): number => this.seqs[this.orderedLog.get(id)?.slot ?? -1] ?? 0
@@ -121,7 +126,8 @@ export class ReadPosition {
     if (originStatus === 'missed') this.missed = 'evicted'
     if (originStatus === 'other_log' || originStatus === 'replaced') {
       this.missed = originStatus === 'replaced' ? 'unknown_origin' : originStatus
-      // The cursor's Lamport time belongs to a different log, and cannot be compared with the times here.
+      // Reset the cursor's Lamport time, because it comes from a different log and cannot be compared with the times in
+      // this one.
       this.time = 0
     }
     if (originStatus === 'beyond')
@@ -146,7 +152,10 @@ export class ReadPosition {
     return entry.time >= this.time || !isPresenceName(entry.channel)
   }
 
-  /** True if the subscriber has neither read this origin up to `seq`, nor been told that those messages are lost. */
+  /**
+   * True if the subscriber has not read this node's log up to `seq`, and has not been told that those messages are lost
+   * either.
+   */
   lacks({ id, slot }: OriginLog, seq: number): boolean {
     const { seqs, reported } = this
     return (seqs[slot] ?? 0) < seq && (reported?.seqs[reported.origins.indexOf(id)] ?? 0) < seq
@@ -175,8 +184,8 @@ export class ReadPosition {
   }
 
   /**
-   * Advances the subscriber to at least this position. Returns true if it is now exactly there, and was not ahead for
-   * any origin.
+   * Advances the subscriber to at least `position`. Returns true if the subscriber is now exactly at `position`, and
+   * false if it was already further in some respect.
    */
   merge(position: Position): boolean {
     const exact = position.origins === this.orderedLog.ids ? this.#mergeSlots(position.seqs) : this.#mergeIds(position)
@@ -206,8 +215,9 @@ export class ReadPosition {
   }
 
   /**
-   * Counts everything that precedes this message in the total order as read. Taking the message is not enough after a
-   * network split, because its position covers only the side that accepted it.
+   * Positions the subscriber just before this message, so that everything earlier in the order counts as read. The
+   * message's own id cannot be used for this: after a network split, the id covers only the messages of the side that
+   * accepted it.
    */
   startAt({ time, origin: { id } }: Entry): void {
     for (const origin of this.orderedLog.origins)
@@ -221,8 +231,8 @@ export class ReadPosition {
   }
 
   /**
-   * Returns the unknown origins to keep in the next cursor. If they do not all fit, the oldest ones whose gap was
-   * reported are left out. Should those return, their messages are delivered again.
+   * Returns the entries for unknown nodes that the next cursor keeps. If they do not all fit, the oldest entries whose
+   * gap was already reported are dropped. Should such a node come back, its messages are delivered again.
    */
   #kept(): UnknownOrigin[] {
     const known = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), 0)
@@ -242,8 +252,8 @@ export class ReadPosition {
       const seq = this.seqs[slot] ?? 0
       if (seq > 0) components.push([id, seq, none])
     })
-    // Even before the first message, a cursor names one origin of its cluster. That way it reveals the gap after a
-    // restart of all nodes.
+    // If the cursor would name no node of this cluster, as before the first message, add the oldest node with sequence
+    // number 0. After a restart of the whole cluster, that entry shows that the subscriber may have missed messages.
     const [oldest] = this.orderedLog.ids
     if (oldest && components.length === unknown.length && unknown.length < this.originsMax)
       components.push([oldest, 0, none])
@@ -261,21 +271,31 @@ export class ReadPosition {
   }
 }
 
-/** The difference between the wall clocks of two nodes that is tolerated when the age of an origin is judged. */
+/**
+ * The tolerated difference between two nodes' wall clocks, when the start time in a node's id is compared with this
+ * node's times.
+ */
 const skewMs = 5000
 const seenMax = 1024
 
 /**
- * How a cursor's number for an origin compares with what this node remembers. `known`: the subscriber has all of its
- * messages. `missed`: it lacks some. `beyond`: the cursor knows more than this node. `other_log` and `replaced`: the
- * origin will never return, so the next cursor omits it.
+ * The result of checking a cursor's entry for a log that this node does not have:
+ * - `known`: the log was discarded, and the subscriber has read all of it.
+ * - `missed`: the log was discarded, and the subscriber has missed some of it.
+ * - `beyond`: the subscriber has read records that this node has never seen.
+ * - `other_log`, `replaced`: the entry is from another kind of log or from a deleted stream, so the next cursor omits
+ *   it.
  */
 export type OriginStatus = 'known' | 'missed' | 'beyond' | 'other_log' | 'replaced'
 
 interface UnknownOriginsOptions {
-  /** Compares a cursor's number for an origin that is not in the log with what this node remembers of that origin. */
+  /**
+   * Checks a cursor's entry for a log that this node does not have, against what this node remembers of discarded logs.
+   */
   readonly originStatus: (id: NodeId, seq: number) => OriginStatus
-  /** Returns when this node's view began, by the earliest clock of all nodes. */
+  /**
+   * Returns when the current view (cluster membership) began, measured by whichever node's clock is furthest behind.
+   */
   readonly viewSince: () => number
   /** Returns the latest time that the clock of any known node shows. */
   readonly latestMs: (now: Now) => number
@@ -284,14 +304,18 @@ interface UnknownOriginsOptions {
   /** Returns the latest time, by the monotonic clock, at which this node is sure to have known all members. */
   readonly currentMs?: () => number
   readonly originsMax: number
-  /** True if a subscriber whose cursor has `reached` these numbers has read all messages of this dead origin. */
+  /**
+   * True if the subscriber has read all messages of the dead node `id`. `reached` returns the subscriber's sequence
+   * number in a given member's log.
+   */
   readonly isOver?: (id: NodeId, reached: (member: NodeId) => number) => boolean
 }
 
 /**
- * Decides whether an unknown origin in a cursor means a gap. Usually it belongs to a former or different cluster, and
- * the subscriber receives one. But a slow node may also get a cursor from a node that is ahead of it. So an origin that
- * started after the current view gets a grace period in which it may become known.
+ * Decides whether an unknown node id in a cursor means that the subscriber has missed messages. Usually it does,
+ * because the id comes from an earlier or different cluster. But the id may also belong to a new member that this node
+ * has not heard of yet. So a node that started after the current view began gets a grace period before a gap is
+ * reported.
  */
 export class UnknownOrigins {
   readonly #seenMs = new Map<NodeId, number>()
@@ -306,14 +330,15 @@ export class UnknownOrigins {
   inGracePeriod(id: NodeId): boolean {
     const { viewSince, latestMs, graceMs, currentMs } = this.options
     const bornMs = bornAt(id)
-    // An origin that started before this view, or by its id in the future, cannot be a member that has just joined.
+    // Give no grace period to a node that started before the current view, or whose id has a start time in the future.
+    // It cannot be a member that has just joined.
     if (bornMs < viewSince() - skewMs || bornMs > latestMs(this.#now) + skewMs) return false
     if (!this.#seenMs.has(id)) this.see(id, this.#now.ms)
     const seenMs = this.#seenMs.get(id) ?? 0
     return this.#now.ms - seenMs < graceMs && !(currentMs && currentMs() > seenMs)
   }
 
-  /** Records when this origin was first seen in a cursor, which starts its grace period. */
+  /** Records when this unknown node id was first seen in a cursor, which starts its grace period. */
   see(id: NodeId, ms: number): void {
     const [oldest] = this.#seenMs.keys()
     if (this.#seenMs.size >= seenMax && oldest) this.#seenMs.delete(oldest)

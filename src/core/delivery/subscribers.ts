@@ -15,14 +15,17 @@ import type { ReadPosition } from './read-position.js'
 import { WaitingList } from './waiting-list.js'
 
 /**
- * The longest wait of a poll whose cursor names an unknown origin. By then the node usually knows whether it must
- * report a gap.
+ * The maximum wait of a poll whose cursor names a node that is unknown here. After this time, this node usually knows
+ * whether the subscriber has missed messages.
  */
 const gapDueMs = 1000
 
 const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is invalid: send one from a response, unchanged' }
 
-/** The work units charged for sending an answer to one subscriber, in addition to those for building the answer. */
+/**
+ * The cost of sending an answer to one subscriber, in units of the per-step work budget. Building the answer is charged
+ * separately.
+ */
 const sendWork = 100
 
 /** Subscribers that are woken together and receive identical answers, so that the answers are built only once. */
@@ -30,16 +33,16 @@ interface Group {
   readonly isStream: boolean
   readonly answers: readonly Answer[]
   /**
-   * The work units spent on building the answers. Each payer in the group is charged in full, because its frames may
-   * need their own encoding.
+   * The work that building the answers took. Each user in the group is charged the full amount, because the answers may
+   * have to be encoded separately for that user.
    */
   readonly work: number
   readonly subscribers: Subscriber[]
 }
 
 /**
- * The state of one call of `wake`: the position before the new messages, the work done for each payer, and the
- * subscribers that must wait.
+ * The state of one call of `wake`: the log position before the new messages, the work done so far for each user, and
+ * the subscribers that are deferred to a later step.
  */
 interface Waking {
   readonly before: Position
@@ -48,8 +51,8 @@ interface Waking {
 }
 
 /**
- * Answers polls and streams. Reading and starting to wait happen in the same step, so no message can be missed between
- * them. A waiting subscriber is at the end of the order, and is offered every later message.
+ * Answers polls and streams. A subscriber reads the available messages and starts waiting within one engine step, so it
+ * cannot miss a message in between. While it waits, it is offered every newly committed message on its channels.
  */
 export class Subscribers {
   readonly builder: AnswerBuilder
@@ -106,7 +109,8 @@ export class Subscribers {
     const { channels, options, results, usage } = this.context
     if (!poll.channels.some(isPatternName)) return true
     const wanted = poll.channels.filter(isPatternName).map((channel) => ({ channel }))
-    // Check the memory budget before each slice of a pattern's search, because each matching channel takes memory.
+    // While a pattern's search for matching channels is unfinished, check the memory budget each time before continuing
+    // it, because every match takes memory.
     const isSearching = ({ channel }: { channel: string }): boolean =>
       (channels.find(database, channel) as Pattern).searchFrom !== undefined
     const refusal =
@@ -165,8 +169,9 @@ export class Subscribers {
   }
 
   /**
-   * Returns the gap to report to a Tryton client. Such a client ignores the cursor and gap of an empty answer, so a
-   * search that runs out of work is deferred instead, and its gap is remembered.
+   * Returns the gap to report to a Tryton client, or `deferred`. These clients ignore the cursor and the gap in an
+   * empty answer. So if the search has used up its work budget without finding a message, the poll is deferred to a
+   * later step, and its gap is saved until then.
    */
   #readLeniently({ subscriber }: Poll, start: ReadPosition, channels: readonly Channel[], found: readonly Entry[]) {
     const gap = this.#owedGaps.get(subscriber) ?? findGap(channels, start)
@@ -178,8 +183,8 @@ export class Subscribers {
   }
 
   /**
-   * Serves a stream from `start`. The stream stays registered while it catches up, so that another subscriber cannot
-   * take its place under the limits.
+   * Serves a stream from `start`. The stream is registered even while it is still reading missed messages, so that it
+   * keeps its slot in the subscriber limits.
    */
   #follow(poll: Poll, start: ReadPosition): void {
     const { subscriber } = poll
@@ -201,8 +206,8 @@ export class Subscribers {
     this.#results.emit({ type: 'subscribed', subscriber, cursor, channels })
     if (poll.from === 'now') this.#pushLists(subscriber, stream.channels, cursor)
     if (!ahead) return
-    // The subscriber's cursor is ahead of this node, so it cannot share answers. Let it wait like a poll until the node
-    // has caught up.
+    // Register the subscriber like a poll instead of a stream until this node has caught up with its cursor. A
+    // subscriber that is ahead of this node cannot share the answers of other streams.
     this.cancel(subscriber)
     this.#wait(poll, this.context.channels.openAll(poll), ahead.cursor())
   }
@@ -228,8 +233,8 @@ export class Subscribers {
   }
 
   /**
-   * Returns the waiting subscription of a stream. It is replaced if the stream's channels have changed. Returns
-   * undefined if a quota refuses it.
+   * Returns the subscription of a stream, and creates a new one if the stream has none or its channels have changed.
+   * Returns undefined if a quota refuses the new subscription.
    */
   #openStream(poll: Poll): WaitingSubscription | undefined {
     const { subscriber, channels } = poll
@@ -293,8 +298,8 @@ export class Subscribers {
     for (const subscription of deferred) {
       const { ahead, gap, subscriber } = subscription
       subscription.isBehind = true
-      // A subscriber that is ahead of this node, or is owed a gap, must resume from its own cursor, and not from the
-      // shared one.
+      // Defer this subscriber separately if its cursor is ahead of this node or it has an unreported gap. It must
+      // resume from its own cursor, not from the shared one.
       if (ahead || gap) this.#results.emit({ type: 'deferred', subscribers: [subscriber] })
       else plain.push(subscriber)
     }
@@ -377,8 +382,8 @@ export class Subscribers {
   }
 
   /**
-   * True if the answer should be sent to this subscriber. A Tryton client gets no empty answer; its gap is kept for the
-   * next message.
+   * Returns true and ends the poll if this answer should be sent to it. A Tryton client is never sent an answer without
+   * messages: its gap is saved for the next message instead.
    */
   #takes(poll: WaitingSubscription, { messages, gap }: Answer): boolean {
     if (poll.lenient && messages.length === 0) {

@@ -20,19 +20,22 @@ export interface PageBudget {
   readonly step: { readonly nowMs: number; work: number }
   /** The search ends early when the step has done this much work. */
   readonly workMax: number
-  /** If patterns match more channels than this, the search scans the log instead of merging their rings. */
+  /**
+   * If the subscriber's patterns match more channels than this, the search scans the whole log instead of merging those
+   * channels' message lists.
+   */
   readonly mergedMax: number
 }
 
 /**
- * A ring with at most this many records is read from its start, without a search. The number is small, because each
- * record may cost a cache miss.
+ * A channel with at most this many messages is read from its start, without searching for the first unread message. The
+ * number is small, because each record may cost a cache miss.
  */
 const smallRing = 4
 
 /**
- * The most unknown origins that the ids in one answer may name together. Every message id repeats all unknown origins
- * of the subscriber's cursor.
+ * The maximum total number of entries for unknown nodes in all message ids of one response. Every message id repeats
+ * all such entries of the subscriber's cursor, so this limit reduces the page size for a cursor that has many.
  */
 const namedOriginsMax = 16_000
 
@@ -52,8 +55,8 @@ const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
 }
 
 /**
- * Returns the Lamport time of the oldest record, on any channel, that the subscriber has not read. Earlier records in a
- * ring can be skipped.
+ * Returns the Lamport time of the oldest record, on any channel, that the subscriber has not read. A search in a
+ * channel can skip all earlier records.
  */
 const firstUnreadTime = ({ orderedLog, seqs }: ReadPosition): number => {
   let time = Number.POSITIVE_INFINITY
@@ -82,8 +85,8 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
         : first(merged(all, startOf, reading, page), reading, page)
     if (found.length > 0 || !reading.hasMore) return found
   }
-  // Rings may begin with so many expired or read messages that merging them makes no progress. A scan of the log always
-  // advances the cursor.
+  // Fall back to scanning the log, either because the patterns match too many channels, or because the merge above used
+  // up its budget on expired or already read messages. Unlike the merge, a scan always advances the cursor.
   reading.hasMore = false
   return first(scanned(channels, reading, page), reading, page)
 }
@@ -119,15 +122,15 @@ export const recent = (
   return first(merged(channels, startOf, reading, page), reading, page)
 }
 
-/** Counts the work of skipping one record, and ends the search if the step has used up its work. */
+/** Charges one unit of work for skipping a record, and ends the search if the step's work budget is used up. */
 const pass = (reading: ReadPosition, { step, workMax }: PageBudget): void => {
   if (++step.work > workMax) reading.hasMore = true
 }
 
 /** Returns the first page of unread messages in a single channel, starting at this index of its ring. */
 const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page: PageBudget): readonly Entry[] => {
-  // The array is created with its first element, because usually there is only one message and a push would reserve 17
-  // slots.
+  // Create the array only when the first message is found, as a literal. Usually there is just one message, and pushing
+  // to an empty array would make V8 reserve 17 slots.
   let found: Entry[] | undefined
   let left = page.bytes
   for (let i = from; i < ring.length && !reading.hasMore; i++) {

@@ -4,8 +4,8 @@ import type { Channels } from '../channels/channels.js'
 
 const bucketMs = 20
 /**
- * The most polls that time out in one step. Thousands may have begun together, and other requests must be served in
- * between.
+ * The maximum number of polls that are timed out in one engine step. Thousands may expire together, and other requests
+ * must be served in between.
  */
 const dueMax = 200
 

@@ -1,6 +1,6 @@
-// One database on JetStream while this node has it open. `JetStreamLog` passes it each publish and poll, and it decides
-// whether the rings serve the request, the stream serves it, it waits, or it is refused. A subscriber is refused rather
-// than served from a copy that is known to be outdated.
+// One database on JetStream, while this node has it open. `JetStreamLog` passes each publish and poll here, where it is
+// served from memory, served from the stream, queued or refused. A subscriber is refused rather than served from data
+// that is known to be outdated.
 
 import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../admission.js'
 import {
@@ -23,12 +23,15 @@ import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
 import { interruption, outageMs, StreamReader } from './stream-reader.js'
 
 /**
- * After a presence lease could not be written to NATS, new members are refused for this long. The first join after that
- * tries again.
+ * After a presence lease could not be written to NATS, requests to join a room are refused for this long. The first
+ * join after that tries the write again.
  */
 const joinPauseMs = 5000
 
-/** How long the announcer needs to publish corrected member lists for a database, once it has read the leases. */
+/**
+ * The time allowed for the responsible node to publish up-to-date member lists for a database's rooms, after it has
+ * loaded the presence leases.
+ */
 const correctionMs = 500
 
 /** One database: its stream, the messages that this node keeps, and the publishes under way. */
@@ -37,30 +40,33 @@ export class StreamDatabase {
   readonly reader: StreamReader
   readonly history: StreamHistory
   readonly publishing: Publishing
-  /** The database that holds the leases of this one, once presence is used. */
+  /** The internal database that holds this database's presence leases. It is undefined until presence is used. */
   leases: StreamDatabase | undefined
-  /** When a client last used this database. The node's own leases and lists do not count as use. */
+  /** When a client last used this database. Presence messages that the node publishes itself do not count as use. */
   usedMs: number
   readonly #stores: StoreRequests
   /** When each poll that had to wait was received. */
   readonly #receivedMs = new WeakMap<Poll, number>()
   /**
-   * True once this node has written to the stream. Only then may its presence records recreate a deleted stream; they
-   * never create a database's first one.
+   * True once this node has published to the database's existing stream. Only then may the node's own presence messages
+   * recreate the stream if it is deleted. They must never create a stream for a database that has not had one.
    */
   #isWritten = false
   /**
-   * Which subscribers the database was refusing at the last tick. Whenever that changes, waiting subscribers are made
-   * to poll again.
+   * Which subscribers the database was refusing at the last tick: all, or only members of presence rooms. When a
+   * refusal begins, waiting subscribers are made to poll again, so that they receive it.
    */
   #refused: 'all' | 'members' | undefined
   /**
-   * The time until which readers of member lists must wait. While no node had the database open, nobody removed the
-   * members whose leases ended, so its old lists may be wrong. It is infinite until the leases are loaded, and 0 if the
-   * database had no lists.
+   * Polls that may return presence member lists are held back until this time. The stored lists may be wrong, because
+   * no node removed expired members while the database was closed everywhere. The value is Infinity until the presence
+   * leases are loaded, and 0 if there is nothing to wait for.
    */
   #correctedMs = 0
-  /** Until this time, this node publishes no lists, because it has opened the leases just after an interruption. */
+  /**
+   * This node publishes no presence member lists until this time. It is set if the leases were loaded just after a NATS
+   * interruption, when other nodes' renewals may still be on their way.
+   */
   #settledMs = 0
 
   constructor(
@@ -68,8 +74,8 @@ export class StreamDatabase {
     readonly shared: SharedState,
     readonly context: LogContext,
     /**
-     * Who opened this database: the payer of the request or, for a lease database, the database that the leases belong
-     * to.
+     * Who caused this database to be opened: the account that made the request or, for an internal presence database,
+     * its parent database.
      */
     readonly opener: string | StreamDatabase | undefined,
   ) {
@@ -110,7 +116,10 @@ export class StreamDatabase {
     return failure === undefined ? undefined : notReady(`the database is not current on JetStream: ${failure}`)
   }
 
-  /** True if this node could publish the lists of presence. */
+  /**
+   * True if this node is up to date on both the database and its presence leases, and so is able to publish the member
+   * lists of its rooms.
+   */
   get knowsLeases(): boolean {
     const { isLoaded, state, failure } = this.reader
     if (this.context.results.nowMs < this.#settledMs) return false
@@ -118,8 +127,8 @@ export class StreamDatabase {
   }
 
   /**
-   * The refusal that a publish gets while the stream cannot be read. Leases are stored anyway, because, unlike a
-   * client, they cannot move to another node.
+   * The refusal that a publish gets while the stream cannot be read. Presence leases are exempt, because a refused
+   * client can retry at another node, but a lease that this node writes cannot.
    */
   get #refusal(): Refusal | undefined {
     const { state, reason } = this.reader
@@ -128,8 +137,8 @@ export class StreamDatabase {
   }
 
   /**
-   * The refusal that new room members get while leases cannot be written. Members are refused before their leases
-   * expire, so that none leaves unnoticed.
+   * The refusal that room members get while their presence leases cannot be written, or undefined. It starts before the
+   * leases expire, so that no client drops out of a room without being told.
    */
   get leaseFailure(): Refusal | undefined {
     const { results, options } = this.context
@@ -190,8 +199,8 @@ export class StreamDatabase {
     else if (this.#correctedMs > 0 && mayGetLists(poll)) this.#postpone(poll)
     else if (subscribers.openPatterns(poll)) {
       const start = log.before(poll, reader.stream?.first ?? 1)
-      // The cursor may come from a stream that another node has just created, so check the stream again before
-      // reporting a gap.
+      // If the cursor names a newer stream or a later message than this node knows of, postpone the poll and check the
+      // stream again before reporting a gap. Another node may have just created the stream or written to it.
       const receivedMs = this.#receivedMs.get(poll) ?? Number.POSITIVE_INFINITY
       const isLost = reader.endsBefore(log.lastRead)
       if ((log.metNewer || isLost) && reader.checkedMs < receivedMs) {
@@ -230,7 +239,8 @@ export class StreamDatabase {
     this.#stores.heard(event)
     this.history.heard(event)
     if (log === this.log) log.store.subscribers.wake(before)
-    // Resume queued polls only after `wake`, or they would be offered messages that they have just read.
+    // If the stream has just finished loading, resume the queued polls. This must come after `wake`, which would
+    // otherwise offer them the messages that they have just read.
     if (!wasOpen && this.reader.isOpen) this.changed()
   }
 
@@ -274,12 +284,13 @@ export class StreamDatabase {
   }
 
   /**
-   * Reconsiders the queued requests after the stream's state has changed. Polls pass through the engine again, so that
-   * their room memberships are charged and renewed.
+   * Retries the queued requests after the stream's state has changed. Polls are resubmitted through the engine, which
+   * also checks and renews their presence room memberships.
    */
   changed(): void {
     if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.shared.announces(this.name) || this.knowsLeases)) {
-      // The other nodes may still be storing delayed leases, so this node must wait as long as they do.
+      // After a NATS interruption, wait before publishing presence member lists. Other nodes may still be storing
+      // delayed lease renewals, and are waiting for the same time.
       const waitMs = this.shared.isInterrupted(this.name) ? interruption.settleMs : 0
       this.#settledMs = this.context.results.nowMs + waitMs
       this.#correctedMs = this.#settledMs + correctionMs
@@ -328,8 +339,8 @@ interface StoreRequest {
 }
 
 /**
- * Stores publishes in the stream, and repeats requests that failed. A publish gets its result when its message is read
- * back, because only the order tells which keys are repeated.
+ * Stores publishes in the JetStream stream, and retries failed requests. A publish is answered only when this node
+ * reads it back from the stream, because only the stream's order shows whether a message is a duplicate.
  */
 class StoreRequests implements PublishLog {
   readonly pending: PendingPublishes
@@ -338,8 +349,8 @@ class StoreRequests implements PublishLog {
   /** The requests whose last attempt has failed, and that will be sent again after a pause. */
   readonly #retries = new Set<StoreRequest>()
   /**
-   * Since the last successful store: when the first request was sent (`stalledMs`), when the latest was sent, and why
-   * it failed.
+   * When the first store request since the last successful store was sent, or Infinity if there is none. `triedMs` is
+   * when the latest request was sent, and `reason` is why the latest failure happened.
    */
   stalledMs = Number.POSITIVE_INFINITY
   triedMs = 0
@@ -351,7 +362,7 @@ class StoreRequests implements PublishLog {
     this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut })
   }
 
-  /** When the next request is sent again. */
+  /** When the next retry of a failed store request is due. */
   get nextMs(): number {
     let nextMs = Number.POSITIVE_INFINITY
     for (const { retryAtMs } of this.#retries) nextMs = Math.min(nextMs, retryAtMs)
@@ -398,8 +409,8 @@ class StoreRequests implements PublishLog {
     else {
       this.#retries.delete(stored)
       stored.maybeStored = true
-      // This node has already read past that sequence number without seeing the batch, so the stream must have been
-      // replaced. Check it.
+      // Check whether the stream was replaced if NATS reports a sequence number that this node has already read past.
+      // In the same stream, this node would have seen the batch there.
       if (event.seq < this.database.reader.next) this.database.reader.open()
     }
   }
@@ -420,8 +431,8 @@ class StoreRequests implements PublishLog {
     for (const stored of this.#retries) {
       if (stored.retryAtMs > nowMs) continue
       this.#retries.delete(stored)
-      // Retry only well within the stream's duplicate window. After it, a request that was already stored would be
-      // stored twice.
+      // Retry a request that may already be stored only within the first half of the stream's duplicate window. Once
+      // that window has passed, JetStream would store the request a second time.
       const isRecognized = nowMs - stored.publish.sinceMs <= duplicateMs / 2
       if (stored.maybeStored && !isRecognized) continue
       this.#send(stored.request)

@@ -1,7 +1,9 @@
-// Serves the subscribers that want older messages than this node's rings have, from pages of the stream.
+// Serves subscribers that need older messages than this node has in memory, by fetching pages from the JetStream
+// stream.
 //
-// `StreamHistory` shares the pages fairly among payers. A `Read` collects one answer from them, by the same rules as the
-// rings: no repeated keys, no expired messages, and only the newest messages of a channel where that is the rule.
+// `StreamHistory` shares the page fetches fairly among users. A `Read` builds one answer from the pages, by the same
+// rules as for messages in memory: it skips duplicates and expired messages, and takes only the newest message of a
+// channel whose retention rule says so.
 
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
@@ -37,11 +39,14 @@ export interface SharedState {
    */
   takeNumber(): number
   /**
-   * True if this node publishes the member lists of a database. Calling this opens the database's lease stream if
-   * necessary.
+   * True if this node is the one that publishes the presence member lists of this database. As a side effect, it opens
+   * the database's stream of presence leases if necessary.
    */
   announces(database: string): boolean
-  /** True if other nodes have a database open, and none of them knows its leases, as just after an election in NATS. */
+  /**
+   * True if other nodes have this database open, but none of them is up to date on its presence leases. That happens
+   * just after a leader election in NATS.
+   */
   isInterrupted(database: string): boolean
   /** Counts a new stream against this user's limit. Returns a refusal if the limit is reached. */
   chargeStream(database: string, payer: string | undefined): Refusal | undefined
@@ -60,11 +65,14 @@ export const historyLimits = {
   /** The most pages of one database that are fetched from NATS at the same time. Each user gets at most one of them. */
   pages: 4,
   /**
-   * A read that has made progress is answered after this time at the latest, with a cursor from which the client
-   * continues.
+   * A read of old messages that has made progress is answered after at most this long, even if it is incomplete. The
+   * client continues from the answer's cursor.
    */
   sliceMs: 1000,
-  /** A read that gets no page for this long ends, before the client library gives up on its node. */
+  /**
+   * A read of old messages is ended if no page has arrived for this long. The time is short enough for the node to
+   * answer before the client library gives up on it.
+   */
   waitMs: 3000,
   /** The most bytes of messages that a `last:N` read may collect while it searches the stream. */
   heldBytes: 4 * 2 ** 20,
@@ -88,7 +96,10 @@ export class StreamHistory {
    */
   readonly #reads = new Map<string, Read>()
   readonly #bySubscriber = new WeakMap<Subscriber, Read>()
-  /** The page requests in flight, by request id. Each gets a response, if only a failure. */
+  /**
+   * The page requests to JetStream that are in flight, by request id. Every request is answered, either with a page or
+   * with a failure.
+   */
   readonly #pages = new Map<
     number,
     { readonly read: Read; readonly payer: string | undefined; readonly until: number }
@@ -177,8 +188,8 @@ export class StreamHistory {
 }
 
 /**
- * A message that is a candidate for the answer. In a `last:N` read, newer messages may still displace it on some or all
- * of its channels.
+ * A message that the read has found and may include in its answer. In a `last:N` read, newer messages may still push it
+ * out of the last N on some or all of its channels.
  */
 interface Found {
   readonly message: OwnedMessage
@@ -201,43 +212,59 @@ const bytesOf = ({ channel, head, tail }: OwnedMessage): number =>
  */
 class Read {
   readonly polls = new Map<Subscriber, Poll>()
-  /** The place of the newest committed message at the time when the latest subscriber joined this read. */
+  /** The log position of the newest committed message. It is refreshed whenever a subscriber joins this read. */
   tip: number
   /** When the read began or got its latest page. */
   pageMs: number
   readonly #beganMs: number
   readonly #origin: number
-  /** Set for `from=last:N`: the number N, and the place from which the last N messages are counted backwards. */
+  /**
+   * Set for `from=last:N`: `count` is N, and `upTo` is the log position from which the last N messages are counted
+   * backwards.
+   */
   readonly #last: { readonly count: number; readonly upTo: number } | undefined
-  /** The channels that still need messages, each with the number that it has got from the completed windows. */
+  /**
+   * The channels that still need messages, each with the number of messages that were found for it in the ranges
+   * already searched.
+   */
   readonly #names: Map<string, number>
   readonly #globs: readonly Glob[]
   readonly #retentionOf: ReturnType<typeof createRetentionLookup>
-  /** The current window covers the places after `#low` up to `#high`, and has been read up to `#place`. */
+  /**
+   * The range of the stream that is being read (the "window") covers the log positions above `#low` and up to `#high`.
+   * It has been read up to `#place`.
+   */
   #low = 0
   #high = 0
   #place = 0
   #next: PageRange['from'] = 0
   readonly #found = new Set<Found>()
   #bytes = 0
-  /** For each channel that yields only its newest messages, those found so far in the current window. */
+  /**
+   * For each channel of which only the newest messages are wanted, the candidates found so far in the range that is
+   * being read.
+   */
   readonly #newest = new Map<string, Found[]>()
   #gap: GapReason | undefined
   #isFresh: boolean
   /**
-   * Set if this node's rings can serve the remainder: the whole poll (`all`), or everything after `#place` (`rest`).
+   * Set if the poll can be served from this node's memory after all: either entirely (`all`), or from `#place` onwards
+   * (`rest`).
    */
   #inRings: 'all' | 'rest' | undefined
-  /** For each idempotency key or number of a producer, the place of its first message. */
+  /**
+   * For each idempotency key or producer sequence number seen so far, the log position of the original message. It is
+   * used to skip duplicates.
+   */
   readonly #claims = new Map<string, number>()
   /**
-   * The sequence numbers from which this read has seen all idempotency keys: on the poll's own channels, and on all
-   * channels.
+   * The stream sequence numbers from which this read has seen every idempotency key: `own` for the poll's channels, and
+   * `all` for all channels.
    */
   #knownFrom = { own: 0, all: 0 }
   /**
-   * Up to this sequence number, pages must be full scans, because the read needs the idempotency keys of all channels
-   * there.
+   * Up to this stream sequence number, pages must be fetched without a channel filter, because duplicate detection
+   * needs the idempotency keys of all channels.
    */
   #scansUpTo = 0
 
@@ -268,7 +295,7 @@ class Read {
     if (recentMs !== undefined) this.#next = { sinceMs: Math.max(0, reader.serverMs - recentMs) }
   }
 
-  /** Starts reading the window of `size` stream messages that ends at the place `high`. */
+  /** Starts reading a range (window) of `size` stream messages that ends at the log position `high`. */
   #openWindow(high: number, size: number): void {
     this.#high = high
     this.#low = size < seqAfter(high) ? Math.max(this.#origin, endOf(seqAfter(high) - 1 - size)) : this.#origin
@@ -300,8 +327,8 @@ class Read {
   }
 
   /**
-   * True if answering now would move the subscriber forward. For a Tryton client that needs a message, because it
-   * ignores the cursor of an empty answer.
+   * True if answering now would move the subscriber forward. A Tryton client moves forward only if the answer has a
+   * message, because it ignores the cursor of an empty answer.
    */
   get hasAdvanced(): boolean {
     if (this.poll.lenientMs !== undefined) return this.#found.size > 0
@@ -313,7 +340,8 @@ class Read {
     const { log, context } = this.database
     const isEmpty = this.#found.size === 0
     this.pageMs = context.results.nowMs
-    // The stream may have dropped its oldest messages since this node last checked it.
+    // Work out again whether the poll needs the stream, because the stream may have deleted its oldest messages since
+    // this node last checked.
     const start = isEmpty || this.#last ? log.before(this.poll, page.stream.first) : this.start
     this.#gap ??= start?.missed
     if (!start) this.#inRings = 'all'
@@ -330,15 +358,16 @@ class Read {
   }
 
   /**
-   * Skips the messages up to this place, which the stream has deleted. Returns false if the read must be answered
-   * first.
+   * Skips ahead to the log position `place`, because the stream has deleted the messages up to there. Returns false if
+   * the read must end here instead of continuing with the page.
    */
   #skipDeleted(place: number): boolean {
     const { log } = this.database
     const isExpected = this.#isFresh || this.#last !== undefined
     this.#isFresh = false
     if (place <= this.#place) return true
-    // Answer the messages found so far first, because a gap always precedes the messages of its answer.
+    // If messages were found before the deleted range, stop and send those first. A gap in an answer always refers to
+    // the time before the answer's messages.
     if (!isExpected && this.#found.size > 0) return false
     const to = Math.min(place, isExpected ? this.#end : Math.max(this.#place, log.keptFrom(this.poll)))
     if (!isExpected && to > this.#place && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
@@ -363,8 +392,8 @@ class Read {
         if (isNew && channels.length > 0 && !this.#add({ message, place, channels })) return false
         this.#place = Math.max(this.#place, place)
       }
-      // Stop early if matching patterns has made this page too costly. The rest is fetched again, and other clients are
-      // served meanwhile.
+      // Stop partway through the page if pattern matching has taken too much work. The rest of the page is fetched
+      // again later, and other clients are served meanwhile.
       if (results.work > 10 * options.stepWorkMax) end = streamMessage.seq
       if (streamMessage.seq === end) break
     }
@@ -374,8 +403,8 @@ class Read {
   }
 
   /**
-   * Returns those of a message's channels on which the subscriber receives it. The subscriber never learns the names of
-   * the others.
+   * Returns the channels of this message that the subscriber follows, or none if the message should be skipped. The
+   * subscriber never learns the names of the message's other channels.
    */
   #select({ channel, ttlMs }: OwnedMessage, place: number, { storedMs }: StreamMessage): readonly string[] {
     const { log, reader, context } = this.database
@@ -388,8 +417,9 @@ class Read {
   }
 
   /**
-   * Returns true if older messages must be read first, to find out whether this one repeats one of them. A producer
-   * repeats a message on the same channel, but two publishers may have used one key for different channels.
+   * If this message could be a duplicate of an earlier one that the read has not seen, rewinds the read and returns
+   * true. A producer's retry is always on the same channel as its original, but an idempotency key may have been used
+   * on any channel.
    */
   #goesBack({ claim }: OwnedMessage, message: StreamMessage): boolean {
     const from = unseenFrom(message)
@@ -402,8 +432,8 @@ class Read {
   }
 
   /**
-   * True if a message is a duplicate. As in the live order, that is so if its idempotency key was stored after the last
-   * message that its sender had read.
+   * True if a message is a duplicate. The rule is the same as for live messages: the same key must have been stored
+   * earlier, but too late for the publishing node to have seen it.
    */
   #repeats({ claim, number }: OwnedMessage, place: number, message: StreamMessage): boolean {
     if (!claim) return false
@@ -443,7 +473,10 @@ class Read {
     if (found.channels.length === 0 && this.#found.delete(found)) this.#bytes -= bytesOf(found.message)
   }
 
-  /** Called when a window is complete. Returns true if a `from=last` read must continue with an earlier window. */
+  /**
+   * Called when a range of the stream has been read completely. If a `from=last` read still needs messages, starts on a
+   * larger, earlier range and returns true.
+   */
   #widen({ first }: StreamDescription): boolean {
     if (!this.#last || this.#globs.length > 0) return false
     const isAtStart = this.#low <= Math.max(this.#origin, endOf(first - 1))
@@ -459,7 +492,10 @@ class Read {
     return this.#names.size > 0
   }
 
-  /** Builds the answer from the messages found, or returns undefined if the rings should answer the poll instead. */
+  /**
+   * Builds the answer from the messages found. Returns undefined if the poll should be served from this node's memory
+   * instead.
+   */
   makeAnswer(): Answer | undefined {
     const { log, context } = this.database
     if (this.#inRings) return undefined
@@ -486,8 +522,8 @@ class Read {
     const messages = page.map(({ message: { channel, head, tail, attributes }, place, channels }) =>
       onChannels({ channel, head, tail, id: log.idAt(place), late: false, attributes }, channels),
     )
-    // With a single channel, every later message is also among its last N, so the following pages need no backward
-    // search.
+    // With a single channel, the cursor need not remember the `last:N` search: all messages after the first one
+    // returned are among the last N too, so the next pages simply read forwards.
     const isSingle = this.poll.channels.length === 1 && this.#globs.length === 0
     const answer = context.results.makeAnswer(
       messages,
@@ -499,8 +535,8 @@ class Read {
   }
 
   /**
-   * Returns the poll with which a subscriber continues in the rings. If a gap is due, the poll keeps its original
-   * start, so that the rings report the gap.
+   * Returns the poll with which a subscriber continues from this node's memory. If a gap must be reported, the poll
+   * keeps its original start, so that the in-memory read detects and reports the gap.
    */
   continueInRings(poll: Poll): Poll {
     const { log, context } = this.database

@@ -17,19 +17,22 @@ import type { SharedState } from './history.js'
 
 export const databaseLimits = {
   /**
-   * The maximum number of databases that a node has open. Their names must fit into one announcement, for which NATS
-   * allows 1 MiB.
+   * The maximum number of databases that a node may have open. The node broadcasts all their names in one NATS message,
+   * which is limited to 1 MiB.
    */
   open: 3000,
-  /** The maximum number of open databases that were opened by the requests of one payer. */
+  /** The maximum number of databases that may be open because of one user's requests. */
   openPerPayer: 100,
   /**
-   * The number of streams that one payer may create at a node in `creationMs`. Streams are permanent, and NATS reserves
-   * their full size.
+   * The number of JetStream streams that one user may create at a node within `creationMs`. It is limited because
+   * streams are permanent, and NATS reserves their full size.
    */
   createdPerPayer: 20,
   creationMs: 86_400_000,
-  /** A database is closed after this time without requests and subscribers. By then its leases have usually ended. */
+  /**
+   * A database is closed after this long without requests or subscribers. By then, the presence leases of its users
+   * have usually expired.
+   */
   idleMs: 120_000,
 }
 
@@ -38,8 +41,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   draining = false
   info = noInfo
   /**
-   * The announcer's term never changes on JetStream: all nodes read the same order, so a new announcer need not repeat
-   * any list.
+   * A constant on JetStream. In a mesh, this value changes to make the node republish all presence member lists. Here
+   * all nodes read the same stream, so that is never necessary.
    */
   readonly announcerTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
@@ -50,11 +53,13 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
    * as more databases are open.
    */
   #touched: StreamDatabase[] = []
-  /** When the databases that the current step has not touched next need a tick. */
+  /**
+   * The earliest time at which any database needs a tick, not counting the databases that the current step has used.
+   */
   #nextMs = Number.POSITIVE_INFINITY
   /** The database of each subscriber's latest poll, so that a cancellation can be routed to it. */
   readonly #asked = new WeakMap<Subscriber, StreamDatabase>()
-  /** The databases whose streams each payer has created since `sinceMs`. */
+  /** For each user, the databases whose streams that user has created since `sinceMs`. */
   #created = { sinceMs: 0, byPayer: new Map<string, Set<string>>() }
   readonly #nodes = new KnownNodes(this)
   now: Now
@@ -83,8 +88,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   /**
-   * True if this node publishes the member lists of a database: it is the oldest node that knows the database's leases.
-   * Opens the leases if necessary.
+   * True if this node should publish the presence member lists of this database. That is the job of the oldest node
+   * that is up to date on the database's presence leases. As a side effect, this opens the leases if necessary.
    */
   announces(name: string): boolean {
     const database = this.#databases.get(name)
@@ -313,8 +318,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const databases = this.#public.map(({ name, reader, knowsLeases }) => {
       return { name, hasStream: reader.stream !== undefined, knowsLeases }
     })
-    // If a proxy routes by database, announce the weight 0, so that this node neither moves subscribers nor counts as
-    // unevenly loaded.
+    // If a proxy seems to route clients by database, announce a weight of 0. That takes this node out of load
+    // balancing, where a client that it disconnected would only come back.
     const info = this.#nodes.isRouted(this.#public) ? { ...this.info, weight: 0 } : this.info
     return { id: self, name, url, ready, leaving: this.#leaving, info, databases }
   }
@@ -429,11 +434,12 @@ class KnownNodes {
     const isNew = !this.#others.has(announcement.id)
     if (isNew && this.#others.size >= othersMax) return
     this.#others.set(announcement.id, { announcement, databases, heardMs: nowMs })
-    // Until a new node has heard of the older ones, it takes itself for the announcer of every database that it opens.
+    // Announce this node promptly to a newly seen node. Until that node hears of older nodes, it assumes that it must
+    // publish the presence member lists of every database that it opens.
     if (isNew) this.announceSoon()
   }
 
-  /** True if no older node is ready and knows the leases of this database. */
+  /** True if no older node is alive, ready, and up to date on the presence leases of this database. */
   isOldest(database: string, nowMs: number): boolean {
     for (const [id, other] of this.#others) {
       const isAble = other.announcement.ready && other.databases.get(database)?.knowsLeases
@@ -449,8 +455,9 @@ class KnownNodes {
   }
 
   /**
-   * True if a proxy seems to route by database: other nodes have subscribers, too, but most of this node's are in
-   * databases that none of them has open. A subscriber that this node moved would come straight back.
+   * True if a proxy seems to route clients by database. The sign is that other nodes have subscribers too, but most of
+   * this node's subscribers use databases that none of those nodes has open. Disconnecting such a subscriber to balance
+   * load would only bring it straight back.
    */
   isRouted(databases: readonly StreamDatabase[]): boolean {
     const others = [...this.#others.values()].filter(

@@ -19,9 +19,9 @@ import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
 import type { Poll } from '../step.js'
 
 /**
- * The number of places for each stream message. A place is a position in the order: a sequence number and an index
- * within that batch. A batch's last message always takes the highest index, so a subscriber at that place has the whole
- * batch.
+ * The number of log positions ("places") reserved for each stream message, which holds a batch of messages. A message's
+ * place is `seq * placesEach` plus its index in the batch. The last message of a batch always gets the highest index,
+ * so its place shows that the whole batch was read.
  */
 const placesEach = 1024
 
@@ -46,16 +46,22 @@ export interface CommittedMessage {
 /**
  * The ordered log of one database: a JetStream stream, whose newest messages this node keeps in memory.
  * 1. A record's sequence number and Lamport time are both its position in the stream, so they are equal on all nodes.
- * 2. Duplicates are recognized from the stream's content alone (see `Claims`), so all nodes decide alike. The node that
- *    stored a record had read the stream up to the record's `seen`.
+ * 2. Duplicates are recognized from the stream's content alone (see `Claims`), so all nodes decide alike. For that,
+ *    each batch says in `seen` how far its publishing node had read the stream.
  * 3. The stream may have older messages than this node. `StreamHistory` reads those.
  */
 export class StreamLog {
   readonly store: MessageStore
   origin: OriginLog
-  /** True if the cursor last passed to `before` names a newer stream than the one that this node is reading. */
+  /**
+   * A side result of the last call of `before()`: true if the poll's cursor names a newer stream than the one that this
+   * node is reading.
+   */
   metNewer = false
-  /** The last stream message that was read by the subscriber most recently passed to `before`. */
+  /**
+   * A side result of the last call of `before()`: the sequence number of the last stream message that the poll's cursor
+   * has read.
+   */
   lastRead = 0
   #defersAll = false
   /** The age of the message that is being committed, in milliseconds, by the clock of the NATS servers. */
@@ -74,7 +80,8 @@ export class StreamLog {
       graceMs: 0,
       originsMax: context.options.cursorOriginsMax,
     })
-    // A waiting subscriber whose messages the rings have already evicted polls again, and then reads from the stream.
+    // Make a waiting subscriber poll again if its next messages were already evicted from memory. The new poll reads
+    // them from the JetStream stream, so no gap is needed.
     const mustPollAgain = (channels: readonly Channel[], before: Position): boolean =>
       this.#defersAll || findGap(channels, ReadPosition.at(this.store.orderedLog, before, unknownOrigins)) !== undefined
     this.store = new MessageStore({ ...context, unknownOrigins, mustPollAgain, ageMs: () => this.#ageMs })
@@ -147,10 +154,12 @@ export class StreamLog {
     const start = this.store.subscribers.builder.resolveStart(poll)
     this.lastRead = start ? Math.floor(this.reached(start) / placesEach) : 0
     if (!start || poll.from === 'now') return undefined
-    // A Tryton client displays every message that it gets, so with an id from another log it gets only the recent ones,
-    // as on the mesh.
+    // If a Tryton client's cursor comes from another log, give it only the messages within the retention time, as a
+    // mesh cluster would. These clients display every message that they get, so they must not receive the stream's
+    // whole history.
     if (start.missed && poll.lenientMs !== undefined) start.recentMs = this.context.options.retentionMs
-    // The cursor belongs to an unfinished `from=last` read, which only the stream's history can continue.
+    // If the cursor belongs to an unfinished `from=last` search, the poll must be served from the stream, even if
+    // memory has the messages.
     if (start.reported?.time && !start.missed) return start
     const place = Math.max(this.reached(start), endOf(first - 1))
     if (place >= this.keptFrom(poll) || this.#keepsNewest(poll, start, place)) return undefined
@@ -161,8 +170,8 @@ export class StreamLog {
   }
 
   /**
-   * True if the poll asks only for the newest or recent messages, and this node has all of them in memory. The stream
-   * has no messages up to `place`.
+   * True if the poll asks only for the newest or most recent messages, and this node has all of those in memory.
+   * Messages up to the log position `place` are ignored, because the stream has deleted them.
    */
   #keepsNewest(poll: Poll, { last = 0, recentMs }: ReadPosition, place: number): boolean {
     if (last === 0 && recentMs === undefined) return false
@@ -183,8 +192,8 @@ export class StreamLog {
         if ((ring.at(i)?.expiresMs ?? 0) > results.nowMs) missing--
       return missing > 0
     }
-    // If older messages were evicted, a pattern may match channels that this node has never seen, so only named
-    // channels with full rings suffice.
+    // If the stream has older messages than this node, memory suffices only if every channel is named explicitly and
+    // has enough messages here. A pattern could match older channels that this node has never seen.
     if (this.origin.evictedUpTo > place) return named.length === poll.channels.length && !named.some(isShort)
     return !listed(named).some((channel) => hasLost(channel) && isShort(channel))
   }
@@ -193,12 +202,12 @@ export class StreamLog {
     return seqs[this.origin.slot] ?? 0
   }
 
-  /** Returns the id of the message at this place, which is also a cursor. */
+  /** Returns the id of the message at this log position. The id is also a cursor. */
   idAt(place: number): string {
     return formatPosition({ time: place, origins: [this.origin.id], seqs: [place] })
   }
 
-  /** Returns the place from which this node's rings hold all messages of the poll's channels. */
+  /** Returns the log position after which this node has all messages of the poll's channels in memory. */
   keptFrom(poll: Poll): number {
     let place = this.origin.evictedUpTo
     for (const { losses } of this.store.channels.findAll(poll))
@@ -208,13 +217,16 @@ export class StreamLog {
 }
 
 /**
- * Returns the place of the message at `index` in a batch of `count` messages, which is stored under the sequence number
- * `seq`.
+ * Returns the log position of the message at `index` in a batch of `count` messages, which the stream stores under the
+ * sequence number `seq`.
  */
 export const placeOf = (seq: number, index: number, count: number): number =>
   index === count - 1 ? endOf(seq) : seq * placesEach + index
 
 export const endOf = (seq: number): number => (seq + 1) * placesEach - 1
 
-/** Returns the sequence number of the first stream message that a subscriber at this place has not read completely. */
+/**
+ * Returns the sequence number of the first stream message that a subscriber at this log position has not read
+ * completely.
+ */
 export const seqAfter = (place: number): number => Math.floor((place + 1) / placesEach)

@@ -13,28 +13,31 @@ import type { StreamStatus } from '../status.js'
 import type { DatabaseContext } from './history.js'
 
 /**
- * A reading is restarted after this long without a word from the server, which sends a message or a heartbeat every
- * second.
+ * The NATS consumer is restarted if nothing has arrived from the server for this long. The server sends a message or a
+ * heartbeat every second.
  */
 const silentMs = 3500
 /**
- * How often the stream's state is requested, to notice that it was replaced, has deleted messages or has no leader.
- * Lease streams are checked more often: without a leader no lease can be renewed, and the announcer must know that
- * before it removes a member.
+ * How often the stream's state is requested from NATS, to notice that the stream was replaced, has deleted messages or
+ * has no leader. Streams of presence leases are checked more often: without a leader, no lease can be renewed, and
+ * users must not be removed from rooms for that reason.
  */
 const checkMs = { messages: 5000, leases: 1000 }
 /** The first and the longest pause before a failed stream is opened again. */
 const pauseMs = { first: 250, most: 1000 }
 /**
- * A check of the stream that takes longer than `afterMs` reveals an interruption. Requests that it has delayed are
- * assumed to be stored within `settleMs`.
+ * If a request for the stream's state is more than `afterMs` late, NATS is assumed to have been interrupted. Writes
+ * that the interruption has delayed are assumed to be stored within `settleMs` after it ends.
  */
 export const interruption = { afterMs: 1000, settleMs: 3000 }
-/** How long a node serves subscribers while it cannot read their stream. NATS elects a new leader in less time. */
+/**
+ * How long a node keeps serving subscribers from memory while it cannot read their stream. This is longer than a leader
+ * election in NATS takes.
+ */
 export const outageMs = 15_000
 /**
- * A reading starts this long before the oldest message that is retained, so that duplicates of earlier messages are
- * recognized.
+ * When a node loads a stream, it starts this much earlier than the retention time requires. It then knows the originals
+ * of any duplicates among the retained messages.
  */
 const marginMs = 60_000
 
@@ -61,7 +64,7 @@ export class StreamReader {
   creates = false
   /** The sequence number of the next stream message to read. */
   next = 0
-  /** When the last successful check of the stream was sent. */
+  /** When the last successful request for the stream's state was sent. */
   checkedMs = Number.NEGATIVE_INFINITY
   /** True once the messages of this stream were read, or it is known that there is no stream. */
   isLoaded = false
@@ -85,11 +88,14 @@ export class StreamReader {
   /** How old the latest new message was when it arrived at this node. */
   #lagMs = 0
   #steadyFromMs = 0
-  /** A message up to this sequence number is treated as deleted if the reading skips it. */
+  /**
+   * The highest sequence number that the stream may have deleted. If the consumer skips a message up to this number,
+   * the message counts as deleted and not as delayed.
+   */
   #deletedUpTo = 0
   /**
-   * The sequence number of the message that the last check found in the stream but unread, or 0. If it is still unread
-   * at the next check, the reading is stuck.
+   * If the stream had unread messages at the last check, the sequence number of the first one, and otherwise 0. If that
+   * message is still unread at the next check, the consumer is stuck.
    */
   #stuckAt = 0
   /** The last message that this node had read when it sent the latest `open` request. */
@@ -97,7 +103,9 @@ export class StreamReader {
 
   constructor(readonly database: StreamListener) {}
 
-  /** True if the stream exists, and this node has read it once. So it knows the keys and producers of the stream. */
+  /**
+   * True if the stream exists and its initial load is complete, so that this node can recognize duplicate publishes.
+   */
   get isOpen(): boolean {
     return this.isLoaded && this.stream !== undefined
   }
@@ -108,8 +116,8 @@ export class StreamReader {
   }
 
   /**
-   * Why subscribers must not be served, or undefined. A lagging node refuses them, because they would mistake its
-   * outdated copy for the present.
+   * The reason why subscribers must be refused, or undefined if they can be served. A node that lags too far behind the
+   * stream refuses them, because they would believe that they are up to date.
    */
   get failure(): string | undefined {
     if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
@@ -119,7 +127,7 @@ export class StreamReader {
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
   }
 
-  /** True if the stream has lately been both written and read without an interruption. */
+  /** True if this node is up to date with the stream, and NATS has not been interrupted recently. */
   get isSteady(): boolean {
     const isCurrent = this.state === 'absent' || (this.state === 'following' && this.#lagMs < interruption.afterMs)
     return isCurrent && !this.#isOverdue && this.#nowMs >= this.#steadyFromMs
@@ -142,22 +150,25 @@ export class StreamReader {
   }
 
   /**
-   * True if NATS must have lost the message `seq`, which a subscriber has already read elsewhere: the stream ended
-   * before it at the last check, and this node has not read it either. That is only certain for a stream with one
-   * replica, because a new leader of several may merely lag.
+   * True if NATS must have lost message `seq`, which a subscriber has read at another node. That is so if the stream
+   * ended before `seq` at the last check, and this node has not read it either. The test applies only to a stream with
+   * one replica, because with several, a new leader may merely be lagging.
    */
   endsBefore(seq: number): boolean {
     return this.stream?.replicas === 1 && seq > Math.max(this.stream.last, this.next - 1)
   }
 
-  /** Opens the stream, even if an earlier request has no answer yet. */
+  /**
+   * Sends an `open` request, which asks NATS for the stream's state. Unlike `check`, it does so even if an earlier
+   * `open` request is still unanswered.
+   */
   open(): void {
     this.#readAtOpen = this.#openingMs === undefined ? this.next - 1 : this.#readAtOpen
     this.#openingMs = this.#nowMs
     this.#ask({ type: 'open', database: this.database.name, creates: this.creates })
   }
 
-  /** Checks the stream now, unless a check is under way. */
+  /** Requests the stream's state from NATS now, unless such a request is already in flight. */
   check(): void {
     if (this.#openingMs === undefined) this.open()
   }
@@ -180,8 +191,8 @@ export class StreamReader {
   }
 
   /**
-   * Handles a failed request. The first failure of a new stream is just retried, because the stream may still be
-   * electing its leader.
+   * Handles a failed request to NATS by marking the stream as lost. If the stream is not loaded yet, the first failure
+   * is only retried, because a new stream may still be electing its leader.
    */
   #failed(reason: string): void {
     if (this.isOpen || this.#hasFailed) this.lose(reason)
@@ -190,7 +201,8 @@ export class StreamReader {
   }
 
   /**
-   * Abandons the current reading and opens the stream again. Requests for a stream that was never loaded keep waiting.
+   * Abandons the current consumer, and opens the stream again. If the stream was never loaded, queued polls and
+   * publishes keep waiting instead of being refused.
    */
   #openAgain(): void {
     this.#epoch = 0
@@ -225,8 +237,8 @@ export class StreamReader {
         break
       case 'idle':
         this.#heardMs = this.#nowMs
-        // Restart the consumer if deliveries were lost, or if it is idle without having delivered all messages that
-        // were pending. In that case the stream has deleted them.
+        // Restart the consumer if the server has delivered more messages than have arrived. Also restart it if it goes
+        // idle during the initial load, which means that the stream has deleted the messages that were still pending.
         if (event.delivery > this.#delivery || this.state === 'loading') this.#again()
         else if (this.next > (this.stream?.last ?? 0)) this.#reach(0)
         break
@@ -236,8 +248,8 @@ export class StreamReader {
 
   #opened(stream: StreamDescription | undefined): void {
     if (this.#openingMs === undefined) return
-    // Believe that the stream is gone only at the second denial in a row, because a NATS server that has just started
-    // may deny an existing stream.
+    // The first time that NATS reports a known stream as missing, treat that as a temporary failure. Only a second
+    // report in a row is believed, because a NATS server that has just started may not know of the stream yet.
     if (!stream && this.stream && this.reason !== missing) this.lose(missing)
     else {
       if (this.isLoaded && this.#isOverdue) this.#steadyFromMs = this.#nowMs + interruption.settleMs
@@ -245,8 +257,8 @@ export class StreamReader {
       this.#openingMs = undefined
       this.#checkAtMs = this.#nowMs + this.#checkMs
       this.reason = ''
-      // After a power failure, a single NATS server may have lost its newest messages, and then reuses their sequence
-      // numbers.
+      // Treat the stream as replaced if it now ends before a message that this node has read. After a power failure, a
+      // single NATS server may lose its newest messages and reuse their sequence numbers.
       const hasShrunk = stream?.replicas === 1 && stream.last < this.#readAtOpen
       if (this.stream && (this.stream.id !== stream?.id || hasShrunk)) this.#forget(this.stream)
       if (stream) this.#follow(stream)
@@ -287,8 +299,8 @@ export class StreamReader {
       this.isLoaded = false
       this.database.log.adopt(stream.id)
     } else if (this.#isReading) {
-      // If the same message is unread at two checks in a row, it was deleted before delivery. A new reading reveals
-      // which message follows.
+      // If the same message is unread at two checks in a row, assume that it was deleted before delivery. Restarting
+      // the consumer shows which message comes next.
       const isStuck = stream.last >= this.next && this.#stuckAt === this.next
       this.#stuckAt = stream.last >= this.next ? this.next : 0
       if (this.state === 'following' && (isStuck || stream.first > this.next)) this.#again()
@@ -305,7 +317,8 @@ export class StreamReader {
     this.#pending = Number.POSITIVE_INFINITY
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
     const { name, context } = this.database
-    // Compute the start from the stream's last message, and not from this node's clock, which may be wrong.
+    // Compute the start time from the timestamp of the stream's last message, and not from this node's clock, which may
+    // be wrong.
     const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - context.options.retentionMs - marginMs)
     this.#ask({ type: 'read', database: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
   }
@@ -351,8 +364,9 @@ export class StreamReader {
   }
 
   /**
-   * Returns the age of a message by the clock of the servers. That clock may drift or jump, so two facts correct the
-   * offset: no message comes from the future, and one that the last check did not find was stored after that check.
+   * Returns the age of a message by the clock of the NATS servers, and corrects this node's estimate of that clock,
+   * which may drift or jump. The age has two bounds: it cannot be negative, and a message that was not in the stream at
+   * the last check is younger than that check.
    */
   #measureAge({ seq, storedMs }: Delivery): number {
     const ageMaxMs = seq > (this.stream?.last ?? 0) ? this.#nowMs - this.checkedMs : Number.POSITIVE_INFINITY

@@ -72,8 +72,8 @@ export class Int32Ring {
 }
 
 /**
- * Values of a record's `regions` column that name no region: the record has no payload, or its payload has a buffer of
- * its own.
+ * Special values for a record's region number: `noRegion` means that the record has no payload, and `ownRegion` that
+ * its payload has a separate buffer.
  */
 export const noRegion = -1
 const ownRegion = -2
@@ -87,12 +87,15 @@ const regionBytes = 2 ** 20
  * compacts.
  */
 const slackRegions = 4
-/** The most payloads that one release may check and move for compaction, which keeps each step short. */
+/**
+ * The maximum number of payloads that compaction examines and moves each time a payload is released. The limit keeps
+ * pauses short.
+ */
 const movesMost = 256
 
 /**
- * A payload below this size is copied for each subscriber that reads it. For a longer one, the subscribers of a step
- * share one copy.
+ * A payload below this size is copied anew for each subscriber that reads it. A larger payload is copied once per
+ * engine step, and the subscribers share that copy.
  */
 const sharedBytes = 2048
 
@@ -101,7 +104,10 @@ export const slabCells = 2 ** cellBits
 
 export const indexOf = (cell: number): number => cell & (slabCells - 1)
 
-/** The columns of a slab that say in which region, and where within it, the payload of each record lies. */
+/**
+ * The columns of the record table (`Slab`) that locate each record's payload: its memory region, offset and length, and
+ * its ordinal number within the region (`ranks`).
+ */
 interface TextColumns {
   readonly regions: Int32Array
   readonly ats: Int32Array
@@ -122,7 +128,10 @@ class Region {
   /** The index of this region in the arena that currently uses it. */
   number = 0
   readonly bytes = Buffer.allocUnsafeSlow(regionBytes)
-  /** For each payload in this region, the cell of its record, or -1 once the payload is released. */
+  /**
+   * For each payload in this region, the cell (storage address) of the record that owns it, or -1 once the payload is
+   * released.
+   */
   cells = new Int32Ring()
   /** The offset at which the next payload is written. */
   used = 0
@@ -130,17 +139,20 @@ class Region {
   live = 0
 }
 
-/** Empty regions, which all arenas share. On JetStream, each database has an arena of its own. */
+/**
+ * A pool of empty regions that all arenas share. A process can have many arenas, because on JetStream each database has
+ * its own.
+ */
 const spare: Region[] = []
 
 /**
- * Holds the payloads of messages outside the heap. On the heap, V8 would copy each young string twice and visit old
- * ones in every collection, which with many messages takes longer than all other work.
+ * Holds the payloads of messages outside the JavaScript heap. On the heap, V8 would copy each new string twice and
+ * visit old ones in every collection, which with many messages takes longer than all other work.
  *
- * Payloads are appended to regions, and a region is reused once all of its payloads are released. Usually the oldest
- * payloads go first, which empties whole regions. Otherwise the payloads of the emptiest region are moved, a few at a
- * time. So the regions are at most one and a half times as large as their payloads, plus a few spare regions.
- * Subscribers get copies, so reusing a region cannot change what they receive.
+ * Payloads are appended to 1 MiB regions, and a region is reused once all of its payloads are released. Usually the
+ * oldest payloads are released first, which empties whole regions. Otherwise compaction moves the payloads out of the
+ * emptiest region, a few at a time. So the arena takes at most 1.5 times the size of its payloads, plus a few spare
+ * regions. Subscribers get copies of payloads, so reusing a region cannot change what they receive.
  */
 export class Arena {
   readonly #regions: (Region | undefined)[] = []
@@ -151,13 +163,16 @@ export class Arena {
   #leaving: Region | undefined
   #left = 0
   /**
-   * Regions that became empty in this step. The effects of the step may still point into them, so they are reused only
-   * afterwards.
+   * Regions that became empty in the current engine step. Outgoing messages of this step may still point into them, so
+   * they are reused only after the step ends.
    */
   readonly #freed: Region[] = []
-  /** The string copies of long payloads that were made in this step, by cell, so that subscribers share them. */
+  /**
+   * A cache of the large payloads that were converted to strings in the current engine step, keyed by the record's cell
+   * number. It lets subscribers share one copy.
+   */
   readonly #fresh = new Map<number, string>()
-  /** The buffers of payloads that are too long for a region, by cell. */
+  /** The separate buffers of payloads that are too large for a region, keyed by the record's cell number. */
   readonly #own = new Map<number, Buffer>()
   /** The total size of the payloads that lie in regions, in bytes. */
   bytes = 0
@@ -169,7 +184,7 @@ export class Arena {
     return (this.#regions.length - this.#numbers.length) * regionBytes
   }
 
-  /** Stores `head` followed by `tail` as the payload of the record at this index of a slab. */
+  /** Stores `head` followed by `tail` as the payload of the record in row `index` of the table `slab`. */
   hold(slab: TextColumns, index: number, tail: string | Piece, head = ''): void {
     const length = head.length + tail.length
     slab.lengths[index] = length

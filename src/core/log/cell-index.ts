@@ -1,19 +1,20 @@
-// Maps the numbers of one origin's records to their cells, which say where the record store keeps them.
+// Maps the sequence numbers of one node's records to their cells, which are their addresses in the record store.
 //
-// The numbers have large gaps: a quiet channel keeps an old record while millions of newer ones come and go, and a
-// JetStream log reserves a whole range of numbers for each batch. So the index is a list sorted by number, whose memory
-// follows the records that are held and not the range of their numbers. A place is an index into that list.
+// The sequence numbers are sparse: a quiet channel keeps an old record while millions of newer ones come and go, and a
+// JetStream log reserves a whole range of numbers for each batch. So the index is a pair of sorted arrays, whose size
+// depends on how many records are stored and not on the range of their numbers. In this file, a "place" is an index
+// into those arrays.
 
 const leastRoom = 16
 
 export class CellIndex {
   #seqs = new Float64Array(0)
   /**
-   * The cell of each record. A removed record leaves a negative number -n, which says that the next n places from here
-   * are empty.
+   * The cell (storage address) of each record. A removed record leaves a negative value -n, which means that n array
+   * slots are empty, starting with this one.
    */
   #cells = new Int32Array(0)
-  /** The range of places in use. The place at `#start` always holds a record. */
+  /** `#start` and `#end` delimit the part of the arrays that is in use. The slot at `#start` is never empty. */
   #start = 0
   #end = 0
   #count = 0
@@ -43,8 +44,8 @@ export class CellIndex {
   }
 
   /**
-   * Returns a record number such that at most `count` records are held between `seq` and that number, or Infinity if
-   * fewer than `count` places follow. Callers use it to split work into slices without visiting the records.
+   * Returns the end of a range of sequence numbers that starts after `seq` and contains at most `count` records, or
+   * Infinity if the index ends first. Callers use it to split work into chunks without visiting the records.
    */
   limit(seq: number, count: number): number {
     const place = this.#skipRemoved(this.#search(seq + 1)) + count - 1
@@ -58,7 +59,10 @@ export class CellIndex {
     if (8 * (--this.#count + leastRoom) < this.#cells.length) this.compact()
   }
 
-  /** Rebuilds the arrays without the places of removed records. Their sequence numbers may then be added again. */
+  /**
+   * Rebuilds the arrays without the empty slots that removed records have left. The sequence numbers of those records
+   * may then be added again.
+   */
   compact(): void {
     const room = 2 * this.#count + leastRoom
     const [seqs, cells] = [new Float64Array(room), new Int32Array(room)]
@@ -80,8 +84,8 @@ export class CellIndex {
   }
 
   /**
-   * Returns the first place whose sequence number is at least `seq`. Numbers rise by at least one per place, which
-   * narrows the binary search, and makes it unnecessary if there are no holes.
+   * Returns the first array index whose sequence number is at least `seq`. Sequence numbers are distinct integers,
+   * which narrows the range of the binary search. If they are consecutive, no search is needed.
    */
   #search(seq: number): number {
     const seqs = this.#seqs
@@ -99,8 +103,8 @@ export class CellIndex {
   }
 
   /**
-   * Returns the first place from here on that holds a record. It compresses the path, so that the next call skips the
-   * same holes in one step.
+   * Returns the first array index at or after `from` that holds a record. It updates the skip counts of the empty slots
+   * that it passes, so that the next call jumps over them all at once.
    */
   #skipRemoved(from: number): number {
     const cells = this.#cells

@@ -15,16 +15,19 @@ import { type Entry, isRun } from './record-store.js'
 export interface Cursor extends Position {
   readonly marks: readonly OriginMark[]
   /**
-   * The subscriber has already received a gap for all losses up to this position, which lies ahead of it. On JetStream,
-   * a `time` above 0 instead marks an unfinished `last:N` read: see `jetstream/history.ts`.
+   * A position ahead of the cursor, up to which the subscriber has already been told about missed messages, so that the
+   * same gap is not reported twice. On JetStream, this field has a second use: if its `time` is above 0, it marks an
+   * unfinished `last:N` read (see `jetstream/history.ts`).
    */
   readonly reported?: Position
 }
 
 /**
- * What a cursor records about an origin that the node does not know, written as that many `~`. `gapReported`: the
- * subscriber has already received a gap for it. `gapPending`: the origin shares no history with the nodes at which the
- * cursor was used, so a gap must be reported if it stays unknown.
+ * A flag on a cursor's entry for an origin (a publishing node) that the serving node does not know. The cursor's text
+ * encodes it as zero, one or two `~`.
+ * - `gapReported`: the subscriber has already been told that it may have missed messages of this origin.
+ * - `gapPending`: the origin shares no history with the nodes at which the cursor was used. If it stays unknown, the
+ *   subscriber must be told.
  */
 export type OriginMark = (typeof originMarks)[keyof typeof originMarks]
 
@@ -60,9 +63,10 @@ const writeDigits = (bits: number, from: number, count: number): number => {
 }
 
 /**
- * Formats a cursor. Without `marks`, origins whose number is 0 are left out. The number of the origin at index `slot`
- * is replaced by `seq`. Only the last elements of `seqs` are read, one for each origin, so that a `PositionRun` can be
- * passed without copying.
+ * Formats a cursor as text.
+ * - Origins whose sequence number is 0 are omitted, unless the cursor has `marks`.
+ * - If `slot` is given, the origin at that index is written with the sequence number `seq`.
+ * - Only the last `origins.length` elements of `seqs` are read, so a `PositionRun` can be passed without copying.
  */
 const format = (
   { origins, marks }: Pick<Position, 'origins'> & Partial<Cursor>,
@@ -110,7 +114,10 @@ export const formatId = (entry: Entry): string => {
   return origin.cachedId
 }
 
-/** Returns the id of the record that was committed `distance` records before this one, in the same run of its origin. */
+/**
+ * Returns the id of the record that was committed `distance` records before `entry`. All records in between must be
+ * consecutive records of the same origin node.
+ */
 export const idBefore = (entry: Entry, distance: number): string => {
   const { position, origin, seq } = entry
   if (!position || distance === 0) return formatId(entry)
@@ -156,8 +163,8 @@ const markAt = (text: string, at: number): OriginMark => {
 }
 
 /**
- * Reads the origin's id at offset `from`. If it equals `expected`, that string is returned, which avoids allocating a
- * new one.
+ * Reads the node id at offset `from`. If the id equals `expected`, that existing string is returned, which avoids an
+ * allocation.
  */
 const originAt = (text: string, from: number, expected: NodeId | undefined): NodeId | undefined =>
   expected !== undefined && text.startsWith(expected, from) ? expected : parseNodeId(text.slice(from, from + idLength))
@@ -168,8 +175,8 @@ export const withReported = (cursor: string, reported: Position): string =>
   cursor + reportedMark + formatPosition(reported)
 
 /**
- * Parses a cursor, and returns undefined if the text is not valid. If the cursor names exactly the `known` origins, it
- * shares that array.
+ * Parses a cursor, and returns undefined if the text is not valid. If the cursor lists exactly the node ids in `known`,
+ * the result reuses that array instead of a copy.
  */
 export const parseCursor = (text: string, originsMax: number, known: readonly NodeId[] = none): Cursor | undefined => {
   const at = text.indexOf(reportedMark)
@@ -185,8 +192,8 @@ const parsePosition = (text: string, originsMax: number, known: readonly NodeId[
   const parser = new CursorParser(text)
   const time = parser.number()
   if (time === undefined) return undefined
-  // Size the arrays for the known origins, which most cursors name exactly. Pushing to an empty array would make V8
-  // reserve 17 slots.
+  // Preallocate one element per known node, because most cursors list exactly those nodes. Pushing to an empty array
+  // would make V8 reserve 17 slots.
   const origins = new Array<NodeId>(known.length)
   const seqs = new Array<number>(known.length)
   const marks = new Array<OriginMark>(known.length)

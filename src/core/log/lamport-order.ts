@@ -24,8 +24,8 @@ export const ticksPerMs = 1024
 export const clockMostMs = Math.floor(Number.MAX_SAFE_INTEGER / ticksPerMs) - 1
 
 /**
- * A Lamport time that is further ahead than this is rejected as a fault. Accepting it would push the time of all nodes
- * forward permanently.
+ * A Lamport time from a peer is rejected if it is more than this far in the future. Accepting it would push the logical
+ * clocks of all nodes forward permanently.
  */
 const aheadMaxMs = 3_600_000
 
@@ -72,8 +72,8 @@ export class Lamport {
   }
 
   /**
-   * Moves the cluster's clock forward to a peer's reading, but never backwards. So ready nodes converge on the latest
-   * clock.
+   * Moves this node's copy of the cluster's clock forward to a peer's reading, but never backwards. All ready nodes
+   * thus converge on the clock that is furthest ahead.
    */
   advanceClock(clockMs: number, nowMs: number): void {
     if (clockMs > this.clockMs(nowMs)) this.setClock(clockMs, nowMs)

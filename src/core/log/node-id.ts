@@ -1,8 +1,8 @@
-// The ids of origins: of one incarnation of a node, or of a stream on JetStream.
+// Creates and parses the ids that name a source of messages (an "origin"): one run of a node, or one JetStream stream.
 
 /**
- * Identifies one incarnation of a node: 8 characters for its start time and 6 random ones. Older ids sort first as
- * strings.
+ * Identifies one run of a node, from start to exit: 8 characters for its start time and 6 random characters. Older ids
+ * sort first as strings.
  */
 export type NodeId = string & { readonly __node: unique symbol }
 
@@ -21,20 +21,21 @@ const digits = (number: number, width: number): string => {
 }
 
 /**
- * Creates the id of a new incarnation from the wall-clock time in milliseconds and a source of random numbers in [0,
- * 1).
+ * Creates the id for a new run of a node, from the wall-clock time in milliseconds and a source of random numbers in
+ * [0, 1).
  */
 export const makeNodeId = (wallMs: number, random: () => number): NodeId =>
   (digits(wallMs, 8) + digits(Math.floor(random() * 2 ** 36), 6)) as NodeId
 
 /**
- * The first character of every stream id. Node ids begin with their time, and will not reach this character before the
- * year 2248.
+ * The first character of every stream id, which distinguishes it from node ids. A node id begins with a timestamp,
+ * which will not start with this character before the year 2248.
  */
 const streamMark = 'z'
 
 /**
- * Returns the id of a JetStream stream: the mark, 7 characters for its creation time, and 6 for a digest of its name.
+ * Returns the id of a JetStream stream: the prefix `z`, 7 characters for its creation time, and 6 for a digest of its
+ * name.
  */
 export const makeStreamId = (createdMs: number, digest: number): NodeId =>
   (streamMark + digits(createdMs, 7) + digits(digest, 6)) as NodeId

@@ -1,12 +1,13 @@
-// The logs of all origins at one node, and how far the total order over them is committed.
+// Holds one log for each origin (a node that has accepted messages), and tracks how far these logs have been committed,
+// that is, merged into the single order that subscribers see.
 
 import type { NodeId } from './node-id.js'
 import type { LogEnd, Position } from './record.js'
 import { type Entry, OriginLog, type PositionRun, type PositionSource, RecordStore } from './record-store.js'
 
 /**
- * The logs of all origins that this node knows, sorted by id. Origins are added and removed only with a new view, so
- * all positions between two views share one array of ids.
+ * The logs of all origins (nodes that have accepted messages) known to this node, sorted by id. The set of origins
+ * changes only with the cluster's membership, so all positions created in between share one array of ids.
  */
 export class OrderedLog {
   origins: readonly OriginLog[] = []
@@ -16,13 +17,16 @@ export class OrderedLog {
   lastTime = 0
   lastOrigin: NodeId | '' = ''
   /**
-   * The latest Lamport time of any forgotten origin. A cursor from before this time may have missed messages, and
-   * receives a gap.
+   * The Lamport time of the newest record in any dead node's log that has been discarded. A subscriber with an older
+   * cursor may have missed messages, and is sent a gap event.
    */
   horizon = 0
   readonly records = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
-  /** The shared position of the latest committed records, which the next record reuses if it has the same origin. */
+  /**
+   * The position data of the most recently committed record. If the next record comes from the same origin node, it
+   * shares this data, which saves memory.
+   */
   #run: { readonly origin: OriginLog; readonly positions: PositionRun } | undefined
 
   get(id: NodeId): OriginLog | undefined {
@@ -41,7 +45,10 @@ export class OrderedLog {
     return this.#byId.get(id) ?? this.#put(new OriginLog(id, this.records))
   }
 
-  /** Adds the log of an origin that has returned after it was forgotten up to sequence number `seq`. */
+  /**
+   * Recreates the log of a node that has come back after its log was discarded. The new log continues after `seq`, the
+   * last discarded sequence number.
+   */
   reopen(id: NodeId, seq: number, nowMs: number): void {
     const origin = new OriginLog(id, this.records)
     origin.skip(seq, 0, nowMs)
@@ -71,7 +78,10 @@ export class OrderedLog {
     this.#run = undefined
   }
 
-  /** Raises the horizon to this Lamport time, so that every older cursor receives a gap. */
+  /**
+   * Raises `horizon` to this Lamport time. Subscribers with an older cursor are then told that they may have missed
+   * messages.
+   */
   raiseHorizon(time: number): void {
     this.horizon = Math.max(this.horizon, time)
     this.passTime(this.horizon)
@@ -84,14 +94,17 @@ export class OrderedLog {
     this.lastOrigin = ''
   }
 
-  /** Returns how far this node holds the log of each origin, not counting an incomplete batch at its end. */
+  /**
+   * Returns, for each origin node, the last sequence number that this node holds. An incomplete batch at the end of a
+   * log is not counted.
+   */
   logEnds(): LogEnd[] {
     return this.origins.map((origin) => [origin.id, origin.completeUpTo] as const)
   }
 
   /**
-   * Returns the Lamport time up to which every record is committed. That may be just before the last commit, because
-   * another origin can have a record with the same time.
+   * Returns the Lamport time up to which every record is committed. This can be lower than the time of the last
+   * committed record, because an uncommitted record from another node can have the same time.
    */
   seen(): number {
     let time = this.lastTime
@@ -141,8 +154,8 @@ export class OrderedLog {
   }
 
   /**
-   * Returns the position of a record that is committed late, after a network split: for each origin, the last record
-   * that is not ordered after it.
+   * Returns the position for a record that is committed out of order, after a network split. For each origin node, the
+   * position names the last committed record that does not sort after `entry`.
    */
   cut(entry: Entry): Position {
     const seqs = this.origins.map((origin) =>

@@ -1,9 +1,9 @@
-// Stores the records of all origins in columns of typed arrays, instead of one object for each record.
+// Stores all records in columns of typed arrays, instead of as one object per record.
 //
-// `RecordStore` hands out cells in slabs, `Entry` is a temporary view of one cell, and `OriginLog` finds the records of
-// one origin by their sequence numbers. Payloads lie in the `Arena`. The logs and the channels of the core all refer to
-// records by cell, so a node can keep millions of messages without slowing down the garbage collector. A released cell
-// stays readable until the current step ends.
+// A slab is a table of 1,024 records, and a cell is the integer address of one row. `RecordStore` allocates cells,
+// `Entry` is a temporary accessor for one cell, and `OriginLog` finds one node's records by sequence number. Payloads
+// are stored in the `Arena`. Logs and channels refer to records by cell, so a node can keep millions of messages
+// without slowing down the garbage collector. A released cell stays readable until the current engine step ends.
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { CellIndex } from './cell-index.js'
 import type { NodeId } from './node-id.js'
@@ -19,13 +19,12 @@ import type {
   ReplicatedRecord,
 } from './record.js'
 
-/** The most empty slabs that are kept for reuse. */
+/** The maximum number of empty slabs (record tables) that are kept for reuse. */
 const spareMost = 4
 
 /**
- * A table of 1,024 records of one origin, with one typed array for each field. As objects, records would be copied
- * while they are young and would slow down every later garbage collection. Typed arrays are not scanned, and need half
- * the memory.
+ * A table of 1,024 records from one origin node, with one typed array for each field. If records were objects, the
+ * garbage collector would have to copy and scan them. Typed arrays are not scanned, and need half the memory.
  */
 export class Slab {
   readonly seqs = new Float64Array(slabCells)
@@ -37,10 +36,10 @@ export class Slab {
   readonly regions = new Int32Array(slabCells).fill(noRegion)
   readonly ats = new Int32Array(slabCells)
   readonly lengths = new Int32Array(slabCells)
-  /** For each record, how many bytes at the start of its payload come before the place of the message id. */
+  /** For each record, the byte offset in its payload at which the message id is inserted on delivery. */
   readonly headLengths = new Int32Array(slabCells)
   readonly ranks = new Int32Array(slabCells)
-  /** For each record: 0 if no channel's ring holds it, 1 if one does, and 2 if it is also pinned against eviction. */
+  /** For each record: 0 if no channel retains it, 1 if a channel does, and 2 if it is also pinned against eviction. */
   readonly kept = new Uint8Array(slabCells)
   readonly channelRefs = new Array<ChannelRef | undefined>(slabCells).fill(undefined)
   readonly positionSources = new Array<PositionSource | undefined>(slabCells).fill(undefined)
@@ -48,11 +47,14 @@ export class Slab {
   readonly ttls = new Int32Array(slabCells)
   readonly batchRemainders = new Uint16Array(slabCells)
   readonly claims = new Array<Claim | undefined>(slabCells).fill(undefined)
-  /** 1 for each record that is kept to remember an idempotency key or a producer. See `Claims`. */
+  /**
+   * For each record, 1 if it is kept so that a retry with the same idempotency key or producer can be recognized. See
+   * `Claims`.
+   */
   readonly held = new Uint8Array(slabCells)
   /**
-   * Optional columns, which are allocated when the first record needs them. `numbers` has three values per record:
-   * `number`, `since` and `run`.
+   * `numbers` and `attributes` are optional columns, allocated when the first record needs them. `numbers` has three
+   * values per record, which `Entry` exposes as `number`, `since` and `run`.
    */
   numbers: Float64Array | undefined
   attributes: (string | undefined)[] | undefined
@@ -96,14 +98,14 @@ export class Slab {
 }
 
 /**
- * Allocates the cells of all slabs, each of which has a unique number. A released cell stays unchanged until the step
- * ends, so it can still be read during that step.
+ * Allocates and frees cells, the table rows in which records are stored. Each cell has a unique number. A released cell
+ * stays unchanged, and can still be read, until the current engine step ends.
  */
 export class RecordStore {
   readonly arena = new Arena((cell) => this.#of(cell))
   readonly #slabs: (Slab | undefined)[] = []
   readonly #spare: Slab[] = []
-  /** The numbers of slabs that were discarded, which new slabs reuse. */
+  /** The numbers of discarded slabs (record tables), which are given to new slabs. */
   readonly #numbers: number[] = []
   /** The cells that were released in the current step, and become free when it ends. */
   #gone: number[] = []
@@ -172,18 +174,20 @@ export class RecordStore {
 }
 
 /**
- * The log position that consecutive records of one origin share: the list of all origins, followed by each origin's
- * committed sequence number. Such records differ only in their own origin's number, which each record stores itself. It
- * is a flat array, because that takes a third less memory than an object, and if nodes publish in turn every record
- * needs its own.
+ * A log position that is shared by consecutively committed records of one origin node: the list of all origins,
+ * followed by each origin's committed sequence number. The records' positions differ only in their own sequence number,
+ * which each record stores anyway.
+ *
+ * This is a flat array because that takes a third less memory than an object. The saving matters when nodes publish
+ * alternately, since every record then needs its own array.
  */
 export type PositionRun = readonly [origins: readonly NodeId[], ...seqs: number[]]
 
 export const isRun = (source: PositionSource | undefined): source is PositionRun => Array.isArray(source)
 
 /**
- * What a committed record stores to compute its position: the position itself, or a run that it shares with its
- * neighbours.
+ * The data from which a committed record computes its log position: either the position itself, or a `PositionRun` that
+ * it shares with adjacent records.
  */
 export type PositionSource = Position | PositionRun
 
@@ -199,9 +203,9 @@ const readPayload = (entry: Entry): string =>
   lengthOf(entry) === 0 ? '' : entry.origin.records.arena.read(entry.slab, entry.index)
 
 /**
- * A temporary view of a stored record, which is valid until the current step ends. The data lies in one cell of a slab.
- * `kept` is true while the ring of some channel holds the record. A record without a payload is stored only to
- * recognize duplicates.
+ * An accessor for one stored record, whose data lies in a row of a `Slab`. It is valid until the current engine step
+ * ends. `kept` is true while some channel retains the record. A record without a payload is stored only to recognize
+ * duplicates.
  */
 export class Entry {
   constructor(
@@ -276,7 +280,10 @@ export class Entry {
     this.slab.kept[this.index] = isPinned ? 2 : 1
   }
 
-  /** The channel of this record. Until the record is committed, this may be a channel that has been removed since. */
+  /**
+   * The channel of this record. While the record is uncommitted, the reference may be stale: the channel may have been
+   * removed after the record was stored.
+   */
   get channelRef(): ChannelRef | undefined {
     return this.slab.channelRefs[this.index]
   }
@@ -316,8 +323,8 @@ export class Entry {
   }
 
   /**
-   * The record's idempotency key or producer. After the commit, it is kept only if this record is the one that
-   * remembers it.
+   * The record's idempotency key or producer id. After the commit, the field stays set only if later duplicates are to
+   * be checked against this record.
    */
   get claim(): Claim | undefined {
     return this.slab.claims[this.index]
@@ -341,8 +348,8 @@ export class Entry {
   }
 
   /**
-   * The lowest sequence number of the producer for which this record vouches: all messages from there up to `number`
-   * are stored.
+   * The start of the range of producer sequence numbers that this record proves to be stored: the producer's messages
+   * from `since` up to `number` are all in the log.
    */
   get since(): number {
     return this.slab.numbers?.[3 * this.index + 1] ?? 0
@@ -353,8 +360,8 @@ export class Entry {
   }
 
   /**
-   * How many of the producer's earlier messages directly precede this record in the order, so that their ids follow
-   * from its id.
+   * How many of the same producer's messages come immediately before this record in the log. Their ids can be computed
+   * from this record's id.
    */
   get run(): number {
     return this.slab.numbers?.[3 * this.index + 2] ?? 0
@@ -373,7 +380,9 @@ export class Entry {
     this.slab.batchRemainders[this.index] = count
   }
 
-  /** Adopts the position and the decision about duplicates from another node that has committed this record. */
+  /**
+   * Takes over the results of another node's commit of this record: its log position, and whether it is a duplicate.
+   */
   decide(copy: ReplicatedRecord): void {
     this.positionSource = copy.position
     this.claim = copy.claim
@@ -382,7 +391,9 @@ export class Entry {
     if (copy.tail === '') this.strip()
   }
 
-  /** The part of the message's JSON before the place of its id, which is usually empty. See `MessageBody`. */
+  /**
+   * The part of the message's JSON that comes before the inserted message id. It is usually empty. See `MessageBody`.
+   */
   get head(): string {
     const length = this.slab.headLengths[this.index] ?? 0
     return length === 0 ? '' : readPayload(this).slice(0, length)
@@ -398,7 +409,10 @@ export class Entry {
     return lengthOf(this)
   }
 
-  /** The size of the payload if it lies in a region of the arena, and otherwise 0. */
+  /**
+   * The size of the payload if it is stored in one of the arena's shared memory regions. It is 0 if the payload has a
+   * separate buffer or was dropped.
+   */
   get heldBytes(): number {
     return (this.slab.regions[this.index] ?? -1) >= 0 ? lengthOf(this) : 0
   }
@@ -409,8 +423,8 @@ export class Entry {
   }
 
   /**
-   * Drops the payload after an exception in storing or reading it. Each node that commits the record without a payload
-   * reports a gap.
+   * Drops the payload after storing or reading it has thrown an exception. Any node that commits the record without its
+   * payload tells subscribers that they have missed a message.
    */
   fail(error: unknown): void {
     const { slab, index, origin } = this
@@ -449,8 +463,8 @@ export class Entry {
 }
 
 /**
- * Stores a record in a free cell. The caller must then `append` it to its origin, which later releases it with `drop`.
- * `channelRef` is the record's channel, if that exists already.
+ * Stores a record and returns its accessor. The caller must then pass it to `origin.append`, and the record is freed
+ * later by `origin.drop`. Pass `channelRef` if the record's channel already exists.
  */
 export const storeRecord = (
   origin: OriginLog,
@@ -489,8 +503,8 @@ export const storeRecord = (
 }
 
 /**
- * The log of one origin: its records with sequence numbers from 1 to `received`. Records are removed individually. A
- * missing record was committed and then evicted, either here or at the node from which the log was copied.
+ * The log of one origin (a node that accepts messages), with sequence numbers from 1 to `received`. It can have holes:
+ * a missing record was committed and then evicted, either here or at the node from which the log was copied.
  */
 export class OriginLog {
   /** The index of this origin in the vectors of `OrderedLog`. It changes when origins are added or removed. */
@@ -498,15 +512,15 @@ export class OriginLog {
   received = 0
   committed = 0
   /**
-   * A low-water mark for all channels: records up to this number may be evicted without their channel remembering it,
-   * so a cursor below it receives a gap.
+   * A low-water mark for all channels: records up to this sequence number may have been evicted without any channel
+   * keeping track. A subscriber whose cursor is below the mark is told that it may have missed messages.
    */
   evictedUpTo = 0
   /** The sequence number of the latest record whose payload this node has lost because of a bug. */
   failedSeq = 0
   /**
-   * If this origin has returned after being forgotten, the sequence number up to which it was forgotten. A cursor that
-   * does not name the origin has read that far.
+   * If this log was discarded and its node later came back, the last sequence number that was discarded. A cursor with
+   * no entry for this node is treated as having read up to this number.
    */
   forgotten = 0
   /** The Lamport time of this origin's latest record. */
@@ -514,11 +528,14 @@ export class OriginLog {
   /** A cache for `formatId`: the sequence number of the record whose id was formatted last, and that id. */
   cachedIdSeq = 0
   cachedId = ''
-  /** When the latest record of this origin arrived. A dead origin is forgotten a few retention times later. */
+  /**
+   * When the latest record of this log arrived. If its node is dead, the log is discarded a few retention periods after
+   * this time.
+   */
   touchedMs = 0
   readonly slabsWithSpace: Slab[] = []
   readonly #cells = new CellIndex()
-  /** A lower bound for `oldest`: no record with a smaller sequence number is in any channel's ring. */
+  /** Where `oldest()` starts its search: no record with a smaller sequence number can be evicted from a channel. */
   #oldest = 1
 
   constructor(
@@ -570,8 +587,8 @@ export class OriginLog {
   }
 
   /**
-   * The end of this log without an incomplete batch. A batch is committed only when it is complete, so nothing beyond
-   * this was delivered.
+   * The last sequence number of this log, not counting an incomplete batch at its end. A batch is committed only when
+   * it is complete, so no later record has been delivered.
    */
   get completeUpTo(): number {
     for (const { seq, batchRemaining } of this.between(this.committed))
@@ -596,12 +613,18 @@ export class OriginLog {
     this.#cells.delete(seq)
   }
 
-  /** Notes that a ring now holds this record, so that `oldest` finds it even if later records were kept first. */
+  /**
+   * Notes that a channel now retains this record, so that `oldest()` finds it even if that search has already moved
+   * past its number.
+   */
   keep(seq: number): void {
     if (seq < this.#oldest) this.#oldest = seq
   }
 
-  /** Returns this origin's oldest record that retention may evict: one that is in a ring and not pinned. */
+  /**
+   * Returns the oldest record of this log that the retention limits may evict: one that a channel retains and that is
+   * not pinned.
+   */
   oldest(): Entry | undefined {
     for (let entry = this.next(this.#oldest - 1, this.committed); entry; entry = this.next(entry.seq, this.committed)) {
       this.#oldest = entry.seq
@@ -627,8 +650,8 @@ export class OriginLog {
   }
 
   /**
-   * Returns the Lamport time of a record. For an evicted record, the result is an upper bound below the time of the
-   * next stored one.
+   * Returns the Lamport time of the record with this sequence number. If the record was evicted, returns the latest
+   * time that it can have had, which is just before the next stored record.
    */
   timeAt(seq: number): number {
     if (seq >= this.received) return this.time

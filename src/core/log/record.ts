@@ -2,10 +2,11 @@
 import type { NodeId } from './node-id.js'
 
 /**
- * The JSON object of a message, split where its `message_id` is inserted. The strings have one character per byte
- * (latin1), which is cheaper to keep and write than a buffer. Usually `head` is empty and `tail` is everything after
- * the opening brace, so the id becomes the first property. If the object is empty or has a `message_id` of its own, the
- * id goes between `head` and `tail`. The core never parses this JSON.
+ * A message's JSON object, split into `head` and `tail` at the point where its `message_id` is inserted on delivery.
+ *
+ * Usually `head` is empty and `tail` is everything after the opening brace, so the id becomes the first property. If
+ * the object is empty or has a `message_id` of its own, the id goes between `head` and `tail`. Both are latin1 strings
+ * (one character per byte), which are cheaper to keep and write than buffers. The core never parses this JSON.
  */
 export interface MessageBody {
   readonly head: string
@@ -13,8 +14,8 @@ export interface MessageBody {
 }
 
 /**
- * The methods of a Buffer that `Piece` needs. The status page imports this file's types, and cannot use those of
- * Node.js.
+ * The subset of `Buffer` that `Piece` needs. It is declared here because the browser code of the status page imports
+ * this file's types, and cannot use Node.js types.
  */
 interface Bytes extends Uint8Array {
   toString(encoding?: 'latin1', from?: number, end?: number): string
@@ -38,8 +39,8 @@ export class Piece {
 }
 
 /**
- * What identifies a message when it is published again: an idempotency key, or the id of its producer. All numbered
- * messages of a request share one such object. See `Claims`.
+ * What identifies a retry of a message: an idempotency key, or the id of a producer (a client that numbers its
+ * messages). A producer's messages in one request share one such object. See `Claims`.
  */
 export interface Claim {
   /** The subject of the publisher's token, or the empty string. Each subject has its own keys and producers. */
@@ -51,11 +52,20 @@ export interface Claim {
    * reused for a different message.
    */
   readonly digest?: number | undefined
-  /** The producer has the results of all its sequence numbers below this one, and will never send them again. */
+  /**
+   * The producer has received the results for all its messages with a sequence number below this value, and will never
+   * send them again.
+   */
   readonly settled?: number | undefined
-  /** The Lamport time up to which the accepting node had committed all records, none of which carried this claim. */
+  /**
+   * The node that accepted the message had checked all records up to this Lamport time, and found none with the same
+   * key.
+   */
   readonly keyCheckedUpTo?: number | undefined
-  /** For how many milliseconds after its publish this record makes a later one with the same claim a duplicate. */
+  /**
+   * The deduplication window: for this many milliseconds after the publish, a message with the same key counts as a
+   * duplicate.
+   */
   readonly holdMs?: number | undefined
 }
 
@@ -66,7 +76,10 @@ export interface NewMessage {
   readonly database: string
   /** The name of the channel, or several names that `joinNames` has joined into one string. */
   readonly channel: string
-  /** The JSON before the place of the message id, and in `tail` the JSON after it. See `MessageBody`. */
+  /**
+   * The part of the message's JSON before the point where the message id is inserted. `tail` is the rest. See
+   * `MessageBody`.
+   */
   readonly head: string
   readonly tail: string | Piece
   /** Lets the cluster recognize the message if it is published again. */
@@ -90,8 +103,8 @@ export interface OwnedMessage extends NewMessage {
 /** Bookkeeping that nodes add to a message when it becomes a record. */
 export interface RecordMeta {
   /**
-   * Set when a record that remembers a producer is copied: all of that producer's messages from this sequence number up
-   * to the record's own are stored.
+   * Deduplication state, set when a producer's record is copied to another node: all of that producer's messages from
+   * this sequence number up to the record's own are known to be stored.
    */
   readonly since?: number
   /**

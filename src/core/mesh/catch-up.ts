@@ -1,8 +1,9 @@
-// Fetches the records that this node lacks from other nodes, so that it can take part in a new view.
+// Fetches the records that this node lacks from other nodes, so that it can take part in a new view (a new membership
+// of the cluster).
 //
-// `MeshLog` calls `ahead` outside of view changes, to copy the bulk of the records while the members keep working.
-// `ViewChange` calls `target` during a view change, to copy the rest. Fetched records wait in `Staging` and enter the
-// log only when the whole target is here (rule R6), so a log never holds a message without the ones before it.
+// `MeshLog` calls `prefetch` outside of view changes, to copy the bulk of the records while the members keep working.
+// `ViewChange` calls `target` during a view change, to copy the rest. Fetched records wait in `Staging`, and enter the
+// log only when all required records have arrived (rule R6). So a log never holds a message without the ones before it.
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
@@ -25,38 +26,47 @@ export interface Decision {
   readonly decided: number
   readonly decider: NodeId
   /**
-   * True if the member that committed furthest was in this node's previous view. This node then arrives at the same
-   * order from its own records, and need not fetch their positions.
+   * True if this node and `decider`, the member that has committed the most of this log, were in the same previous
+   * view. This node then computes the same order by itself, and need not fetch the records' positions.
    */
   readonly ours: boolean
-  /** True if the origin was a member of this node's previous view, so that its log could grow in that view. */
+  /**
+   * True if the node that owns this log was a member of this node's previous view, and so could append records during
+   * that view.
+   */
   readonly wasMember?: boolean
 }
 
 /** A request for records is sent again if no response has arrived for this long. */
 const patienceMs = 300
 
-/** Fetches missing records: before a view change from nodes of other views, and during it up to the agreed target. */
+/**
+ * Fetches the records that this node lacks: in advance from nodes that it is about to join, and then during the view
+ * change, until it holds everything that the new view requires.
+ */
 export class CatchUp {
   /**
-   * Eviction marks (floors) that came with fetched records, and take effect when those are committed. Until then, they
-   * are passed on to nodes that copy from this one.
+   * The eviction marks that came with fetched records, which say how far the sender's channels have evicted messages.
+   * They take effect here once the records are committed. Until then, they are only passed on to nodes that copy from
+   * this node.
    */
   readonly held: HeldFloors[] = []
   readonly #mesh: MemberContext
   #askedMs = Number.NEGATIVE_INFINITY
   #asked: NodeId | undefined
   #targetMs = Number.NEGATIVE_INFINITY
-  /** The number of unanswered requests to each node. A response from any other node is ignored. */
+  /**
+   * The number of unanswered fetch requests to each node. A response from a node that is not in this map is ignored.
+   */
   readonly #expected = new Map<NodeId, number>()
   /**
-   * The nodes that were in the view of every sender so far, and so have committed all that this joining node has
-   * copied.
+   * The nodes that have committed everything that this joining node has copied so far. It is the intersection of the
+   * member lists of all nodes that it has copied from.
    */
   #committedBy: readonly NodeId[] | undefined
   /**
-   * True once this node has held the whole target of a view. The members may have counted it as a replica since then,
-   * so it must never drop its copies.
+   * True once this node has held all records that a proposed view required. The other members may have counted it as a
+   * replica since then, so it must never drop the records that it has copied.
    */
   #heldTarget = false
 
@@ -65,18 +75,19 @@ export class CatchUp {
   }
 
   /**
-   * Called when a change to a view with these members begins. Responses to earlier requests are ignored from now on,
-   * because their senders may not be among the members.
+   * Called when a change to a view with these members begins. From now on, responses to earlier fetch requests are
+   * ignored, because their senders may not be in the new view.
    */
   begin(members: readonly NodeId[]): void {
     this.#expected.clear()
-    // A joining node that proposes a view of only itself keeps its copies, and goes on fetching.
+    // Drop copied records that none of the new members has committed. Skip this if the view contains only this node,
+    // which then keeps its copies and goes on fetching.
     if (members.length > 1) this.dropOrphans(members)
   }
 
   /**
-   * Applies the fetched eviction marks, but only up to the committed records, because later records may still arrive
-   * (invariant I7).
+   * Applies the eviction marks that came with fetched records. Each mark is capped at the last committed sequence
+   * number, because records beyond that may still arrive (invariant I7).
    */
   applyFloors(): void {
     for (const { origin, floors, lost } of this.held.splice(0)) {
@@ -87,8 +98,8 @@ export class CatchUp {
   }
 
   /**
-   * Drops the uncommitted records of origins outside the new view. Such records can only be the start of a batch whose
-   * rest no member holds.
+   * Drops the uncommitted records of nodes that are not in the new view. Such records can only be the first part of a
+   * batch, and no member has the rest of that batch.
    */
   dropUncommitted(members: readonly NodeId[]): void {
     const { orderedLog, staging } = this.#mesh
@@ -104,8 +115,8 @@ export class CatchUp {
   }
 
   /**
-   * Copies records from nodes of other views in advance, one node at a time, so that the view change has little left to
-   * copy.
+   * Copies records in advance from nodes that are outside this node's current view, asking one node at a time. The view
+   * change that merges them then has little left to copy.
    */
   prefetch(): void {
     const { staging, detector, options, viewChange, isCaughtUp, now } = this.#mesh
@@ -130,8 +141,8 @@ export class CatchUp {
   }
 
   /**
-   * Stages the records of a response. Returns true if this frame ends the response, so that the next request can be
-   * sent.
+   * Buffers the records of a fetch response in `Staging`. Returns true if this frame is the last of the response, so
+   * that the next fetch request can be sent.
    */
   take(from: NodeId, copies: FetchResponse): boolean {
     const { staging, tombstones, detector, self, now } = this.#mesh
@@ -147,8 +158,8 @@ export class CatchUp {
   }
 
   /**
-   * For records that this node holds but has not committed, adopts the positions that the sender gave them at its
-   * commit.
+   * Handles fetched records that this node already holds but has not committed: gives them the log positions that the
+   * sender assigned, and drops those that the sender has evicted.
    */
   #settle({ origin: id, after, to, records, floors, lost }: FetchResponse): void {
     const origin = this.#mesh.orderedLog.get(id)
@@ -165,8 +176,8 @@ export class CatchUp {
   }
 
   /**
-   * Moves the target of a view into the log and returns true, if all of it is here. Otherwise requests the missing
-   * records.
+   * If all records that the new view requires have arrived, moves them into the log and returns true. Otherwise
+   * requests the missing records and returns false.
    */
   target(sync: Sync, decisions: readonly Decision[]): boolean {
     const { orderedLog, lamport, staging, tombstones, now } = this.#mesh
@@ -174,8 +185,8 @@ export class CatchUp {
     const wants = this.#missing(decisions)
     if (wants.size === 0) {
       this.held.push(...staging.commit(orderedLog, sync.target, now.ms))
-      // This node may soon be the last one that holds these records. So its Lamport clock must pass them even if this
-      // view is never installed.
+      // Advance the Lamport clock past these records now, even though the view may never be installed. If the other
+      // nodes fail, this node is left alone with the records, and its new records must sort after them.
       lamport.witness(sync.time)
       this.#heldTarget ||= sync.members.length > 1 && sync.target.some(([, seq]) => seq > 0)
       return true
@@ -185,15 +196,15 @@ export class CatchUp {
       this.#targetMs = now.ms
       this.#expected.clear()
     }
-    // Keep at most one request open at each node. If every response triggered requests to all nodes, their number would
-    // double in each round.
+    // Send a fetch request only to nodes that have none outstanding. If every response triggered requests to all nodes,
+    // the number of requests would double in each round.
     for (const [peer, list] of wants) if (!this.#expected.has(peer)) this.#ask(peer, list)
     return false
   }
 
   /**
-   * Lists the missing ranges by the node to ask. Committed records must come from the node that committed them, since
-   * only it has their positions.
+   * Returns the ranges of records that this node still lacks, grouped by the node to ask. Committed records are
+   * requested from the node that committed them, since only that node has their log positions.
    */
   #missing(decisions: readonly Decision[]): Map<NodeId, FetchRequest['wants'][number][]> {
     const wants = new Map<NodeId, FetchRequest['wants'][number][]>()
@@ -210,8 +221,8 @@ export class CatchUp {
   }
 
   /**
-   * Moves the records that were fetched in advance into the log. Returns them as decided, because all members of their
-   * sender's view have committed them.
+   * Moves the prefetched records that their senders had committed into the log. Returns a `Decision` for each log that
+   * marks these records as already ordered.
    */
   adopt(): readonly Decision[] {
     const { orderedLog, staging, lamport, self, now } = this.#mesh
@@ -222,8 +233,8 @@ export class CatchUp {
   }
 
   /**
-   * Drops everything that this joining node has copied, if none of these members has committed it. A partial copy is
-   * unsafe on its own: it may hold half a batch, or a reply without the message that caused it.
+   * Drops everything that this joining node has copied, unless one of `members` has committed all of it. Without such a
+   * member, the copy cannot be completed, and may hold half a batch, or a reply without the message that caused it.
    */
   dropOrphans(members: readonly NodeId[]): void {
     const { staging, isCaughtUp } = this.#mesh
@@ -237,8 +248,8 @@ export class CatchUp {
   }
 
   /**
-   * Returns the sequence number up to which this log is ready for the new view. A record that another view has
-   * committed counts only if its position is known here.
+   * Returns the sequence number up to which this node has what the new view needs of this log. A record that was
+   * committed in a different view counts only if this node also knows the position that it was given there.
    */
   #settled({ id, decided, ours }: Decision): number {
     const { orderedLog, staging } = this.#mesh
@@ -262,7 +273,10 @@ export class CatchUp {
   }
 }
 
-/** Returns how far this node holds the log of each origin, including fetched records that are still staged. */
+/**
+ * Returns, for each origin node, the last sequence number that this node holds, including fetched records that are not
+ * in the log yet.
+ */
 export const collectLogEnds = ({ orderedLog, staging }: MemberContext): LogEnd[] => {
   const ids = new Set([...orderedLog.ids, ...staging.ids()])
   return [...ids].map((id) => [id, staging.reach(id, orderedLog.received(id))])

@@ -17,10 +17,11 @@ interface GossipContext extends MemberContext {
 }
 
 /**
- * Sends heartbeats to all linked peers, at a fixed interval and whenever something has changed. To save bytes, the
- * states of other nodes are included only after a change, and otherwise once a second. While two live nodes lack a
- * link, those states go into every heartbeat, because they may be the only sign of life that these nodes get of each
- * other.
+ * Sends heartbeats to all linked peers, at a fixed interval and whenever something has changed.
+ *
+ * To save bandwidth, a heartbeat includes the states of other nodes only after a change, and otherwise once a second.
+ * But while any two live nodes have no link to each other, every heartbeat includes all states, because those two nodes
+ * may have no other way to learn that the other is alive.
  */
 export class Gossip {
   readonly #mesh: GossipContext
@@ -48,8 +49,8 @@ export class Gossip {
     const { fresh, replaced } = detector.learn(heartbeat, now.ms)
     for (const { state, id } of fresh) results.emit({ type: 'dial', peer: id, address: state.address })
     for (const { state, id } of replaced) results.emit({ type: 'forget', peer: id, address: state.address })
-    // Trust only the state that the sender gives of itself. Other nodes may still be describing an incarnation that has
-    // ended.
+    // Use only the state that the sender reports about itself. The states that it passes on for other nodes may
+    // describe processes that have already exited.
     const own = heartbeat.states.find(({ id }) => id === from)
     if (own) clocks.heard(own)
     if (own && own.name === options.name && own.id !== self && !own.leaving) this.#mesh.resolveDuplicateName(own)
@@ -78,13 +79,13 @@ const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: num
   const { name, address, url } = options
   const { roster, isOut, promised } = viewChange
   const { members } = viewChange.view
-  // A stopping node reports the last view that it has promised to join, because that view may have been installed
-  // elsewhere.
+  // A stopping node reports the last view that it has promised to join, instead of its current view, because other
+  // nodes may already have installed the promised view.
   const view = isOut ? promised : viewChange.view.id
   const ready = mesh.isCaughtUp && !mesh.draining
   const own = { id: self, name, address, url, counter, ready, leaving: isOut, roster, info: mesh.info }
-  // A joining node may hold records of a former cluster whose clock was ahead. It reports their time, or its peers
-  // would reject them as coming from the future.
+  // A joining node reports a clock that is at least as late as its newest record. It may hold records from an earlier
+  // cluster whose clock was ahead, and peers would otherwise reject those records as coming from the future.
   const heldMs = mesh.isCaughtUp ? 0 : lamport.time / ticksPerMs
   const clocks = { wallMs: now.wall, clusterMs: Math.max(lamport.clockMs(now.ms), heldMs) }
   return { ...own, view, members, hears, have: collectLogEnds(mesh), observers: mesh.otherObservers, clocks }
@@ -106,8 +107,8 @@ export class Clocks {
    */
   aheadSeconds: number | undefined
   /**
-   * When the current view began, by the earliest clock of all nodes. Any node that starts later has an id with a later
-   * time.
+   * When the current view (cluster membership) was installed, measured by whichever node's clock is furthest behind.
+   * Node ids contain their start time, so any node that starts afterwards has an id later than this.
    */
   viewSinceMs: number
   readonly #mesh: MemberContext
@@ -119,7 +120,10 @@ export class Clocks {
     this.viewSinceMs = mesh.now.wall
   }
 
-  /** Takes the wall clock and the cluster's clock that a peer has reported over its direct link. */
+  /**
+   * Processes the clock readings in a peer's heartbeat: notes how far the peer's wall clock is off, and follows its
+   * cluster clock if the peer is ready.
+   */
   heard({ clocks, ready, id }: MemberState): void {
     const { lamport, detector, now, isCaughtUp } = this.#mesh
     const peer = detector.get(id)
@@ -167,7 +171,8 @@ export class Clocks {
       return
     }
     this.#differsSince ??= now.ms
-    // A heartbeat that waited in a socket shows an old time, so only a difference that lasts is reported.
+    // Report the clock difference only once it has lasted for `suspectMs`. A single heartbeat that was delayed in a
+    // socket buffer would also look like a wrong clock.
     if (now.ms - this.#differsSince < options.suspectMs) return
     this.aheadSeconds = Math.round(-medianOf(far) / 1000)
     if (this.#isReported) return

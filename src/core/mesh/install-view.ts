@@ -1,4 +1,4 @@
-// The last step of a view change: every member commits the records of the agreed target in the same order.
+// The last step of a view (membership) change: every member commits the agreed set of records, in the same order.
 import type { Repeat } from '../channels/claims.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { intern, uncommitted } from '../cluster/state-transfer.js'
@@ -17,18 +17,22 @@ interface InstallContext extends MemberContext {
   readonly replication: Replication
 }
 
-/** Installs a view (rule R6). All members hold its target by now, and each commits those records in the same order. */
+/**
+ * Installs a new view (rule R6). By now, every member holds all records that the view requires, and each member commits
+ * them in the same order.
+ */
 export const install = (mesh: InstallContext, sync: Sync, decisions: readonly Decision[]): void => {
   const { orderedLog, lamport, store, tombstones, own, catchUp, now } = mesh
   const { members, ends } = sync
   const before = orderedLog.position()
   checkTarget(mesh, sync)
   for (const id of members) orderedLog.add(id)
-  // A joining node may have copied an origin that the members have forgotten since. It forgets that origin first, or
-  // its message ids would differ from theirs.
+  // On a joining node, first discard the logs of dead nodes that the members have discarded since this node copied
+  // them. Message ids list all logs, so this node's ids would otherwise differ from the members' ids.
   if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
-  // Records beyond the end of a closed log are dropped, and the order passes their numbers last. Nodes know different
-  // times for these holes, so passing them earlier would give different message ids.
+  // Drop the records that a node accepted while it was cut off from the majority. Their sequence numbers are skipped
+  // only after the merge, by `passEnds`. Nodes disagree on the timestamps of dropped records, so skipping them during
+  // the merge would give different message ids on different nodes.
   const open = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
   merge(mesh, open)
   passEnds(orderedLog, decisions)
@@ -59,8 +63,8 @@ const forget = ({ tombstones, store, now }: InstallContext, sync: Sync, except: 
 }
 
 /**
- * Commits the records that a joining node has fetched so far, in the order that their senders gave them. This leaves
- * little work for the view change, during which all members wait. No client reads from this node yet.
+ * Commits the records that a joining node has fetched so far, in the order that their senders gave them. Doing this
+ * early shortens the view change, which blocks all members. It is safe because no client reads from this node yet.
  */
 export const adoptFetched = (mesh: InstallContext): void => {
   merge(mesh, mesh.catchUp.adopt())
@@ -78,7 +82,10 @@ const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision
   return { ...decision, to: end }
 }
 
-/** Checks invariant I2: this node has committed nothing beyond the target of the view, and holds all of the target. */
+/**
+ * Checks invariant I2: this node holds all records that the new view requires (`sync.target`), and has committed none
+ * beyond them.
+ */
 const checkTarget = ({ orderedLog, results }: InstallContext, sync: Sync): void => {
   const target = new Map([...sync.forget, ...sync.target])
   const forgotten = new Set(sync.forget.map(([id]) => id))
@@ -117,8 +124,9 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     confirm(entry, store.commit(entry))
   }
   const decided = entries.filter(({ positionSource }) => positionSource !== undefined)
-  // The ids of the previous view count only the records of its own members. Another view may have left holes in other
-  // logs, and passing those here would give a message a different id than it has at the member that committed it first.
+  // When committing records of the previous view, skip missing sequence numbers only in the logs of that view's
+  // members. Skipping them in other logs too would give a message a different id here than at the member that committed
+  // it first.
   const ofMembers = decisions.filter(({ wasMember }) => wasMember)
   for (const entry of entries.filter(isOurs)) commit(entry, ofMembers)
   for (const entry of decided) {
@@ -127,8 +135,8 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     store.adopt(entry)
     confirm(entry, undefined)
   }
-  // Some committed records were evicted before this node could copy them. The ids of the remaining records must still
-  // lie after them.
+  // Skip the sequence numbers of records that other nodes committed and evicted before this node could copy them. The
+  // ids of the records that are committed next must come after those numbers.
   for (const { id, to, decided } of decisions)
     passHoles(orderedLog, id, Math.min(to, decided), Number.POSITIVE_INFINITY)
   for (const entry of entries) if (entry.positionSource === undefined) commit(entry)
@@ -143,8 +151,8 @@ const passEnds = (orderedLog: OrderedLog, decisions: readonly Decision[]): void 
 }
 
 /**
- * Advances an origin's committed position over records that were evicted elsewhere, once the order has reached their
- * time.
+ * Advances a log's committed position past missing records, which another node has evicted, provided that their Lamport
+ * time is at most `time`.
  */
 const passHoles = (orderedLog: OrderedLog, id: NodeId, to: number, time: number): void => {
   const origin = orderedLog.get(id)

@@ -50,9 +50,15 @@ const busyCheckMs = 20
  * If this much time passes between two steps, this process was paused, and must not blame its peers for their silence.
  */
 const pauseMs = 1000
-/** Fetched records are dropped if no further ones have arrived for this long, because their sender is probably gone. */
+/**
+ * Fetched records that are not in the log yet are dropped if no more have arrived for this long, because their sender
+ * is probably gone.
+ */
 const leaseMs = 10_000
-/** If a record has waited this long for its commit, a member is not confirming, and the order counts as stalled. */
+/**
+ * If a record has waited this long to be committed, some member is not acknowledging it, and replication counts as
+ * stalled.
+ */
 const stalledMs = 500
 
 /** The state of one cluster member. Its parts reach each other through this object, as their `MemberContext`. */
@@ -92,7 +98,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       log: this.own,
       channels: () => this.store.channels,
       refusal: () => this.refusal,
-      // Rule R4: during a view change, publishes wait in the queue, or the new view could begin without them.
+      // Rule R4: queue publishes while the membership is changing. A record that is appended during the change could be
+      // missing from the set of records that the new members agree on.
       isOpen: () => !this.viewChange.frozen,
       copies: () => this.viewChange.view.members.length,
       unconfirmedBytes: () => this.own.uncommittedBytes + this.publishing.queue.bytes,
@@ -132,8 +139,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * The latest time at which this node is sure to have known all members. A node joins only by a view change, so there
-   * is no unknown member while all members keep reporting the current view.
+   * The latest time at which this node certainly knew every member of the cluster. A node can join only through a view
+   * change, so this is shortly before the oldest of the members' latest heartbeats. During a view change, it is
+   * -Infinity.
    */
   get currentMs(): number {
     const { viewChange, detector, options, now, self } = this
@@ -146,9 +154,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * The id of the view if this node is the one that publishes presence lists, which is the task of the oldest member.
-   * It pauses while the order is stalled, because the renewal of a lease may be among the waiting records. A node that
-   * has just started pauses too: it may have formed a view with other new nodes before its old cluster finds it.
+   * The id of the current view if this node should publish the member lists of presence rooms, and otherwise undefined.
+   * That job belongs to the oldest member, except:
+   * - while commits are stalled, because a user's presence renewal may be among the uncommitted records;
+   * - just after the node has started, because it may have formed a view with other new nodes before its old cluster
+   *   finds it.
    */
   get announcerTerm(): string | undefined {
     const { view, frozen } = this.viewChange
@@ -178,7 +188,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return Math.min(this.#nextCheckMs, gossip.nextMs, replicator.nextMs, publishing.nextMs, followers.nextMs)
   }
 
-  /** Starts a step. It first detects whether this process was paused, before any peer is judged by its silence. */
+  /**
+   * Starts an engine step. If this process was paused, the peers' timeouts are restarted first, so that the pause is
+   * not mistaken for their silence.
+   */
   override begin(now: Now): void {
     const lostMs = now.ms - this.now.ms
     if (lostMs > this.options.retentionMs) this.viewChange.pausedTooLong = true
@@ -235,8 +248,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * Passes a message from the link to `from` on to the part that handles it. A relayed message travels one hop at most:
-   * this node forwards it only if the peer on this link is its author.
+   * Handles a message that arrived on the link to the peer `from`, or relays it to another node. Only messages that
+   * `from` itself wrote are relayed, so no message is relayed twice.
    */
   #dispatch(from: NodeId, message: MemberMessage): void {
     const { detector, now, results, self } = this
@@ -335,8 +348,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     // With every heartbeat, also tell the members how far this node holds each log, in case the last report was lost.
     if (this.gossip.tick()) this.replication.replicator.touch()
     if (ms >= this.#nextCheckMs) this.#check(ms)
-    // A publish that waited for its predecessor may be appended now. On a single node, no confirmation will arrive to
-    // trigger its commit.
+    // Commit if `expire` has appended a publish that was waiting for its producer's previous request. In a single-node
+    // cluster, no acknowledgement from a peer would arrive to trigger that commit.
     if (this.publishing.expire(ms)) this.replication.commit()
     this.replication.flush()
   }
@@ -370,9 +383,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       const why = peer.refused || peer.superseded ? 'its process ended unexpectedly' : 'it is silent'
       if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
         results.report('member_lost', { name: state.name, why })
-      // A silent node is dialled indefinitely, so that even a very long network split heals. A node that has left
-      // cleanly is still dialled for `--gone-timeout`: if it returned after the only node in its `--join` was gone, it
-      // would otherwise found a second cluster.
+      // Stop dialling a node only if an operator has removed it, or if it left cleanly more than `--gone-timeout` ago.
+      // A silent node is dialled indefinitely, so that even a long network split heals. A node that has left is dialled
+      // for a while, because it may restart when the nodes in its `--join` are gone, and would then found a second
+      // cluster.
       if (!peer.isRemoved && !(state.leaving && nowMs - peer.aliveMs >= this.options.goneMs)) continue
       peer.reported = 'forgotten'
       results.emit({ type: 'forget', peer: id, address: state.address })
@@ -411,8 +425,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   install(sync: Sync, decisions: readonly Decision[]): void {
     const { view } = this.viewChange
-    // Installing a view changes the log in ways that the stream of commits does not show, so observers must synchronize
-    // again.
+    // Make the observers resynchronize. Installing a view changes the log in ways that they cannot learn from the
+    // commits that are streamed to them.
     this.followers.restart()
     install(this, sync, decisions)
     this.clocks.installed()
@@ -431,8 +445,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * Decides which of two running nodes with the same name must stop. A ready node wins over one that is still joining.
-   * If both are in the same state, the younger one wins, because it was started to replace the other.
+   * Decides which of two running nodes with the same name must stop, and stops this node if it loses. A ready node wins
+   * over one that is still joining. Otherwise the newer node wins, because it was presumably started to replace the
+   * older one.
    */
   resolveDuplicateName(other: MemberState): void {
     const stays = this.isCaughtUp === other.ready ? this.self > other.id : this.isCaughtUp
@@ -489,7 +504,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     )
     const unheard = unheardBy(self, new Set(detector.heard(nowMs)))
     const own = { ...knownMember(self, this.options), ...ownStatus, ready, ...info, unheard }
-    // A node that started after a crash knows the crashed node only from a roster. Operators must be able to remove it.
+    // Also list the voting nodes that this node has never heard from, such as a node that crashed before this one
+    // started. Operators need to see such a node in order to remove it.
     const all: MemberStatus[] = [own, ...statuses]
     const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, inView: false } as const
     for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes])

@@ -21,9 +21,9 @@ import {
 } from '../peer-messages.js'
 
 /**
- * A joining node enters the view when it lacks no records, or has stopped getting closer. All members wait while the
- * view change copies the rest. So a node that lacks at most `few` records is admitted after `fewMs`, and any other only
- * after `manyMs`.
+ * Limits for admitting a joining node that still lacks records and has stopped making progress. If it lacks at most
+ * `few` records, it is admitted after `fewMs`, and otherwise only after `manyMs`. The reason is that all members are
+ * blocked while the view change copies the missing records.
  */
 const few = 2000
 const fewMs = 500
@@ -59,8 +59,8 @@ export class TargetView {
     }
     const ids = [this.members.self, ...chosen.map(({ id }) => id)].sort()
     if (isReady || !reachable.some(({ state }) => state.ready)) return ids
-    // A joining node proposes a view only if that includes a ready node and all members of that node's view. Otherwise
-    // it would split the cluster.
+    // This node is still joining, so it proposes other members only if they include a ready node and that node's whole
+    // view. Leaving out part of that view would split the cluster.
     const canJoin = ({ state }: PeerState): boolean => state.ready && state.members.every((id) => ids.includes(id))
     return chosen.some(canJoin) ? ids : [this.members.self]
   }
@@ -69,8 +69,8 @@ export class TargetView {
     const theirs = new Map(peer.state.have)
     const behind = missing([...mine], (id) => theirs.get(id) ?? 0) + missing(peer.state.have, (id) => mine.get(id) ?? 0)
     if (behind === 0) {
-      // From now on the node counts as caught up while it lacks few records. Otherwise each new message would delay its
-      // admission again.
+      // Record that the peer has caught up, backdated so that it still counts as caught up when it lacks a few records
+      // again. Otherwise each new message would restart the wait for its admission.
       this.#closest.set(peer.id, { behind, sinceMs: nowMs - fewMs })
       return true
     }
@@ -110,9 +110,9 @@ interface TargetLog {
 }
 
 /**
- * The proposer's side of one attempt at a view change. It collects a `State` from every member, announces what all of
- * them must hold, and waits until they do. Any failure ends the whole attempt, and the next one starts afresh with a
- * higher ballot.
+ * The proposer's side of one attempt at a view change. It collects a `State` from every member, announces which records
+ * all members must hold, and waits until they have fetched them. Any failure ends the whole attempt, and the next
+ * attempt starts afresh with a higher ballot number.
  */
 export class Proposal {
   readonly states = new Map<NodeId, State>()
@@ -137,8 +137,8 @@ export class Proposal {
   }
 
   /**
-   * Returns the silent members whose time limit has passed. A live member of the current view gets the whole suspect
-   * timeout (rule R9).
+   * Returns the members that have not answered the proposal in time. A member of the current view that is known to be
+   * alive gets the longer timeout `suspectMs` (rule R9).
    */
   overdue(nowMs: number, { proposeMs, suspectMs }: CoreOptions, isLivingMember: (id: NodeId) => boolean): NodeId[] {
     if (nowMs - this.startedMs > Math.max(10 * proposeMs, 2 * suspectMs)) return this.silent
@@ -148,13 +148,13 @@ export class Proposal {
   }
 
   /**
-   * Computes the target of the view, once the states of all members have arrived. `ends` says where the logs of dead
-   * origins end.
+   * Builds the `Sync` message, which says what records every member must hold, once all members have reported their
+   * state. `ends` has the last sequence number of each dead node's log.
    */
   conclude(self: NodeId, ends: readonly DeadEnd[], roster: Roster): Sync {
     const states = [...this.states.values()]
     const time = Math.max(...states.map((state) => state.time))
-    // If several members hold a log equally far, prefer this node as its holder.
+    // Picks the member that has the most of a log. On a tie, this node is preferred.
     const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest =>
       !known || seq > known.seq || (seq === known.seq && by === self) ? { seq, by } : known
     const logs = new Map<NodeId, TargetLog>()
@@ -169,8 +169,8 @@ export class Proposal {
       })
     }
     const forgotten = this.#forgotten()
-    // The target includes the log of every member. The log of a dead origin is included only if it goes beyond what
-    // some member has already forgotten.
+    // Select the logs that all members must hold: the log of every member, and the log of each dead node unless some
+    // member has already discarded all of its records.
     const wanted = [...logs.values()]
       .filter(({ origin, held }) => this.members.includes(origin) || held.seq > (forgotten.get(origin) ?? -1))
       .sort((a, b) => (a.origin < b.origin ? -1 : 1))
@@ -189,8 +189,8 @@ export class Proposal {
       time,
       ready: states.some(({ ready }) => ready),
       forget: [...done, ...[...forgotten].filter((end) => !isInTarget(end))],
-      // Rule R11: if acknowledged messages may be lost, the horizon moves past all times so far, which gives every
-      // existing cursor a gap.
+      // Rule R11: if acknowledged messages may have been lost, set the horizon later than every existing cursor. A
+      // cursor that is older than the horizon gets a gap event, so all subscribers learn of the loss.
       horizon: Math.max(this.#horizon(done), roster.hasLoss ? time + 1 : 0),
       returned: [...forgotten].filter((end) => isInTarget(end) && !done.some(([gone]) => gone === end[0])),
       ends,
@@ -201,10 +201,13 @@ export class Proposal {
   }
 
   /**
-   * Returns the logs that are closed under `--min-members` (rule R10). A node that was cut off may hold records that
-   * the majority never received. They would be delivered late, so they are dropped. As in Paxos (Lamport, 1998), the
-   * latest view that any member has accepted decides, because it may have been installed somewhere. Records stay if
-   * their holder was in a later view than the one that closed their log, since that view may have acknowledged them.
+   * Returns the logs that are "closed", which means cut off at a fixed sequence number (rule R10, only with
+   * `--min-members`). A node that was disconnected may hold records that the majority never received, and these are
+   * dropped instead of being delivered late.
+   *
+   * As in Paxos (Lamport, 1998), the cut-off points come from the latest view that any member has accepted, because
+   * that view may have been installed somewhere. A cut-off is lifted if a member holds records beyond it and has been
+   * in a later view, since that view may have acknowledged those records.
    */
   #closed(logs: readonly TargetLog[]): ClosedLog[] {
     const states = [...this.states.values()]
@@ -225,7 +228,8 @@ export class Proposal {
   }
 
   /**
-   * Returns, for each origin that some member has forgotten, the highest sequence number up to which it is forgotten.
+   * Returns, for each node whose log some member has discarded, the highest sequence number that any member has
+   * discarded.
    */
   #forgotten(): Map<NodeId, number> {
     const greatest = new Map<NodeId, number>()
@@ -235,8 +239,8 @@ export class Proposal {
   }
 
   /**
-   * Returns the logs that the new view forgets: those that every member which knows them can do without. A joining node
-   * has only copied a log, so its opinion counts only if no ready member knows that log.
+   * Returns the dead nodes' logs that the new view discards. A log is discarded if every ready member that has it
+   * reports it as expired. Joining nodes are asked only if no ready member has the log.
    */
   #done(target: readonly LogEnd[]): LogEnd[] {
     const states = [...this.states.values()].map(({ ready, have, expired }) => ({

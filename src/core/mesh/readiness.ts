@@ -8,8 +8,8 @@ import type { Dialled } from '../step.js'
 import type { CatchUp } from './catch-up.js'
 
 /**
- * A new node waits this many suspect timeouts for a ready node that has fallen silent, before it founds a cluster of
- * its own.
+ * If a ready peer falls silent, a starting node waits this many times `suspectMs` for the peer before it founds a
+ * cluster of its own.
  */
 const silences = 10
 
@@ -46,8 +46,9 @@ export class Readiness {
   }
 
   /**
-   * True if no unknown node answers at the addresses to join. A node that refuses this one, or that is linked but has
-   * not sent its state yet, may belong to a running cluster, and there must not be two.
+   * True if there is no sign of an unknown node at the addresses in `--join`. A node that rejects our connection, or is
+   * connected but has not sent its state yet, may belong to a running cluster, so this node must not found a second
+   * one.
    */
   get #isAlone(): boolean {
     const { detector } = this.#mesh
@@ -56,9 +57,9 @@ export class Readiness {
   }
 
   /**
-   * Makes the node unready while it has too few members, or is refused by the nodes that it should join. The latter
-   * happens if it founded a cluster before the others started. A node that has had a peer ignores refusals, because one
-   * new node with wrong options must not stop a running cluster.
+   * Stops or resumes serving clients. The node stops while its view has fewer members than `--min-members`, or while
+   * the nodes that it should join reject its connections. Rejections count only until this node first has a peer,
+   * because one misconfigured new node must not stop a running cluster.
    */
   checkService(): void {
     const { viewChange, options, isCaughtUp, notCaughtUp } = this.#mesh

@@ -55,8 +55,8 @@ export class OwnLog implements PublishLog {
     }
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.batchRemaining = count - 1
-    // With `--min-members`, even `ack: 'local'` waits for the members, because a node that turns out to be cut off
-    // drops what it accepted alone.
+    // Acknowledge `ack: 'local'` immediately, unless `--min-members` is set. With that option, a node that turns out to
+    // be cut off drops the messages that only it holds, so the publish must wait for the other members.
     if (ack === 'local' && this.#mesh.options.minMembers === 1) this.#confirmAtOnce(publish)
     else this.pending.add(publish)
   }
@@ -86,7 +86,7 @@ export class OwnLog implements PublishLog {
   }
 
   /**
-   * Called when a record of this node is committed. `first` is set if the record is a duplicate, and describes the
+   * Called when a record that this node accepted is committed. If the record is a duplicate, `first` describes the
    * original message.
    */
   committed(entry: Entry, first: Repeat | undefined): void {
@@ -99,8 +99,8 @@ export class OwnLog implements PublishLog {
   }
 
   /**
-   * Acknowledges the pending publishes up to this sequence number. The order has passed them without a commit here,
-   * because another node committed and evicted them.
+   * Answers the pending publishes whose records all have sequence numbers up to `seq`. This node will never commit
+   * those records itself, because they were dropped, or another node has already committed and evicted them.
    */
   passed(seq: number): void {
     const { pending } = this
@@ -116,7 +116,7 @@ type ReplicationContext = MemberContext & { readonly own: OwnLog }
  * hold each log. The earliest uncommitted record is committed once all members hold it (rules R3 and R5).
  */
 export class Replication {
-  /** Sends this node's records and reports to the other members. Each view gets a new instance. */
+  /** Sends this node's records and acknowledgements to the other members. Each view gets a new instance. */
   replicator: Replicator
   readonly #mesh: ReplicationContext
   #matrixClock: MatrixClock
@@ -132,7 +132,10 @@ export class Replication {
     this.replicator = new Replicator(viewChange.view, origin, 0, options, now.ms)
   }
 
-  /** Starts replication in a new view, at whose beginning every member holds exactly `target`. */
+  /**
+   * Starts replication in a new view. `target` gives the last sequence number of each log, which is the same on all
+   * members at this point.
+   */
   begin(target: readonly LogEnd[]): void {
     const { orderedLog, origin, viewChange, options, now } = this.#mesh
     const { view } = viewChange
@@ -144,8 +147,8 @@ export class Replication {
   }
 
   /**
-   * Appends the records of a member's batch and counts its report. If any part of the batch is invalid, the link is
-   * closed instead.
+   * Appends the records in a member's batch, and processes the acknowledgements that came with it. If any part of the
+   * batch is invalid, the link is closed instead.
    */
   receive(from: NodeId, batch: RecordBatch): void {
     const { orderedLog, lamport, own, store, results, now } = this.#mesh
@@ -164,7 +167,8 @@ export class Replication {
       own.uncommittedBytes += entry.size
       lamport.witness(record.time)
     }
-    // Confirm even records that were already here: the sender has repeated them because the last confirmation was lost.
+    // Schedule an acknowledgement even if this node already had all of these records. The sender probably repeated them
+    // because the previous acknowledgement was lost.
     if (batch.records.length > 0) this.replicator.touch()
     this.#count(from, batch.row, now.ms)
     this.commit()
@@ -190,8 +194,8 @@ export class Replication {
       time = record.time
     }
     const { lamport } = this.#mesh
-    // The first messages of a new cluster can arrive before the cluster's clock is known here. So also accept a time
-    // that the wall clock of some node shows.
+    // Accept the records' timestamp if it is plausible by the cluster's clock, or else by the wall clock of any node.
+    // The first messages of a new cluster can arrive before this node knows the cluster's clock.
     const isAdmitted = lamport.admits(time, nowMs) || lamport.admits(time, nowMs, this.#mesh.latestMs)
     return isAdmitted ? undefined : 'a clock that is hours ahead'
   }
@@ -204,7 +208,8 @@ export class Replication {
     const { orderedLog, store } = this.#mesh
     let next = this.#next()
     if (!next) return
-    // Only waiting subscribers need the position before these commits, and copying it costs time.
+    // Copy the log position from before these commits only if subscribers are waiting. Nothing else needs it, and the
+    // copy takes time.
     const before = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
     for (; next; next = this.#next()) this.#commitOne(next)
     if (before) store.subscribers.wake(before)
@@ -242,13 +247,13 @@ export class Replication {
     if (entry.origin === origin) own.committed(entry, first)
   }
 
-  /** Sends this node's new records and its report to the other members, if they are due. */
+  /** Sends this node's new records and acknowledgements to the other members, if a send is due. */
   flush(): void {
     const { now } = this.#mesh
     if (this.replicator.nextMs <= now.ms) this.replicator.flush(this.#row(), now.ms, this.#send)
   }
 
-  /** Sends the records again that a member has not confirmed for a while, in case they were lost. */
+  /** Retransmits the records that a member has not acknowledged for a while, in case they were lost. */
   resend(): void {
     this.replicator.retransmit(this.#row(), this.#mesh.now.ms, this.#send)
   }
@@ -259,9 +264,11 @@ export class Replication {
 }
 
 /**
- * A matrix clock (Wuu and Bernstein, 1984): `rows[j][k]` is how far member j is known to hold the log of member k.
- * Entries never decrease (invariant I5). A row that j has reported counts only once this node holds j's own log up to
- * that report (rule R3). Otherwise a record of j with an earlier Lamport time could still be on its way.
+ * A matrix clock (Wuu and Bernstein, 1984): `rows[j][k]` is the last sequence number of member k's log that member j
+ * has acknowledged. Entries never decrease (invariant I5).
+ *
+ * An acknowledgement from j takes effect only after this node has received all records that j had written when it sent
+ * the acknowledgement (rule R3). Otherwise a record from j with an earlier Lamport time could still be in transit.
  */
 class MatrixClock {
   readonly #index: ReadonlyMap<NodeId, number>
@@ -299,8 +306,8 @@ class MatrixClock {
   }
 
   /**
-   * Accepts the reported rows whose sender's own log has arrived far enough by now. Returns true if any row has
-   * advanced.
+   * Applies the pending acknowledgements of each member whose own records have all arrived, up to the point at which it
+   * sent them. Returns true if any entry of the matrix has advanced.
    */
   settle(have: (id: NodeId) => number): boolean {
     let changed = false

@@ -9,48 +9,53 @@ import type { OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { RecordBatch, View } from '../peer-messages.js'
 
-/** How far one member has been sent, and has confirmed, the records of this node. */
+/** Tracks, for one other member, which of this node's records have been sent to it and which it has acknowledged. */
 interface ReplicationProgress {
   readonly peer: NodeId
   /** The sequence number of the last record that was sent to this member. */
   sent: number
-  /** The sequence number of the last record that the member has confirmed. `stillMs` is when that last advanced. */
+  /** The sequence number of the last record that the member has acknowledged. */
   confirmed: number
+  /**
+   * When the member last made progress, or had nothing left to acknowledge. The timeout for a stalled member counts
+   * from here.
+   */
   stillMs: number
   retryMs: number
   resentMs: number
   /**
-   * True if the route to the member has changed since its last confirmation. Only the first change extends its time
-   * limit.
+   * True if the route to the member has changed since its last acknowledgement. Only the first route change restarts
+   * the member's timeout.
    */
   rerouted: boolean
 }
 
 const retryMostMs = 1000
-/** The most records in one frame. */
+/** The maximum number of records in one frame. */
 const recordsMax = 2000
 
 /**
- * Batches records adaptively, like Nagle's algorithm. A single record is sent immediately. Under load, records wait
- * until the previous frame is confirmed, and then briefly for the next records of the same publishers, so frames grow
- * with the load. Unconfirmed records are retransmitted one frame at a time.
+ * Sends this node's records to the other members, and batches them adaptively, like Nagle's algorithm. When idle, a
+ * record is sent immediately. Under load, records are held until the previous frame is acknowledged, and then briefly
+ * longer to collect more, so frames grow with the load. Unacknowledged records are retransmitted one frame at a time.
  */
 export class Replicator {
   readonly #members: ReplicationProgress[]
   /**
-   * True if this node has received records since it last sent its row, so that other members may be waiting for that
-   * confirmation.
+   * True if this node has received records since it last sent its acknowledgements (its "row"), so other members may be
+   * waiting for them.
    */
   #owesRow = true
   #flushedMs = Number.NEGATIVE_INFINITY
-  /**
-   * When a member last confirmed records. `#expected` estimates how many new records the confirmed publishers will send
-   * next.
-   */
+  /** When a member last acknowledged records of this node. */
   #confirmedMs = Number.NEGATIVE_INFINITY
+  /**
+   * An estimate of how many records the next frame will have. With fewer records waiting, the frame is delayed briefly.
+   */
   #expected = 0
-  /** The sequence number of the last record that was sent to all members. `#sentTogether` is the size of that send. */
+  /** The sequence number of the last record that was sent to all members. */
   #sent: number
+  /** The number of new records that the last flush sent. */
   #sentTogether = 0
 
   constructor(
@@ -73,7 +78,7 @@ export class Replicator {
     this.#members = view.members.filter((id) => id !== origin.id).map((peer) => ({ peer, ...start }))
   }
 
-  /** Makes the next flush send this node's row, even if there are no new records. */
+  /** Makes the next flush send this node's acknowledgements, even if there are no new records to send. */
   touch(): void {
     this.#owesRow = true
   }
@@ -88,8 +93,8 @@ export class Replicator {
   }
 
   /**
-   * When the row is due. Other members need it to commit, so it goes immediately, unless this node has unconfirmed
-   * records of its own and will soon send a frame anyway.
+   * When this node's acknowledgements (its "row") must be sent. Other members need them to commit, so they go
+   * immediately, unless this node has unacknowledged records of its own and will soon send a frame anyway.
    */
   get #rowMs(): number {
     if (!this.#owesRow) return Number.POSITIVE_INFINITY
@@ -108,7 +113,10 @@ export class Replicator {
     return this.origin.received - this.#sent
   }
 
-  /** Passes the new records and the row to `send`, in frames. Members that need the same records share a frame. */
+  /**
+   * Sends this node's new records and its acknowledgements (`row`) by calling `send` for each frame. Members that need
+   * the same records share a frame.
+   */
   flush(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: RecordBatch) => void): void {
     if (nowMs < this.nextMs) return
     this.#owesRow = false
@@ -166,8 +174,8 @@ export class Replicator {
     member.resentMs = nowMs
     member.rerouted = false
     this.#confirmedMs = nowMs
-    // The publishers that are acknowledged now are likely to publish again immediately, so the next frame waits briefly
-    // for them.
+    // Estimate the size of the next frame. The publishers whose records were just acknowledged are likely to publish
+    // again immediately, so the frame waits briefly for that many more records.
     this.#expected = this.#waiting + this.#sentTogether
   }
 
@@ -185,8 +193,8 @@ export class Replicator {
   }
 
   /**
-   * Called when the route to a member has changed. Its unconfirmed records are sent again, and its time limit for
-   * confirming them restarts once.
+   * Called when messages to a member start taking a different route, directly or through a relay. Resends the records
+   * that the member has not acknowledged, and restarts its timeout, but only for the first route change.
    */
   rerouted(peer: NodeId, nowMs: number): void {
     const member = this.#member(peer)
@@ -220,8 +228,8 @@ export class Replicator {
   }
 
   /**
-   * Restarts the members' time limits after this process was paused, because it could not have read their
-   * confirmations.
+   * Restarts the members' acknowledgement timeouts after this process was paused, because it could not read
+   * acknowledgements during the pause.
    */
   resetTimers(nowMs: number): void {
     for (const member of this.#members) member.stillMs = nowMs

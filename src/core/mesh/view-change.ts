@@ -24,25 +24,34 @@ import { Proposal, TargetView } from './proposal.js'
 /** A difference between the view and the reachable nodes must last this long before a new view is proposed. */
 const settleMs = 100
 /**
- * The longer wait that applies if a member is alive but unreachable, because a route through another node may soon be
- * found.
+ * How long to wait before proposing a new view if a member is alive but unreachable. It is longer than `settleMs`,
+ * because a route through another node may soon be found.
  */
 const searchMs = 500
-/** The wait that applies if a member reports a different view. Its report may simply be older than the current view. */
+/**
+ * How long to wait before proposing a new view if a member reports being in a different view. The member's report may
+ * simply be out of date.
+ */
 const dividedMs = 400
 /** The minimum time between installing a view and proposing the next. */
 const holdMs = 400
 const resendMs = 60
 /**
- * Normally the oldest node proposes. Each younger node waits this much longer, and steps in if the older ones have not.
+ * Normally the oldest node proposes a new view. The other nodes wait this long for each node that is older than they
+ * are, and then propose it themselves.
  */
 const rankMs = 1500
-/** The minimum age of a view before it is replaced only in order to forget dead origins. */
+/**
+ * The minimum age of a view before a new view is proposed for the sole purpose of discarding the logs of dead nodes.
+ */
 const forgetMs = 10_000
 const excludeLeastMs = 1000
 const excludeMostMs = 30_000
 
-/** What a node remembers of the last view whose target it has held, whether or not that view was then installed. */
+/**
+ * What a node remembers about the last proposed view for which it held all required records, whether or not that view
+ * was then installed.
+ */
 type AcceptedView = Pick<State, 'accepted' | 'closed' | 'roster'>
 
 interface ViewChangeContext extends MemberContext {
@@ -51,9 +60,9 @@ interface ViewChangeContext extends MemberContext {
 }
 
 /**
- * This node's part in view changes, as a proposer and as a member. Membership changes in no other way, whether a node
- * starts, joins, crashes, pauses or returns. After sending its `State`, a node accepts no message until a view is
- * installed.
+ * Runs this node's side of view changes, both as proposer and as member. Every change of membership goes through this
+ * protocol, whether a node starts, joins, crashes, pauses or returns. Once a node has answered a proposal, it appends
+ * no new records until a view is installed.
  */
 export class ViewChange {
   view: View
@@ -67,8 +76,8 @@ export class ViewChange {
    */
   pausedTooLong = false
   /**
-   * Set while this node cannot propose a view, because it reaches too few members or too few with a vote. The value is
-   * their number at most.
+   * Set while this node cannot propose a view because it reaches too few members, or too few voting members. The value
+   * is the number that it reaches, capped at `minMembers - 1`.
    */
   tooFew: number | undefined
   #accepted: AcceptedView
@@ -124,8 +133,8 @@ export class ViewChange {
     const want = this.#targetView.now(this.view, () => new Map(collectLogEnds(mesh)), this.#nowMs, mesh.isCaughtUp)
     const differs = want.length !== this.view.members.length || want.some((id, i) => id !== this.view.members[i])
     const divided = this.#targetView.divided(this.view, this.#nowMs)
-    // A node that was cut off or paused may lack messages, even if all members seem to be back. Only a new view makes
-    // sure that it has them.
+    // A node that was cut off or paused needs a new view even if the list of members is unchanged. It may have missed
+    // messages, and only a view change makes it fetch them.
     const wasAway = this.pausedTooLong || this.tooFew !== undefined
     if (!differs && !divided && !wasAway && !(want[0] === mesh.self && this.#mayForget())) {
       this.#differsSinceMs = undefined
@@ -134,7 +143,8 @@ export class ViewChange {
     }
     this.#differsSinceMs ??= this.#nowMs
     const settle = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : settleMs
-    // Older members propose first, unless only this node knows that a new view is needed.
+    // The rank delays this node's proposal, so that older members propose first. Use no delay if this node was away and
+    // the members are unchanged, because then no other node knows that a new view is needed.
     const rank = wasAway && !differs ? 0 : want.indexOf(mesh.self)
     const patience = (differs ? settle : dividedMs) + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
@@ -142,22 +152,23 @@ export class ViewChange {
   }
 
   /**
-   * True if a view change is due only to forget nodes. For dead logs it is tried at most once per retention time,
-   * because other members may still need them.
+   * True if a view change is needed just to clean up: to take a departed node off the list of voters, or to discard
+   * dead nodes' logs. Discarding logs is tried at most once per retention period, because other members may still need
+   * them.
    */
   #mayForget(): boolean {
     const { options, tombstones, detector } = this.#mesh
     const ids = this.view.members
-    // A removed node leaves the roster only through a view change. Until then, the quorum would be counted with the old
-    // size of the cluster.
+    // Change the view without delay if a voting node has left or was removed. Only a view change takes it off the
+    // roster of voters, and until then quorums are computed with the old cluster size.
     if (this.roster.nodes.some(({ id }) => detector.isGone(id, this.#nowMs))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
     return this.#nowMs - this.#installedMs > restMs && tombstones.expired(detector, ids, ids, this.#nowMs).length > 0
   }
 
   /**
-   * Called while this node is frozen without a proposal of its own. If the proposer seems to be gone, this node
-   * proposes a view itself.
+   * Called while this node is blocked in a view change and has no proposal of its own running. If the proposer seems to
+   * be gone, this node proposes a view itself.
    */
   #rescue(): void {
     const mesh = this.#mesh
@@ -187,8 +198,8 @@ export class ViewChange {
   }
 
   /**
-   * Checks whether this node and these members form a quorum. `states` are their answers to the proposal. Without
-   * those, the states come from gossip, which may be one heartbeat old.
+   * Checks whether this node and the nodes in `ids` form a quorum. `states` are their answers to the proposal. If it is
+   * omitted, their states are taken from gossip, which may be one heartbeat old.
    */
   quorumWith(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Quorum {
     const { self, options, detector } = this.#mesh
@@ -229,7 +240,8 @@ export class ViewChange {
   onPropose(from: NodeId, id: ViewId, members: readonly NodeId[]): void {
     if (from !== id.proposer || !members.includes(this.#mesh.self) || !members.includes(from)) return
     if (this.#mesh.detector.get(from)?.superseded) return
-    // A node that has said goodbye must reject every later proposal, because `quorumWith` relies on that promise.
+    // Reject the proposal if this node has announced that it is leaving, or if `#rejects` objects to it. A leaving node
+    // must never accept, because other nodes rely on that when they compute a quorum.
     if (this.isOut || (!this.frozen && this.#rejects(from, members))) {
       this.#mesh.send([from], { type: 'nack', id, ballot: 0 })
       return
@@ -242,8 +254,10 @@ export class ViewChange {
   }
 
   /**
-   * True if this node refuses a proposal: its proposer is excluded, or it leaves out a reachable member that is older
-   * than the proposer, or ready while the proposer is only joining.
+   * True if this node rejects a proposal from the node `from`. It does so if:
+   * - the proposer is temporarily excluded from views; or
+   * - the proposal omits a reachable member that is older than the proposer; or
+   * - the proposer is still joining, and omits a reachable member that is ready.
    */
   #rejects(from: NodeId, members: readonly NodeId[]): boolean {
     const peer = this.#mesh.detector.get(from)
@@ -276,7 +290,8 @@ export class ViewChange {
     if (proposal.silent.length > 0) return
     const { self, tombstones, isCaughtUp, options } = this.#mesh
     const { roster, awaited } = this.quorumWith(proposal.members, proposal.states)
-    // The members' answers can show what gossip could not: that a later view may exist whose members are absent.
+    // Abandon the proposal if the members' answers show that there is no quorum after all. Unlike gossip, the answers
+    // can reveal that absent nodes may have formed a later view.
     if (awaited.length > 0) {
       this.tooFew = options.minMembers - 1
       this.#abandon(holdMs)
@@ -299,7 +314,8 @@ export class ViewChange {
   }
 
   /**
-   * Checks again whether this node holds the whole target, after records have arrived or a request may have been lost.
+   * Checks again whether this node has all records that the proposed view requires, and requests any that are missing.
+   * Called when fetched records arrive, and periodically in case a request was lost.
    */
   fetched(): void {
     if (!this.#synced) this.#progress()
@@ -326,8 +342,8 @@ export class ViewChange {
   }
 
   /**
-   * Installs the view that this node has synchronized for, when the proposer says so or a member sends a batch in that
-   * view.
+   * Installs the proposed view, provided that this node has fetched all its records. Called when the proposer sends
+   * `install`, or when a batch from another member shows that the view has begun.
    */
   onInstall(from: NodeId, id: ViewId): void {
     const sync = this.#sync
@@ -373,12 +389,12 @@ export class ViewChange {
   }
 
   /**
-   * Excludes members from views for a while that are alive but do not confirm records, because they would stall every
-   * publish (rule R9).
+   * Temporarily excludes these members from views if they are alive but do not acknowledge records, because they would
+   * block every publish (rule R9).
    */
   stalled(ids: readonly NodeId[]): void {
-    // If too few members are left for a smaller view, excluding one would not help, and the exclusion would be renewed
-    // indefinitely.
+    // Exclude nobody during a view change, or if there are too few members to form a smaller view. In the latter case
+    // an exclusion would not help, and would be renewed indefinitely.
     if (this.frozen || this.tooFew !== undefined) return
     for (const id of ids) {
       const peer = this.#mesh.detector.get(id)
@@ -398,8 +414,8 @@ export class ViewChange {
       view: this.view.id,
       have: orderedLog.logEnds(),
       committed: orderedLog.committed.slice(),
-      // A joining node reports only the time of its records, because its clock is not synchronized with the cluster
-      // yet.
+      // A joining node reports the time of its newest record instead of the current time, because its clock is not
+      // synchronized with the cluster yet.
       time: isCaughtUp ? lamport.at(now.ms) : lamport.time,
       ready: isCaughtUp,
       expired: tombstones.expired(this.#mesh.detector, this.view.members, members, now.ms),

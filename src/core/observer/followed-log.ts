@@ -1,4 +1,5 @@
-// Applies what the source sends to the message store of an observer.
+// Applies the records that an observer receives from its source (the node that it follows) to the observer's message
+// store.
 
 import type { ClusterLog } from '../cluster/cluster-log.js'
 import { withoutClaim } from '../cluster/followers.js'
@@ -9,8 +10,8 @@ import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
 import type { Committed, FetchResponse, Following } from '../peer-messages.js'
 
 /**
- * The records of an observer. It holds only committed records, and its position never goes back unless it drops all of
- * them. Subscribers see each response of the source either completely or not at all.
+ * An observer's copy of the log. It holds only committed records, and never moves backwards, except when it drops
+ * everything to start over. Each response from the followed node becomes visible to subscribers atomically.
  */
 export class FollowedLog {
   readonly #log: ClusterLog
@@ -25,8 +26,8 @@ export class FollowedLog {
   }
 
   /**
-   * Returns, for each origin, the sequence number up to which this observer needs no records: they are held, staged or
-   * forgotten.
+   * Returns, for each node's log, the sequence number up to which this observer needs no records, because it has
+   * stored, buffered or deliberately discarded them.
    */
   logEnds(): LogEnd[] {
     const { orderedLog, tombstones } = this.#log
@@ -34,12 +35,15 @@ export class FollowedLog {
     return [...ids].map((id) => [id, this.#staging.reach(id, tombstones.held(id))])
   }
 
-  /** Drops the staged records, because they came from a source that this observer has left. */
+  /** Drops the buffered records, because they came from a node that this observer no longer follows. */
   restart(): void {
     this.#staging.clear()
   }
 
-  /** Stages fetched records until the source's answer is complete. Returns false if they are out of order. */
+  /**
+   * Buffers fetched records until the followed node has sent its whole response. Returns false if the records are out
+   * of order.
+   */
   stage(copies: FetchResponse, nowMs: number): boolean {
     if (!isInOrder(copies)) return false
     this.#staging.add(
@@ -51,9 +55,9 @@ export class FollowedLog {
   }
 
   /**
-   * True if this observer holds records that the source's view will never get, because all members have restarted or
-   * the source is on the other side of a network split. The observer must then start over, so that it judges cursors as
-   * the source would.
+   * True if this observer holds records that the followed node's cluster will never have, because all members have
+   * restarted or that node is on the other side of a network split. The observer must then drop its data and start
+   * over, so that it treats cursors as the followed node does.
    */
   isForeignTo({ committed, forgotten, members }: Following): boolean {
     const ends = new Map([...forgotten, ...committed])
@@ -63,8 +67,8 @@ export class FollowedLog {
   }
 
   /**
-   * Commits all staged records in one step, once the source has sent everything that was missing. Returns false if some
-   * record is missing after all.
+   * Commits all buffered records at once, after the followed node has sent everything that this observer lacked.
+   * Returns false if records are still missing.
    */
   begin(following: Following, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.#log
@@ -104,8 +108,8 @@ export class FollowedLog {
   }
 
   /**
-   * Forgets an origin up to `seq`, as the cluster has done. If the source still lists the origin, its node has
-   * returned, and its later records stay.
+   * Discards a node's log up to `seq`, as the members have done. `isNamed` means that the followed node still lists
+   * this log because its owner has returned. The records after `seq` are then kept.
    */
   #forget(id: NodeId, seq: number, isNamed: boolean, nowMs: number): void {
     const { orderedLog, tombstones, store } = this.#log
@@ -115,7 +119,10 @@ export class FollowedLog {
     if (origin) store.channels.forget(origin, isKept ? seq : undefined)
   }
 
-  /** Commits the records that the source has just committed. Returns false if this observer lacks earlier ones. */
+  /**
+   * Commits the records that the followed node has just committed. Returns false if this observer lacks earlier
+   * records.
+   */
   take({ before, runs }: Committed, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.#log
     if (before.some(([id, seq]) => tombstones.held(id) < seq) || !runs.every(({ origin }) => orderedLog.has(origin)))
@@ -146,8 +153,8 @@ export class FollowedLog {
   }
 
   /**
-   * True if this observer is at exactly the position that the member had before these records. Their ids can then be
-   * computed from the observer's own log.
+   * True if this observer's log is at exactly `position`, where the member's log was before it committed the incoming
+   * records. The ids of those records can then be computed from the observer's own log.
    */
   #isAt(position: readonly LogEnd[], time: number): boolean {
     const { ids, committed, lastTime } = this.#log.orderedLog
@@ -156,8 +163,8 @@ export class FollowedLog {
   }
 
   /**
-   * Stores a committed record. One without a payload is a duplicate, as the members have decided, and only advances the
-   * position.
+   * Stores a committed record. A record without a payload is one that the members have found to be a duplicate, and it
+   * only advances the log position.
    */
   #keep(entry: Entry, { tail }: Record): void {
     const { store } = this.#log

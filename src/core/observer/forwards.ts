@@ -1,4 +1,4 @@
-// Forwards the publishes of an observer's clients to its source, and passes the outcomes back.
+// Forwards the publishes of an observer's clients to the node that the observer follows, and passes the outcomes back.
 
 import type { ClusterLog } from '../cluster/cluster-log.js'
 import { overloaded } from '../errors.js'
@@ -40,7 +40,10 @@ interface Pending {
   readonly bytes: number
   /** The node to which the publish was sent, and which may therefore have accepted it. */
   sentTo: NodeId | undefined
-  /** The outcome from the member, while the client's response waits for this observer to commit the messages. */
+  /**
+   * The outcome that the member has reported. It is kept here while the response to the client waits for this observer
+   * to commit the messages.
+   */
   outcome?: Outcome
 }
 
@@ -60,8 +63,9 @@ const notSent: Outcome = {
 }
 
 /**
- * The publishes that this observer has forwarded and that have no result yet. A publish goes to a second node only if
- * the first has refused it. Otherwise both sides of a network split could accept it, which no idempotency key prevents.
+ * The publishes that this observer has forwarded and that have no result yet. A publish is resent to another node only
+ * if the first node has explicitly refused it. Otherwise both sides of a network split could accept it, which an
+ * idempotency key cannot prevent.
  */
 export class Forwards {
   readonly #observer: ForwardsContext
@@ -94,7 +98,8 @@ export class Forwards {
   /** Forwards a publish that came from another observer, which follows this one. */
   relay(from: NodeId, forward: Forward): void {
     const { observer, number, ageMs } = forward
-    // This publish has already passed here, so the observers follow each other in a circle. Drop it.
+    // Drop a publish that has already passed through this observer. That happens when observers follow each other in a
+    // cycle.
     if (observer === this.#observer.self || this.#pending.has(nameOf(forward))) return
     this.#add(forward, new ForwardedPublisher(from, { observer, number }), this.#observer.results.nowMs - ageMs)
   }
@@ -123,19 +128,20 @@ export class Forwards {
     for (const part of splitForward(forward, options.frameBytes)) this.#observer.send(part)
   }
 
-  /** Sends the publishes that no node has taken yet to the newly chosen source. */
+  /** Sends the publishes that no node has accepted yet to the node that this observer has just started following. */
   sendWaiting(): void {
     for (const pending of this.#pending.values()) if (!pending.sentTo) this.#send(pending)
   }
 
-  /** Ends the publishes that were sent to this peer with an unknown outcome, because it will no longer answer. */
+  /** Fails the publishes that were sent to this peer with `outcome_unknown`, because the peer will no longer answer. */
   lost(peer: NodeId): void {
     for (const [name, pending] of this.#pending)
       if (pending.sentTo === peer && !pending.outcome) this.#end(name, pending, inDoubt)
   }
 
   /**
-   * Takes the outcome of a forwarded publish from the node to which it was sent, even if that is no longer the source.
+   * Handles the outcome of a forwarded publish. It must come from the node to which the publish was sent, even if this
+   * observer now follows a different node.
    */
   decided(from: NodeId, forwarded: Forwarded): void {
     const pending = this.#pending.get(nameOf(forwarded))
@@ -157,8 +163,8 @@ export class Forwards {
   }
 
   /**
-   * A client gets its response only once this observer has committed its messages, so that it can read its own writes
-   * here.
+   * Answers the client if the outcome of its publish is known. After a success, the answer waits until this observer
+   * has committed the messages, so that the client can read its own writes here.
    */
   #settle(name: string, pending: Pending): void {
     const { outcome, publisher, forward } = pending

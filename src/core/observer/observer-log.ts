@@ -30,40 +30,46 @@ import type { DialRefusal, Publish } from '../step.js'
 import { FollowedLog } from './followed-log.js'
 import { Forwards } from './forwards.js'
 
-/** How long a node is not chosen as the source again after this observer has left it. */
+/** After this observer stops following a node, it does not choose that node again for this long. */
 const avoidMs = 200
-/** The most members whose latest pulse an observer remembers. */
+/** The maximum number of members whose latest pulse (sign of life) an observer remembers. */
 const pulsesMax = 64
 /**
- * How often an observer reports its state to its source, and pings the other candidates. The source itself is pinged
- * more often.
+ * How often an observer reports its state to the node that it follows, and pings the other nodes that it could follow.
+ * The followed node is pinged more often.
  */
 const pingOthersMs = 1000
 
 /** A linked node that this observer could follow. */
 interface Candidate {
   avoidUntilMs: number
-  /** The rank in the candidate's last `Pong`. It expires after the suspect timeout plus one ping interval. */
+  /**
+   * How suitable the candidate is to follow, according to its last `Pong`; higher is better. The value expires after
+   * the suspect timeout plus one ping interval.
+   */
   rank: number
   rankedMs: number
-  /** True if the candidate's previous `Pong` had a higher rank than the current source. */
+  /** True if the candidate's previous `Pong` ranked it higher than the node that this observer currently follows. */
   wasBetter: boolean
 }
 
-/** A busy process may go this long without a step, so a shorter interruption is not treated as a pause. */
+/**
+ * Up to this much time between two engine steps is normal for a busy process, and does not count as the process having
+ * been suspended.
+ */
 const pauseMs = 1000
 
 const behind: Refusal = { code: 'not_ready', reason: 'this observer is more than --observer-lag behind the members' }
 
 /**
- * Follows the members through one of them or through another observer, and forwards publishes the same way. It applies
- * the members' decisions and makes none of its own.
+ * The log of an observer. It receives commits from one member or from another observer, and forwards publishes to that
+ * same node. It only applies the order that the members have decided.
  */
 export class ObserverLog extends ClusterLog implements ReplicatedLog {
   readonly announcerTerm = undefined
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this observer has not caught up with the members' }
   viewMembers: readonly KnownMember[] = []
-  /** The addresses that answer this node's connections but refuse it, with their reasons. */
+  /** The addresses at which a node is running but rejects this node's connections, each with the reason. */
   refusals: readonly DialRefusal[] = []
   readonly log: FollowedLog
   readonly source: FollowedSource
@@ -79,7 +85,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
    * This observer is known to hold everything that a member had committed by this time. Its lag is measured from here.
    */
   #completeMs = Number.NEGATIVE_INFINITY
-  /** The clocks that the source last reported. `#clocksMs` is when that report arrived. */
+  /** The clock readings that the followed node last reported. `#clocksMs` is when that report arrived. */
   #clocks: SourceClocks
   #clocksMs: number
 
@@ -94,8 +100,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * The start of the view, less a tolerance, because the clock of a member that joins later may be behind those of the
-   * others.
+   * When the members' current view began, minus a tolerance, because a member that joins later may have a clock that
+   * runs behind.
    */
   get viewSinceMs(): number {
     return this.#clocks.viewSinceMs - this.options.clockToleranceMs
@@ -124,8 +130,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * When the source is pinged next. The interval is a small part of `--observer-lag`, because each observer in a chain
-   * adds up to one interval to the measured lag.
+   * When to ping the followed node next. The interval is at most a tenth of `--observer-lag`, because each observer in
+   * a chain adds up to one interval to the measured lag.
    */
   get #nextPingMs(): number {
     return this.#pingedMs + Math.min(this.options.heartbeatMs, this.options.observerLagMs / 10)
@@ -153,8 +159,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * Starts a step, and first checks whether this process was paused. The wall clock counts too, because the monotonic
-   * clock stops while a machine is suspended. After a long pause, the observer counts as behind and synchronizes anew.
+   * Starts an engine step. If this process was paused for long, the observer treats itself as lagging and
+   * resynchronizes. The pause is measured by the wall clock too, because the monotonic clock stops while a machine is
+   * suspended.
    */
   override begin(now: Now): void {
     const { retentionMs, observerLagMs } = this.options
@@ -172,8 +179,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * Updates the lag: the source, which was `behindMs` behind, has answered a request that this node sent at `sentMs`.
-   * Among observers that follow each other in a circle, the lag only grows.
+   * Updates this observer's lag after the followed node has answered a request that was sent at `sentMs`. That node's
+   * own lag, `behindMs`, is added. So if observers follow each other in a cycle without a member, their lag keeps
+   * growing.
    */
   #reached(sentMs: number, behindMs: number): void {
     this.#completeMs = Math.max(this.#completeMs, sentMs - behindMs)
@@ -248,7 +256,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         else this.#leaveSource()
         break
       default:
-      // The other messages are requests of this node's own followers, or are meant for members.
+      // Ignore all other messages here. They are either requests from observers that follow this node, or meant for
+      // members.
     }
   }
 
@@ -282,8 +291,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * Asks the source for the records that this observer lacks. Commits from the source are ignored until its answer is
-   * complete.
+   * Asks the followed node for the records that this observer lacks. New commits from that node are ignored until its
+   * response is complete.
    */
   #follow(): void {
     this.source.isComplete = false
@@ -306,15 +315,15 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.viewMembers = following.members
     this.isCaughtUp = true
     this.#reached(this.#askedMs, following.behindMs)
-    // Restart the followers only if a member's pulse is new. Otherwise observers in a circle would make each other
-    // synchronize endlessly.
+    // Make this node's own followers resynchronize, but only if the response carried a new sign of life from a member.
+    // Otherwise observers that follow each other in a cycle would make each other resynchronize endlessly.
     if (isNews) this.followers.restart()
     this.forwards.committed()
   }
 
   /**
-   * Drops all records, because the source belongs to another cluster. Subscribers get their cursor first, and with it
-   * they receive the same gap as they would at the source.
+   * Drops all records, because the followed node belongs to a different cluster. Waiting subscribers are first sent
+   * away with their cursor. When they resume from it, they get the same gap event as they would at the followed node.
    */
   #startOver(): void {
     this.setUnavailable({
@@ -399,14 +408,15 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 }
 
 /**
- * Chooses the node that this observer follows, by rank. The observer leaves its source for a better one, when the link
- * closes, when the source becomes unready, or when no member's pulse arrives through it within the suspect timeout. The
- * last rule lets observers that follow each other in a circle notice that they are cut off.
+ * Chooses the node that this observer follows (its source), preferring the highest rank. The observer switches when a
+ * better node appears, when the link closes, when the source becomes unready, or when the source passes on no member's
+ * sign of life within the suspect timeout. The last rule lets observers that follow each other in a cycle notice that
+ * they are cut off.
  */
 class FollowedSource {
   readonly #context: LogContext
   readonly candidates = new Map<NodeId, Candidate>()
-  /** The highest pulse counter that has arrived from each member. */
+  /** For each member, the highest counter seen in its pulses (numbered signs of life). */
   readonly #pulses = new Map<NodeId, number>()
   id: NodeId | undefined
   /** The number of the latest `Follow` request. Answers to earlier requests are ignored. */
@@ -414,7 +424,9 @@ class FollowedSource {
   /** True once the source has sent everything that this observer lacked at its last request. */
   isComplete = false
   pulse: Pulse | undefined
-  /** When a member's pulse last arrived through this source, or else when the source was chosen. */
+  /**
+   * When the followed node last passed on a new sign of life from a member. Initially, it is when that node was chosen.
+   */
   #heardMs = Number.NEGATIVE_INFINITY
 
   constructor(context: LogContext) {
@@ -431,8 +443,9 @@ class FollowedSource {
   }
 
   /**
-   * Records the rank of a candidate. Returns true if it beats the source for the second time in a row. Once is not
-   * enough, because the members of a new view report it at slightly different times.
+   * Records the rank of a node that this observer could follow. Returns true if the node outranks the currently
+   * followed node for the second time in a row. Once is not enough, because after a view change the members' ranks
+   * change at slightly different times.
    */
   rank(peer: NodeId, rank: number, nowMs: number): boolean {
     const candidate = this.candidates.get(peer)
@@ -451,7 +464,7 @@ class FollowedSource {
     this.isComplete = false
   }
 
-  /** Makes one of the highest-ranking available candidates the source, at random, and returns its id. */
+  /** Chooses the node to follow, at random among the available candidates with the highest rank, and returns its id. */
   choose(nowMs: number): NodeId | undefined {
     const { options, random } = this.#context
     const rankOf = ({ rank, rankedMs }: Candidate): number =>
@@ -464,12 +477,18 @@ class FollowedSource {
     return this.id
   }
 
-  /** Restarts the source's timeout while it is sending missing records, which may take long and carries no pulses. */
+  /**
+   * Restarts the timeout for the followed node while it is sending the records that this observer lacks. That transfer
+   * may take long, and carries none of the signs of life that normally restart the timeout.
+   */
   sends(nowMs: number): void {
     this.#heardMs = nowMs
   }
 
-  /** Records a member's pulse. Returns false if that pulse, or a later one, has arrived before. */
+  /**
+   * Records a pulse (a member's numbered sign of life). Returns false if that pulse, or a later one, has arrived
+   * before.
+   */
   hear(pulse: Pulse, nowMs: number): boolean {
     const { member, counter } = pulse
     if (counter <= (this.#pulses.get(member) ?? 0)) return false

@@ -1,6 +1,8 @@
-// Keeps the room members among this node's subscribers present, by writing and renewing their leases. `Engine` calls it
-// when a subscriber comes or goes, and several times a second. A member's lease runs for as long as any node serves it,
-// and ends within a bounded time after that, even if its node dies.
+// Keeps this node's subscribers listed in their presence rooms, by writing and renewing their leases. A lease is a
+// message with a time to live, which says that a user is in a room.
+//
+// `Engine` calls this file when a subscriber comes or goes, and several times a second. A user's lease is renewed for
+// as long as any node serves the user, and expires within a bounded time after that, even if that node dies.
 import type { Channel } from '../channels/channel.js'
 import { leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from '../channels/names.js'
 import type { NewMessage } from '../log/record.js'
@@ -14,12 +16,15 @@ import { readState } from './states.js'
 const renewedBelow = 0.75
 
 /**
- * A node that has taken no step for this long considers itself to have been paused. It is also the time that a node
- * allows, after a pause or a view change, for waiting requests and the leases of other nodes to arrive.
+ * If this much time passes between two checks, the node assumes that its process was paused. After a pause or a
+ * membership change, the node also allows this long for delayed requests and other nodes' lease renewals to arrive.
  */
 export const settleMs = 1500
 
-/** One session of a room member that has subscribers on this node, and whose lease this node therefore renews. */
+/**
+ * One user's session in one presence room, with the subscribers that the session has on this node. This node renews the
+ * session's lease (its membership record).
+ */
 interface Seat extends Writer {
   readonly key: string
   /** The database and the name of the channel that holds the session's lease. */
@@ -29,7 +34,8 @@ interface Seat extends Writer {
   readonly subscribers: Set<Subscriber>
   /**
    * The latest event that the lease does not reflect yet: a subscriber of the session has polled or connected
-   * (`asked`), or has disconnected (`closed`).
+   * (`asked`), or has disconnected (`closed`). `shortened` means that the shorter lease for a disconnect was sent, and
+   * may need to be sent again.
    */
   news: 'asked' | 'closed' | 'shortened' | undefined
   /** When the lease is next checked for renewal. */
@@ -53,8 +59,8 @@ export class Leases {
   ) {}
 
   /**
-   * Returns how long a request that is being processed now may have waited, because the node was paused or not ready. A
-   * lease is shortened by that time.
+   * Returns how long a request that is being processed now may have been waiting, because this node was paused or not
+   * ready. A lease written for such a request is shortened by that time.
    */
   #requestAgeMs(nowMs: number): number {
     if (nowMs - this.#checkedMs > settleMs) return nowMs - this.#checkedMs
@@ -62,43 +68,49 @@ export class Leases {
   }
 
   /**
-   * True just after a long pause of this node. The requests that it reads then may come from members that have since
-   * left through another node.
+   * True just after a long pause of this node. Requests that it reads at that time may be stale, and come from users
+   * who have since left their room through another node.
    */
   mayBeOutdated(nowMs: number): boolean {
     return this.#requestAgeMs(nowMs) > Math.min(this.options.presenceGraceMs, this.options.presenceTimeoutMs / 2)
   }
 
   /**
-   * True if this lease's session has sent a leave. That is final, even if a renewal of the lease is ordered after it.
+   * True if the session that owns this lease has explicitly left the room. Leaving is final, even if a renewal of the
+   * lease is ordered after it.
    */
   hasLeft({ database, name }: Pick<Channel, 'database' | 'name'>): boolean {
     return (this.find(database, siblingName(name, 'left'))?.ring.length ?? 0) > 0
   }
 
   /**
-   * Returns the message to publish in place of a client's. A repeated state replaces the member's copy, which after two
-   * timeouts is all that is left of an update. So if that copy has a later state, it is published again instead.
+   * Guards against a client resending an outdated presence state. A resent state overwrites the stored copy of the
+   * user's state, which may be the only remaining record of a newer update. So if the stored copy is newer, this
+   * returns a message with that copy's content. Otherwise it returns `message` unchanged.
    */
   keepLaterCopy(message: NewMessage): NewMessage {
     const { database, channel, tail } = message
     const record = splitPresenceName(channel)[3] === 'copy' ? this.find(database, channel)?.ring.at(0) : undefined
     const kept = record && readState(record, true)
-    // An erased state does not count, because a member that returns may repeat any state that it knows.
+    // Let the client's state through if it is at least as new as the stored copy, or if the copy was erased when the
+    // user left. A returning user may restore any earlier state.
     if (!kept?.text || kept.version <= Number.parseInt(tail as string, 10)) return message
     return { ...message, tail: `${kept.version} ${kept.text}` }
   }
 
   /**
-   * Is called when any node has written this lease, or it has expired. If this node serves its session, the lease is
-   * checked again.
+   * Called when any node has written this presence lease, or the lease has expired. If this node serves the lease's
+   * session, it schedules a new check of the lease.
    */
   changed({ database, name }: Channel): void {
     const seat = this.#seats.get(`${database}\0${name}`)
     if (seat) seat.dueMs = 0
   }
 
-  /** Returns how many of these memberships are joins: no node holds a lease for them, or is about to write one. */
+  /**
+   * Returns how many of these room memberships are new, meaning that no unexpired lease exists for them and none is
+   * about to be written.
+   */
   countJoins(database: string, memberships: readonly Membership[], nowMs: number): number {
     return memberships.filter((membership) => {
       const lease = this.find(leaseDatabaseOf(database), leaseName(membership))
@@ -165,7 +177,8 @@ export class Leases {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
     const { database, name, subscribers } = seat
     const news = seat.news === 'shortened' && seat.hasFailed ? 'closed' : seat.news
-    // Remove polls that were answered, because no `cancel` input reports their end.
+    // Remove the subscribers whose polls have been answered. Unlike a disconnect, an answered poll causes no `cancel`
+    // input that would remove it.
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(database, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
@@ -175,14 +188,16 @@ export class Leases {
     if (this.mayBeOutdated(nowMs)) {
       if (subscribers.size === 0) this.#seats.delete(seat.key)
     } else if (this.hasLeft(seat)) {
-      // The session has left, although a proxy may keep its connection open. End its lease, because after a network
-      // split the lease could outlive the record of the leave.
+      // The session has left the room, although a proxy may still hold its connection open. Overwrite its lease with
+      // one that expires at once. After a network split, the old lease could otherwise outlast the record that says the
+      // session has left.
       if (leftMs > 0) write(1)
       this.#seats.delete(seat.key)
     } else if (subscribers.size > 0 || news === 'asked') {
       const ttlMs = presenceTimeoutMs - this.#requestAgeMs(nowMs)
       seat.dueMs = nowMs + leftMs - ttlMs * renewedBelow
-      // A new token may carry new `info`, which others should see before the lease is due for renewal.
+      // Rewrite the lease immediately if the user's entry has changed, for instance because a new token carries
+      // different `info`. Other members should not have to wait for the next renewal to see it.
       if (news === 'asked' && lease?.tail !== seat.entry) seat.dueMs = nowMs
       if (seat.dueMs <= nowMs) write(ttlMs)
     } else if (news === 'closed' && leftMs > presenceGraceMs) {

@@ -15,16 +15,19 @@ interface OwnBatch {
   bytes: number
 }
 
-/** A lease or a room. It has at most one message under way, and `isWriting` is true until that has an outcome. */
+/**
+ * A presence lease or room for which the node publishes messages. It has at most one message in flight, and `isWriting`
+ * is true until the result of that publish arrives.
+ */
 export interface Writer {
   isWriting: boolean
-  /** True if its last message was refused, or has an unknown outcome. */
+  /** True if this writer's last publish was refused, or has an unknown outcome. */
   hasFailed?: boolean
 }
 
 /**
- * Collects the leases and lists of one step, and publishes them in batches. If a batch fails, its writers notice at
- * their next check and write again.
+ * Collects the presence messages (leases and member lists) of one engine step, and publishes them in batches. If a
+ * batch fails, each lease or room in it is written again at its next check.
  */
 export class OwnPublishes {
   readonly #open = new Map<string, OwnBatch>()

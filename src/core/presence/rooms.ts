@@ -10,11 +10,11 @@ import { type Leases, settleMs } from './leases.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
 import { readState, type State } from './states.js'
 
-/** Minimum time between two lists of a room. */
+/** The minimum time between two publishes of a room's member list. */
 const listPauseMs = 1000
 /**
- * A member stays listed for this long after a leave, because another of its tabs may have just joined, and that lease
- * may still be on its way.
+ * A user stays listed for this long after leaving a room, because another of the user's tabs may have just joined, and
+ * that tab's lease may still be in transit.
  */
 const handoverMs = 400
 /** The most leases and listed members that one step examines. The remaining rooms wait for the next step. */
@@ -27,12 +27,18 @@ export const listBytesMax = 750_000
 
 const never = Number.NEGATIVE_INFINITY
 
-/** One presence channel, with the channels of its leases, tombstones and states. */
+/**
+ * One presence room: the channel that carries its member list, and the internal channels that record its members'
+ * leases, departures and states.
+ */
 interface RoomState extends Writer {
   readonly database: string
   readonly name: string
   list: Channel | undefined
-  /** The room's channels in the database of leases. A lease that was running at the last check maps to its content. */
+  /**
+   * The room's channels in the internal presence database. The value is the content of the channel's lease if that
+   * lease was unexpired at the last check, and otherwise undefined.
+   */
   readonly records: Map<Channel, string | undefined>
   /** The earliest time at which the room's published list may be out of date, so that the room must be checked. */
   dueMs: number
@@ -51,9 +57,9 @@ interface RoomList {
 }
 
 /**
- * A period in which this node could not see the lease renewals of other nodes. A lease that was still running at
- * `fromMs` is treated as running until `untilMs`. Leases that had already ended are not extended, so repeated faults
- * cannot keep a member listed for ever.
+ * A period in which this node could not see other nodes' renewals of presence leases. A lease that was unexpired at
+ * `fromMs` is treated as valid until `untilMs`. Leases that had already expired are not extended, so repeated outages
+ * cannot keep a user listed for ever.
  */
 interface Outage {
   readonly fromMs: number
@@ -61,17 +67,18 @@ interface Outage {
 }
 
 /**
- * All rooms that this node knows. The announcer publishes a room's list whenever its leases differ from the last list.
- * Each list is complete and so repairs any earlier mistake, which is why a new announcer needs no state from the old
- * one.
+ * Tracks all presence rooms. One node, the announcer, publishes a room's member list whenever the room's unexpired
+ * leases no longer match the last list. Each list is complete and so corrects any earlier mistake, which is why a new
+ * announcer needs no state from the previous one.
  */
 export class Rooms {
   readonly #rooms = new Map<string, RoomState>()
   /** The rooms that the current pass over all rooms has yet to examine. A pass may take several steps. */
   #round: Iterator<RoomState> | undefined
   #term: string | undefined
-  /** When `announce` was last called, and when it was last called while this node was the announcer. */
+  /** When `announce` was last called. */
   #awakeMs: number | undefined
+  /** When `announce` was last called while this node was the one that publishes member lists. */
   #announcedMs = never
   #outages: readonly Outage[] = []
 
@@ -79,13 +86,16 @@ export class Rooms {
     private readonly options: CoreOptions,
     private readonly results: Pick<Results, 'contain'>,
     private readonly leases: Pick<Leases, 'hasLeft'>,
-    /** True if this node is the announcer of a database. Only on JetStream does that differ between databases. */
+    /**
+     * True if this node is the one that publishes the member lists of this database. Only on JetStream does the answer
+     * differ between databases.
+     */
     private readonly announces: (database: string) => boolean = () => true,
   ) {}
 
   /**
-   * Tells a new node that its log has all earlier leases, as JetStream does. Those that ended before this time are then
-   * over. On the mesh, a new node must assume that it has missed their renewals.
+   * Called at startup if the log keeps all earlier presence leases, as JetStream does. A lease that expired before
+   * `nowMs` is then known to be over. In a mesh, a new node must instead assume that it has missed renewals.
    */
   startComplete(nowMs: number): void {
     this.#awakeMs = nowMs
@@ -107,7 +117,8 @@ export class Rooms {
       staleMs: never,
       isWriting: false,
     }
-    // A lease that is rewritten with the same content changes no list, so the room needs no check before it ends.
+    // Detect a plain renewal, where a lease is rewritten with the same content. It does not change the member list, so
+    // the room need not be checked before the lease expires.
     const checked = room.records.get(channel)
     const isRenewal = isKept && checked !== undefined && checked === channel.ring.at(0)?.tail
     room.dueMs = isRenewal ? Math.min(room.dueMs, channel.ring.at(0)?.expiresMs ?? never) : never
@@ -119,19 +130,20 @@ export class Rooms {
   }
 
   /**
-   * Publishes the lists that are due. It is called only while this node is ready. `term` is undefined unless this node
-   * is the announcer, and changes whenever another node may have published lists in between.
+   * Publishes the member lists that are due. Called only while this node is ready. `term` is undefined unless this node
+   * is responsible for publishing the lists, and it changes whenever another node may have published lists since the
+   * last call.
    */
   announce(term: string | undefined, nowMs: number, out: OwnPublishes): void {
     const { presenceGraceMs, presenceTimeoutMs } = this.options
     const awakeMs = this.#awakeMs ?? nowMs - presenceGraceMs
     this.#awakeMs = nowMs
-    // If this node has just started, was paused or was cut off, it has missed renewals. Give those members time to
-    // reconnect.
+    // If this node has just started, was paused or was cut off, it may have missed lease renewals. Keep the affected
+    // users listed for a while, so that they have time to reconnect.
     if (nowMs - awakeMs > settleMs) this.#addOutage(awakeMs, Math.min(presenceGraceMs, nowMs - awakeMs + settleMs))
     if (term === undefined) return
-    // If this node was not the announcer just before, renewals may have been held up by the view change. Wait for them
-    // to arrive.
+    // If this node has only just taken over publishing the lists, keep users with recently expired leases listed a
+    // little longer. The cluster's membership change may have delayed their renewals.
     if (this.#announcedMs < awakeMs) this.#addOutage(Math.max(this.#announcedMs, nowMs - presenceTimeoutMs), settleMs)
     this.#announcedMs = nowMs
     if (term !== this.#term) this.#repeatAll(nowMs)
@@ -152,8 +164,8 @@ export class Rooms {
         this.results.contain(error)
       }
       left -= room.records.size + 4
-      // Pause after checking a very large room. State updates do not change its count, so it would otherwise be read in
-      // full in every pass.
+      // Delay the next check of a very large room as if its list had just been published. Updates of members' states
+      // trigger checks without changing its list, so the room would otherwise be read in full on every pass.
       if (room.records.size > checkedMax / 10) room.listedMs = nowMs
     }
   }
@@ -164,8 +176,8 @@ export class Rooms {
   }
 
   /**
-   * Marks all lists to be published again. After a network split, subscribers have only the list of their own side,
-   * because the other side's lists arrive late and are not delivered.
+   * Marks the member lists of all rooms to be published again. This is needed after a network split, when subscribers
+   * have only their own side's list: the other side's lists arrive out of order, and are not delivered.
    */
   #repeatAll(nowMs: number): void {
     for (const room of this.#rooms.values()) {
@@ -174,7 +186,10 @@ export class Rooms {
     }
   }
 
-  /** Lists and states are published again after this time, so that they never expire while they have members. */
+  /**
+   * The interval at which member lists and members' states are published again, so that they do not expire while the
+   * room is in use.
+   */
   get #refreshMs(): number {
     return Math.min(this.options.presenceTimeoutMs, this.options.retentionMs / 2)
   }
@@ -184,14 +199,14 @@ export class Rooms {
     const last = room.list?.ring.at(0)
     const before = last ? parse<RoomList>(`{${last.tail}`) : { count: 0 }
     const { leases, ends, states } = this.#takeCensus(room, nowMs)
-    // A member without any lease record is assumed to have ended at this time, because an ended lease is kept for at
-    // least one timeout.
+    // The expiry time to assume for a listed user who has no lease record at all. Expired leases are kept for at least
+    // one presence timeout, so that user's lease must have expired at least this long ago.
     const forgottenMs = nowMs - presenceTimeoutMs - settleMs
     const isSpared = (id: string): boolean => !leases.has(id) && this.#spares(room, ends.get(id) ?? forgottenMs, nowMs)
     const earlier = new Map(before.members?.map((member) => [member.id, member]))
     const spared = [...(before.members ? earlier : ends).keys()].filter(isSpared)
-    // If the last list gave only a count, it is unknown which expired members it included. So they must not raise the
-    // count.
+    // If the last list had only a count and no ids, do not let users with expired leases raise the count. There is no
+    // way to tell whether that list included them.
     const most = before.members ? Number.POSITIVE_INFINITY : Math.max(before.count, leases.size)
     const count = Math.min(leases.size + spared.length, most)
     for (const [id, state] of states)
@@ -218,8 +233,8 @@ export class Rooms {
   }
 
   /**
-   * True if a member whose lease ended at `endMs` must still be listed, because its renewal may have been missed in an
-   * outage. The room is then checked again when that allowance ends.
+   * True if a user whose lease expires at `endMs` must still be listed. That includes an expired lease whose renewal
+   * this node may have missed during an outage. In that case the room is checked again when the extension ends.
    */
   #spares(room: RoomState, endMs: number, nowMs: number): boolean {
     const outage = this.#outages.find(({ fromMs, untilMs }) => fromMs <= endMs && nowMs < untilMs)
@@ -228,8 +243,9 @@ export class Rooms {
   }
 
   /**
-   * Reads the records of a room, and notes when the first lease ends. Returns three maps by the ids of members: one
-   * running lease, the end of the last lease or handover, and the latest state.
+   * Reads all presence records of a room, and schedules the room's next check for when the first lease expires. Returns
+   * three maps keyed by user id: `leases` has one unexpired lease, `ends` the time until which the user counts as
+   * present, and `states` the latest state.
    */
   #takeCensus(room: RoomState, nowMs: number) {
     const [leases, ends, states] = [new Map<string, Entry>(), new Map<string, number>(), new Map<string, State>()]
@@ -255,15 +271,16 @@ export class Rooms {
   }
 
   /**
-   * Rewrites the state of a present member before it expires, and erases the state of a member that has left. The copy
-   * goes to a separate channel and names the version that it copies, so it cannot overwrite a concurrent update.
+   * Republishes the state of a user who is present before that state expires, and erases the state of a user who has
+   * left. The write goes to a separate `copy` channel and carries the state's version, so it cannot overwrite a
+   * concurrent update from the user.
    */
   #keepState(room: RoomState, state: State, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
     const { version, text, record } = state
     const { database, channel, bornMs, ttlMs = 0 } = record
     if (text === '') return
-    // Keep the state of an unlisted member for the grace period, because an update may arrive before the member's first
-    // lease.
+    // Decide when the state is next written. The state of a user who is not in the room (`absent`) is erased only after
+    // the grace period, because a state update can arrive before the user's first lease.
     const dueMs = bornMs + { present: this.#refreshMs, absent: this.options.presenceGraceMs, left: never }[member]
     room.dueMs = Math.min(room.dueMs, dueMs)
     if (dueMs > this.#announcedMs) return

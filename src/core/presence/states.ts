@@ -1,12 +1,13 @@
-// The states of members and their versions. The record of an update holds only the state. The record of a copy begins
-// with the version of its update and a space. The announcer writes copies, and so does a client that repeats a state.
+// Reads the presence state of a room member, and its version. A state is stored in two forms. An `update` record holds
+// only the state's JSON. A `copy` record holds the version of the original update, a space, and the JSON. Copies are
+// written by the node that publishes member lists, and by clients that resend a state.
 import { ticksPerMs } from '../log/lamport-order.js'
 import { bornAt, isStreamId, type NodeId } from '../log/node-id.js'
 import type { Entry } from '../log/record-store.js'
 
-/** The state of a member that one record holds. */
+/** A room member's presence state, as read from one record. */
 export interface State {
-  /** The version of its update: see `computeVersion`. */
+  /** The version of the update that set this state. See `computeVersion`. */
   readonly version: number
   /** A JSON object. It is empty once the member has left. */
   readonly text: string
@@ -14,13 +15,17 @@ export interface State {
 }
 
 /**
- * Returns the version of the update with this origin and Lamport time. On JetStream, times begin anew with each stream,
- * so its creation time is added. Otherwise a client would repeat its state of a lost stream over later updates.
+ * Returns the version of a presence state update, which is normally its Lamport time. On JetStream, Lamport times
+ * restart with each new stream, so the stream's creation time is added. Otherwise a state that a client resends from a
+ * deleted stream would override newer updates.
  */
 export const computeVersion = (origin: NodeId | undefined, time: number): number =>
   origin && isStreamId(origin) ? bornAt(origin) * ticksPerMs + time : time
 
-/** A client may send a copy, so its version is capped: later updates must be able to win. */
+/**
+ * Reads a member's presence state from a record. The version in a copy may come from a client, so it is capped at the
+ * record's own version. Otherwise a huge version could block all later updates.
+ */
 export const readState = (record: Entry, isCopy: boolean): State => {
   const { tail, origin, time } = record
   const version = computeVersion(origin.id, time)

@@ -27,11 +27,12 @@ export class AllowedHosts {
   constructor(
     private readonly options: Pick<HttpOptions, 'allowedHosts' | 'corsOrigins'>,
 
-    /** Returns true for the host and port under which clients know some node of this cluster. */
+    /** Returns true if some node of this cluster serves clients at this host and port. */
     private readonly isNodeAt: (host: string) => boolean,
 
     /**
-     * True if the bus needs a token. Pages of other sites have none, so the host of such requests need not be checked.
+     * True if requests need a token. The `Host` header then need not be checked, because an attacker's page has no
+     * token.
      */
     private readonly hasAccessControl: boolean,
   ) {}
@@ -48,8 +49,8 @@ export class AllowedHosts {
   }
 
   /**
-   * True if requests with this `Host` may publish and subscribe. That includes the hosts of `--cors-origin`, whose
-   * pages may do so anyway.
+   * True if requests with this `Host` may publish and subscribe. The hosts named in `--cors-origin` are allowed too,
+   * because their pages are already trusted to use the bus.
    */
   isAllowed(host = ''): boolean {
     const { corsOrigins } = this.options

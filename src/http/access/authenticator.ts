@@ -2,8 +2,8 @@
 import type { IncomingHttpHeaders } from 'node:http'
 
 /**
- * The right that a request needs. `connect` is satisfied by either `subscribe` or `publish`. `admin` concerns the node
- * itself, and no database.
+ * The permission that a request needs. A client has `connect` if it may either subscribe or publish. `admin` applies to
+ * the node as a whole, not to a database.
  */
 export type Right = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'admin'
 
@@ -14,48 +14,62 @@ export interface AuthRequest {
   readonly path?: string | undefined
   readonly database: string
   readonly headers: IncomingHttpHeaders
-  /** Address of the socket. Behind proxies, it is that of the last proxy. */
+  /** The remote address of the socket. Behind proxies, this is the address of the nearest proxy. */
   readonly address: string
   /** Address of the client, as reported by trusted proxies. */
   readonly clientAddress: string
-  /** The request's query string. It is given only on routes that accept a ticket there. */
+  /** The request's query string. Set only on routes that accept a ticket (a short-lived credential) in the URL. */
   readonly query?: string | undefined
-  /** If an open connection is being checked again, the identity with which it was admitted before. */
+  /**
+   * The identity with which the client was admitted earlier. Set only when an open connection is being checked again.
+   */
   readonly known?: Identity | undefined
 }
 
 /** An authenticated client and its rights. */
 export interface Identity {
   /**
-   * Returns the channels that the client gets when it asks for these. Throws BusError if the client may not read one of
-   * them.
+   * Takes the channels that the client asks for, and returns the channels to subscribe it to. Throws BusError if the
+   * client may not read one of them.
    */
   reads(channels: readonly string[]): readonly string[]
   /**
-   * True if the client may subscribe to patterns. `reads` is then given the patterns among the channels, in the form of
-   * `patternName`.
+   * True if the client may subscribe to channel patterns. `reads` then receives the patterns in the same list as the
+   * channels, encoded by `patternName`.
    */
   readonly readsPatterns?: boolean
   /** What other members of a room see about this client, such as a display name. */
   readonly info?: unknown
-  /** Throws BusError if the client may not publish to this channel. Undefined: it may publish to all channels. */
+  /**
+   * Throws BusError if the client may not publish to this channel. If the method is missing, the client may publish to
+   * all channels.
+   */
   checkPublish?(channel: string): void
   /** When the client's access ends, on the clock of `performance.now()`. */
   readonly untilMs?: number
   /** The `sub` claim of the client's token, which identifies the user. */
   readonly subject?: string | undefined
-  /** True if subscribers see its subject as the `sender` of its messages. */
+  /** True if the client's `subject` is shown to subscribers as the `sender` of the messages that it publishes. */
   readonly isSender?: boolean
   /**
-   * The key under which this user's work and memory are counted. The same subject in different databases counts as
-   * different users.
+   * The account to which this user's CPU time and memory are charged. The same subject has a separate account in each
+   * database.
    */
   readonly payer?: string | undefined
-  /** The longest time that this client's poll may wait, so that its session is checked again with the next poll. */
+  /**
+   * The longest time that this client's long poll may wait. Its login session is checked only when a poll begins, so
+   * this limits the time between checks.
+   */
   readonly waitMaxMs?: number
-  /** Set if the client's claims come from a session, and so may change at any time. It changes with them. */
+  /**
+   * A text that changes whenever the client's claims do, so that a change can be detected. Set only if the claims come
+   * from a login session, where they may change at any time.
+   */
   readonly sessionText?: string
-  /** Set if the client came with a ticket: the fingerprint of the key that signed it. */
+  /**
+   * The fingerprint of the key that signed the client's ticket (a short-lived credential). Undefined if it used no
+   * ticket.
+   */
   readonly ticketKey?: string | undefined
   /** True if the client may read the whole state of the node. */
   readonly isAdmin?: boolean
@@ -72,13 +86,13 @@ export interface Ticket {
 /** Decides which clients have access. */
 export interface Authenticator {
   /**
-   * Returns the client's identity, or throws or rejects with a BusError. A client that is already known is admitted
+   * Returns the client's identity, or throws or rejects with a BusError. If the result is cached, it is returned
    * synchronously, because a promise would cost memory for each waiting poll.
    */
   admit(caller: AuthRequest): Identity | Promise<Identity>
   /**
-   * True if `admit` would return this same identity again, so that a repeated request can skip it. If this method is
-   * missing, every request is admitted anew.
+   * True if `admit` would return this same identity again, so that a repeated request need not call `admit`. If this
+   * method is missing, `admit` is called for every request.
    */
   isUnchanged?(identity: Identity): boolean
   /**
@@ -91,7 +105,10 @@ export interface Authenticator {
    * client.
    */
   watch?(changed: () => void): void
-  /** Exchanges a token for a ticket. Rejects with a BusError. */
+  /**
+   * Issues a ticket, a short-lived credential for use in URLs, to a client that has a token. Rejects with a BusError if
+   * it cannot.
+   */
   ticketFor?(identity: Identity): Promise<Ticket>
   /** How often connected clients are checked again, in milliseconds. */
   readonly validMs: number

@@ -13,7 +13,10 @@ export interface Origin {
 
 /** The proxies whose `X-Forwarded-For` is trusted. The options give either their addresses or their number. */
 export class TrustedProxies {
-  /** The value of the option from which `#networks` was built, so that a reload is noticed. */
+  /**
+   * The value of `trustedProxies` from which `#networks` was built. Comparing it with the current value detects a
+   * configuration reload.
+   */
   #named: readonly string[] = []
   #networks = new Networks([])
 
@@ -27,9 +30,9 @@ export class TrustedProxies {
   }
 
   /**
-   * Returns the address of the client, for rate limits, the log and trytond. Each proxy appends its own client's
-   * address to `X-Forwarded-For`, so the list is read from its end. Entries before those of trusted proxies may be
-   * forged.
+   * Returns the address of the real client, for rate limits, the log and the Tryton server. Each proxy appends the
+   * address from which it got the request to `X-Forwarded-For`. The list is read from its end, because only the entries
+   * added by trusted proxies cannot be forged.
    */
   clientOf({ headers, address }: Origin): string {
     const own = bareAddress(address)

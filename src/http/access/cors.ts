@@ -101,10 +101,13 @@ const allowedHeaders = (wanted = ''): string => {
   return [...common, ...others].join(', ')
 }
 
-/** The most refused origins that are logged, so that strangers cannot flood the log. */
+/** The maximum number of refused origins that are logged, so that an attacker cannot flood the log. */
 const reportedMax = 100
 
-/** How long the cached list of the nodes' own origins is used before it is read from the cluster's status again. */
+/**
+ * How long the origins of the pages that the cluster's nodes serve are cached before they are read from the cluster's
+ * status again.
+ */
 const freshMs = 1000
 
 /**
@@ -114,16 +117,16 @@ const freshMs = 1000
 const parseOrigins = (url: string): readonly string[] => {
   if (!URL.canParse(url)) return []
   const { origin, protocol, hostname, port } = new URL(url)
-  // A URL with a default port belongs to a proxy, whose site may hold unrelated pages. The node's pages there are
-  // same-origin anyway.
+  // Trust no origin for a URL with a default port. Such a URL points to a proxy, whose site may also serve unrelated
+  // pages. The node's own pages behind that proxy are same-origin, and need no CORS.
   if (port === '') return []
   return hostname.startsWith('127.') ? [origin, `${protocol}//localhost:${port}`] : [origin]
 }
 
 /**
- * Produces the CORS headers of responses. Errors get them too, or a page could not tell an error from a network
- * failure. Credentials are never allowed, because clients identify themselves with a header. The nodes' own pages are
- * allowed, so that the status page can continue at another node when its node dies.
+ * Produces the CORS headers of responses. Error responses get them too, or a page could not tell an error from a
+ * network failure. Cookies are never allowed, because clients identify themselves with a header. Pages served by any
+ * node of the cluster are allowed, so that an open status page can switch to another node when its own node dies.
  */
 export class Cors {
   #origins: Origins
@@ -192,8 +195,8 @@ export class Cors {
   }
 
   /**
-   * Logs each refused origin once, with the option that would allow it. The browser reports a CORS error only to its
-   * user.
+   * Logs each refused origin once, with the option that would allow it. The operator would otherwise not learn of the
+   * problem, because CORS errors appear only in the user's browser.
    */
   #report(origin: string, asking: IncomingHttpHeaders): void {
     if (this.#reported.size >= reportedMax || this.#reported.has(origin) || isSameOrigin(origin, asking, true)) return

@@ -18,8 +18,8 @@ type RateOptions = Pick<HttpOptions, 'publishRate' | 'publishBurst' | 'publishCl
 const tolerance = 1e-6
 
 /**
- * Limits the publish rate of each client with a token bucket. A batch that is larger than the burst is accepted when
- * the bucket is full, and the client then has to wait off the excess.
+ * Limits the publish rate of each client with a token bucket. A batch that is larger than the bucket is accepted if the
+ * bucket is full. The balance then goes negative, and the client must wait until it has recovered.
  */
 export class PublishRate {
   readonly #buckets: LRUCache<string, TokenBucket>
@@ -51,8 +51,8 @@ export class PublishRate {
   }
 
   /**
-   * Returns how long a connection from this address is paused after a refusal. A proxy's connections are never paused,
-   * because many clients share them.
+   * Returns how long to pause a connection from this address after its publish was refused for exceeding the rate
+   * limit. A proxy's connections are never paused, because many clients share them.
    */
   pauseMs({ limit }: Pick<ErrorResponse, 'limit'>, address: string): number {
     return limit === 'publish_rate' && !this.proxies.has(address) ? this.options.publishPauseMs : 0

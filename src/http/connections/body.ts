@@ -23,9 +23,9 @@ export class Inbound {
   }
 
   /**
-   * Returns a function with which the caller reports how many bytes this sender currently holds. That function throws
-   * BusError if they do not fit. A client without a token subject is counted by its address, because it could name any
-   * database.
+   * Returns a function that the caller uses to report how many bytes it currently buffers for this sender. That
+   * function throws BusError if the bytes exceed the sender's quota. Quotas are per database, but per address for a
+   * client without a token subject, because such a client could name any database.
    */
   openAccount({ database, identity: { subject }, clientAddress }: Sender): (bytes: number) => void {
     const tenant = subject === undefined ? `\0${addressKey(clientAddress)}` : database
@@ -57,7 +57,10 @@ export class RequestBody {
   #bytes = nothing
   #size = 0
 
-  /** `hold` charges the buffer's size to the sender, and comes from `Inbound.openAccount`. */
+  /**
+   * `hold` is called with the buffer's size, and charges it to the sender's memory quota. `Inbound.openAccount` creates
+   * that function.
+   */
   constructor(
     private readonly maxBytes: number,
     private readonly hold: (bytes: number) => void,

@@ -15,7 +15,7 @@ import type { HttpOptions } from '../limits.js'
 
 /** The handler of a connection's input: an HTTP session at first, and perhaps an event stream or a WebSocket later. */
 export interface ConnectionHandler {
-  /** True while the handler takes no input. It must call `Connection.proceed` when it does again. */
+  /** True while the handler cannot accept input. When it can again, it must call `Connection.proceed`. */
   readonly isBusy: boolean
   /** True if nothing is in progress, so that a stopping node may close the connection immediately. */
   readonly isIdle: boolean
@@ -27,8 +27,8 @@ export interface ConnectionHandler {
    */
   read(bytes: Buffer, at: number, size: number): number
   /**
-   * Called when the client has closed its sending side. Unread input remains only if the handler is busy. Each
-   * `Connection.proceed` repeats this call.
+   * Called when the client has closed its sending side, and again after each later `Connection.proceed`. All input has
+   * been passed to the handler by then, unless the handler is busy.
    */
   inputEnded(): void
   /** Called when a socket whose send buffer was full has sent everything. */
@@ -39,12 +39,14 @@ export interface ConnectionHandler {
 }
 
 /**
- * A busy connection keeps reading until this many bytes of input are waiting, so that the node still notices when its
- * client leaves.
+ * While its handler is busy, a connection keeps reading until it has buffered this many bytes. Without reading, the
+ * node would not notice that the client has disconnected.
  */
 const heldMax = 4096
 
-/** How long a connection stays open after the last event of a stream, so that a proxy can pass that event on. */
+/**
+ * How long a connection stays open after the last event of a stream, so that a proxy has time to forward that event.
+ */
 const passOnMs = 500
 
 /**
@@ -73,7 +75,7 @@ export class Connection {
   #isScheduled = false
   #unsent: { readonly client: string; readonly bytes: number } | undefined
   #heapBytes = 0
-  /** While a response is still unread, the time by which the client must have read it. */
+  /** The deadline by which the client must have read the pending response. Undefined if no response is pending. */
   #readByMs: number | undefined
 
   constructor(
@@ -161,8 +163,8 @@ export class Connection {
   }
 
   /**
-   * Calls `sent` once the operating system has taken a response of this size. A client that reads too slowly is
-   * disconnected instead.
+   * Calls `sent` once the pending response, of size `bytes`, has been flushed to the operating system. If the client
+   * reads too slowly, it is disconnected and `sent` is not called.
    */
   whenSent(bytes: number, sent: () => void): void {
     const { options } = this.all
@@ -179,7 +181,10 @@ export class Connection {
     })
   }
 
-  /** Records how many bytes wait for this client to read them, which counts against the limit on unread responses. */
+  /**
+   * Records how many bytes of output this connection's client has not read yet. They count against the limit on unread
+   * responses.
+   */
   countUnsent(bytes: number): void {
     const { client } = this
     if (this.#unsent) this.all.unsent.add(this.#unsent.client, -this.#unsent.bytes)
@@ -188,8 +193,8 @@ export class Connection {
   }
 
   /**
-   * Charges the client's address for the heap that a large head or an incomplete message takes. Returns false if that
-   * address has no room left.
+   * Charges the client's address for the heap memory that a large request head or an incomplete WebSocket message
+   * takes. Returns false if that would exceed the address's quota.
    */
   holdHeap(bytes: number): boolean {
     if (bytes === this.#heapBytes) return true
@@ -207,8 +212,8 @@ export class Connection {
   }
 
   /**
-   * Ends whatever has exceeded its time limit. The limit is checked again, because the client may have caught up since
-   * this call was scheduled.
+   * Handles a timeout of this connection. The deadline is checked again first, because the client may have caught up
+   * since this call was scheduled.
    */
   expire(): void {
     if (!this.isLate(performance.now())) return
@@ -227,8 +232,8 @@ export class Connection {
   }
 
   /**
-   * Ends a response that stays incomplete, such as an event stream. The close is delayed, because a proxy drops what it
-   * has not passed on when a response breaks off.
+   * Sends the last bytes of an open-ended response, such as an event stream, and closes the connection after a short
+   * delay. If it closed at once, a proxy would discard the bytes that it has not forwarded yet.
    */
   breakOff(last: Output): void {
     if (this.ended) return
@@ -243,8 +248,8 @@ export class Connection {
    * Closes the connection of a client that is known to send nothing more. The client may still read what is pending.
    */
   close(): void {
-    // With nothing left to send, `destroy` has the same effect and costs less. A TLS socket must still send its
-    // close_notify alert.
+    // Destroy a plain TCP socket that has nothing left to send, which is cheaper than a graceful close and has the same
+    // effect. A TLS socket must still send its close_notify alert.
     if (this.socket instanceof BufferedSocket && this.socket.writableLength === 0) this.destroy()
     else {
       this.end()
@@ -275,12 +280,15 @@ export class Connection {
 }
 
 /**
- * One address or client may use this part of what the others leave free, both of the memory for requests and of that
- * for unread responses.
+ * The fraction of the memory left free by all other clients that one client may use. It applies to the memory for
+ * requests and to the memory for unread responses.
  */
 const addressShare = 0.8
 
-/** A client with at most this many unread bytes is never treated as the cause of a backlog. */
+/**
+ * A client with at most this many bytes of unread responses is never throttled or disconnected for exceeding its share
+ * of the memory.
+ */
 const smallUnsentBytes = 2 ** 14
 
 const ignore = (): void => {}
@@ -343,8 +351,8 @@ export class Connections {
   }
 
   /**
-   * Counts a new connection until `release` is called. If it would exceed a limit, it is not counted, and that limit is
-   * returned.
+   * Counts a new connection until `release` is called. If the connection would exceed a limit, it is not counted, and
+   * the name of that limit is returned.
    */
   admit(address: string): Limit | undefined {
     if (this.#accepted.used >= this.options.connectionsMax) return 'connections'
@@ -371,8 +379,8 @@ export class Connections {
   }
 
   /**
-   * Sends the last bytes, and then discards the socket's input for a while (a lingering close). Closing a socket with
-   * unread input would reset it, and the client would lose those bytes.
+   * Sends the last bytes, and then reads and discards the socket's input for a while (a lingering close). Closing a
+   * socket with unread input would cause a TCP reset, and the client could lose the last response.
    */
   linger(socket: Socket, last: Output): void {
     const timer = setTimeout(() => socket.destroy(), this.options.lingerMs).unref()

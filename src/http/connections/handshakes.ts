@@ -5,7 +5,10 @@ import { Queue } from '../../runtime/queue.js'
 import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
 import { addressKey } from '../access/client-address.js'
 
-/** An accepted connection that has not finished its TLS handshake. Exactly one of its two methods is called. */
+/**
+ * An accepted connection that has not finished its TLS handshake. Either `secured` or `abandoned` is called later, but
+ * never both.
+ */
 export interface TlsHandshake {
   readonly socket: Socket
   readonly address: string
@@ -56,8 +59,8 @@ export class Handshakes {
     }, this.timeoutMs).unref()
     this.#open.get(name)?.abandoned()
     this.#open.set(name, handshake)
-    // Allow half-open connections only after the handshake. Otherwise a client that left during it would be counted
-    // until the timeout.
+    // Allow half-open connections only after the handshake. Otherwise a client that disconnects during the handshake
+    // would count against the connection limit until the timeout.
     socket.allowHalfOpen = false
     socket.on('error', ignore).once('close', () => {
       clearTimeout(timer)

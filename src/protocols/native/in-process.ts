@@ -10,13 +10,14 @@ import { JsonReader } from '../../json/reader.js'
 import type { Output } from '../../runtime/rope.js'
 import { Frames, readWanted, Subscriptions } from './subscriptions.js'
 
-// The client library reaches a node in its own process through the handlers of the client port, without HTTP or sockets.
-// Requests wait for the next turn of the event loop, so that a loop of publishes does not block timers and sockets.
-// Results wait for a microtask, so that the client never runs inside a step of the core.
+// Connects the client library to a node in the same process. It calls the node's HTTP route handlers directly, without
+// HTTP or sockets. Each request is delayed to the next turn of the event loop, so that a loop of publishes cannot block
+// timers and sockets. Each result is delayed by a microtask, so that client code never runs in the middle of a call to
+// the core.
 
 /**
- * The server URL that the client of an embedded node uses. It is never resolved, and only appears in statuses and
- * errors.
+ * The placeholder server URL for a client whose node runs in the same process. It is never looked up, and only appears
+ * in statuses and errors.
  */
 export const inProcessUrl = 'http://in-process'
 
@@ -129,8 +130,8 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
 }
 
 /**
- * Returns the function with which an embedded node's client reaches the node. The program is trusted: it needs no
- * token, and has no limits on its rate or subscriptions.
+ * Returns the function through which a client reaches a node that is embedded in the same program. That client is
+ * trusted: it needs no token, and has no limits on its publish rate or subscriptions.
  */
 export const inProcess = (server: HttpServer): Open => {
   const unlimited = Number.POSITIVE_INFINITY

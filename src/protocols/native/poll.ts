@@ -1,4 +1,4 @@
-// The native long poll: reads the body of `POST /{database}/bus/poll`, and writes the page that answers it.
+// The long poll of the native API: parses the body of `POST /{database}/bus/poll`, and formats the response.
 import type { Answer } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
@@ -50,7 +50,8 @@ export const poll: Route['handle'] = (request, body) => {
   const fields = pollFields.readBody(body, context.options)
   const { cursor, subscriptions, limit = Math.min(pollLimit, pollLimitMax), timeout } = fields
   const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
-  // Limit the wait of a room member's poll. A member stays listed while its poll waits, even if its network is gone.
+  // Shorten the poll's wait if the client is a room member. A member is listed as present for as long as its poll
+  // waits, even if it has lost its network connection.
   const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)
   const waitMaxMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
   const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), waitMaxMs), identity)

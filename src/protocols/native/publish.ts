@@ -1,4 +1,5 @@
-// Reads a publish request of the native API: one message, a batch, or a room member's state or leave.
+// Parses a publish request of the native API. The request holds one message, a batch of messages, a room member's new
+// state, or a member's notice that it leaves the room.
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseDatabase, isPresenceName, joinPresenceName, leaseDatabaseOf } from '../../core/channels/names.js'
 import { BusError } from '../../core/errors.js'
@@ -42,7 +43,10 @@ export const nativeItemFields = new Fields(nativeReaders)
 
 type NativeItem = PublishItem & Omit<ReturnType<typeof nativeItemFields.read>, keyof PublishItem>
 
-/** Creates a message for the core. A state or a leave goes to the hidden database of leases. */
+/**
+ * Converts one item of a publish request to a message for the core. An item with `state` or `leave` is addressed to the
+ * hidden database that records who is present in rooms.
+ */
 const toMessage = (item: NativeItem, source: ClaimSource, defaults: Defaults): NewMessage => {
   const { channel: room = '', member, session, state, state_version: version, leave, key } = item
   if (version !== undefined && state === undefined) refuse('state_version needs state')
@@ -54,10 +58,12 @@ const toMessage = (item: NativeItem, source: ClaimSource, defaults: Defaults): N
     refuse('give one of state, leave and message; state and leave take neither channels nor ttl')
   if (leave && session === undefined) refuse('leave needs the session with which the member has subscribed')
   checkMember(member, session, options)
-  // The announcer parses and writes lists, so a state must be in the form that `JSON.stringify` gives it.
+  // Normalize the JSON of the member's state. Member lists are later parsed and serialized again, and must then come
+  // out unchanged.
   const tail = state === undefined ? 'left' : toByteString(JSON.stringify(JSON.parse(state)))
   if (tail.length > options.infoBytes) refuse(`state must be a JSON object of at most ${options.infoBytes} bytes`)
-  // A state with a version repeats an earlier update. It is stored as a copy, which cannot replace a later update.
+  // If the request has a `state_version`, the client is resending an earlier state. Store it as kind `copy`, which
+  // cannot overwrite a newer state.
   const [kind, prefix] = version === undefined ? (['update', ''] as const) : (['copy', `${version} `] as const)
   const channel = joinPresenceName(room, member, leave ? (session ?? '') : '', leave ? 'left' : kind)
   const ttl = (2 * options.presenceTimeoutMs) / 1000
@@ -77,7 +83,8 @@ const readItems = (reader: JsonReader, source: ClaimSource): readonly NativeItem
 }
 
 /**
- * The range of a producer's sequence numbers. They must fit the 15 digits that a retry's idempotency key has for them.
+ * The range of sequence numbers with which a producer (a client) may number its messages. They must fit into 15 digits,
+ * because a retry's idempotency key includes the number.
  */
 const numbers = { min: 0, max: 1e14 }
 
@@ -107,7 +114,10 @@ const publishedMany: PublishFormat = ({ ids, copies, duplicates }) => {
   return `{${known},"duplicates":[${duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))}]}`
 }
 
-/** Nobody can subscribe to states and leaves, so their ids are not cursors but the versions that lists show. */
+/**
+ * Wraps a response format for requests with `state` or `leave`, so that it returns version numbers, as shown in member
+ * lists, instead of message ids. A message id would be useless, because nobody can subscribe to these updates.
+ */
 const withVersions =
   (format: PublishFormat): PublishFormat =>
   (outcome) => {

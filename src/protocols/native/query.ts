@@ -1,4 +1,4 @@
-// Reads the query string with which an event stream or a WebSocket names its channels and its start.
+// Parses the query string of an event stream or a WebSocket, which names the channels and the position to start from.
 import type { From } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { checkChannel } from '../../http/names.js'
@@ -22,8 +22,8 @@ const decodeQueryValue = (part: string): string => decoded(part.replaceAll('+', 
 const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
 
 /**
- * `channel=a&channel=b&pattern=c*&member=ann&session=x&info={}&from=now|earliest|last|id`. The last event id has priority over
- * `from`. Other parameters are ignored.
+ * Parses a query of the form `channel=a&channel=b&pattern=c*&member=ann&session=x&info={}&from=now|earliest|last|id`. A
+ * parameter with the last event id takes priority over `from`. Other parameters are ignored.
  */
 export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
   const channels = new Set<string>()
@@ -41,7 +41,8 @@ export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
       if (once[name] !== undefined) refuse(`${name} is given twice`)
       once[name] = decodeQueryValue(value)
     } else if (value !== '' && isLastEventId(name)) {
-      // If the id is given several times, the last one counts, because clients append theirs to the original URL.
+      // If the last event id is given several times, use the final value, because a reconnecting client appends its
+      // current id to the original URL.
       lastEventId = decodeQueryValue(value)
     }
   }

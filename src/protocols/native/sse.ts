@@ -21,8 +21,8 @@ const newline = /\r\n|\r|\n/g
 const encodeData = (text: string): string => text.replace(newline, '\ndata: ')
 
 /**
- * Returns the end of an event, with the id as its last field. Some clients remember an id as soon as they read its
- * line, and would skip the event if the connection broke before its data.
+ * Returns the end of an event, with the id as its last field. Some clients save an id as soon as they read its line. If
+ * the id came first and the connection broke before the data, they would resume after an event that they never got.
  */
 const encodeEventEnd = (id: string | undefined): string => (id === undefined ? '\n\n' : `\nid: ${id}\n\n`)
 
@@ -36,8 +36,8 @@ const event = (type: string, id: string | undefined, data: object): string =>
 const retryLine = ({ retryMs }: HttpOptions): string => `retry: ${Math.round(retryMs * (1 + Math.random()))}\n`
 
 /**
- * Formats an answer as events. A gap that precedes messages has no id, so that a client that disconnects right after it
- * receives the gap again.
+ * Formats messages as events, preceded by a `gap` event if the client has missed some. If messages follow, the `gap`
+ * event has no id, so that a client that disconnects right after it is told about the gap again.
  */
 const encodeEvents = ({ messages, cursor, gap }: Answer): Output => {
   const builder = new RopeBuilder()
@@ -51,8 +51,9 @@ const encodeEvents = ({ messages, cursor, gap }: Answer): Output => {
 }
 
 /**
- * Formats a heartbeat. If the cursor has moved, it is an event, because some clients ignore an id without data.
- * Otherwise it is a comment line, without the blank line that several clients would take for an empty message.
+ * Formats a heartbeat. If the cursor has changed, the heartbeat is a full event with the cursor as its id, because some
+ * clients ignore an id without data. Otherwise it is a comment line. No blank line follows the comment, because several
+ * clients would treat that as an empty message.
  */
 const encodeHeartbeat = (cursor: string, moved: boolean): Output =>
   moved ? event('heartbeat', cursor, { cursor }) : ':\n'
@@ -65,13 +66,16 @@ const eventHeaders = headerList({
 })
 
 interface EventFormat extends ResponseFormat {
-  /** The format for a stream with numbered subscriptions, in which each JSON frame is the data of one event. */
+  /** The encoder for a stream that carries several subscriptions. Each JSON frame is sent as the data of one event. */
   readonly frames: Frames
 }
 
 const events = new LastResult(encodeEvents)
 
-/** Creates an event format from the headers that announce its framing, and a function that frames a group of events. */
+/**
+ * Creates an event stream format. `framing` holds the headers that say how the body is delimited, and `wrap` delimits a
+ * group of events accordingly, for example as an HTTP chunk.
+ */
 const formatWith = (framing: readonly string[], wrap: (events: Output) => Output): EventFormat => {
   const wrapped = new LastResult((answer: Answer) => wrap(events.of(answer)))
   const frames = new Frames({
@@ -97,16 +101,17 @@ const formatWith = (framing: readonly string[], wrap: (events: Output) => Output
 const plainEvents = formatWith(['Connection', 'close'], (body) => body)
 
 /**
- * The format with chunked encoding. The final chunk is never sent, because some clients do not reconnect after a
- * response that looks complete, as one with `Connection: close` does to the `fetch` of Node.js 20.
+ * The format with chunked encoding. The terminating chunk is never sent, so that the response always looks interrupted.
+ * Some clients do not reconnect after a response that looks complete. The format without chunks has that problem with
+ * `fetch` in Node.js 20.
  */
 const chunkedEvents = formatWith(['Transfer-Encoding', 'chunked'], (body) =>
   framed(`${body.length.toString(16)}\r\n`, body, '\r\n'),
 )
 
 /**
- * Chooses chunked encoding unless the client uses HTTP/1.0 or asks for `Connection: close`, as PHP does, which buffers
- * chunked events.
+ * Chooses chunked encoding, unless the client uses HTTP/1.0 or sends `Connection: close`. PHP sends that header, and
+ * would buffer the events of a chunked response.
  */
 const formatFor = ({ head }: HttpRequest): EventFormat => (head.isHttp10 || head.isLast ? plainEvents : chunkedEvents)
 
@@ -118,8 +123,9 @@ const isEventSource = ({ head, headers }: HttpRequest): boolean =>
   head.method === 'GET' && /\btext\/event-stream\b/i.test(headers.accept ?? '')
 
 /**
- * Returns a temporary refusal as an event stream that breaks off after one event. An EventSource never reconnects
- * after an error status; after a stream that breaks off it does. A proxy that handles the status for it adds `resumes=1`.
+ * Sends a temporary error (429 or 503) to an EventSource as a stream with a single event, instead of as an error
+ * status. An EventSource gives up after an error status, but reconnects after an interrupted stream. Requests with
+ * `resumes=1` promise to reconnect anyway, and get the real status.
  */
 const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   const isTemporary = refusal.status === 429 || refusal.status === 503
@@ -131,8 +137,8 @@ const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
 export const eventsFields = new Fields({ subscriptions: readSubscriptions })
 
 /**
- * Returns the route of event streams. A GET follows the channels in its query, as `EventSource` needs; a POST lists
- * subscriptions in its body.
+ * Returns the route for event streams. A GET names its channels in the query, because `EventSource` cannot send a body.
+ * A POST lists subscriptions in its body.
  */
 export const eventsRoute = (streams: Streams): Route => {
   const counts = streams.countsOf('sse')

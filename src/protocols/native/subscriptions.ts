@@ -17,9 +17,7 @@ import type { JsonReader } from '../../json/reader.js'
 import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText, type Interest, interestReaders, readList } from '../subscribing.js'
 
-// Numbered subscriptions: one connection carries many, each with its own channels and cursor. This is what the client
-// library uses. The WebSocket, the event stream and the long poll all call this file, so their frames are the same JSON
-// objects. A refusal concerns only its own subscription, and the others continue.
+// Reads the position from which a subscription starts: a cursor, or a keyword such as `earliest`. `null` means `now`.
 
 export const readFrom = (reader: JsonReader): From => {
   if (isNull(reader)) return 'now'
@@ -36,7 +34,10 @@ export interface Wanted extends Interest {
   /** The requested channel names. They are validated later, so that an invalid name refuses only this subscription. */
   readonly channels: readonly string[]
   readonly from: From
-  /** The error that occurred while this subscription's fields were parsed. It refuses only this subscription. */
+  /**
+   * The error from parsing this subscription's fields, if any. Only this subscription is then refused, not the whole
+   * request.
+   */
   readonly fault?: unknown
 }
 
@@ -58,13 +59,14 @@ export interface Framing {
 }
 
 /**
- * How many encodings of one answer are cached, one for each subscription number. Most clients use the same few numbers.
+ * The frames for a batch of messages contain the subscription's number, so they are cached for each number. This is the
+ * most numbers that are cached. Most clients use the same few numbers.
  */
 const cachedMax = 64
 
 /**
- * Encodes answers as the frames of one transport. The last answer's frames are cached, because it often goes to many
- * subscribers.
+ * Encodes batches of messages as the frames of one transport. The frames of the latest batch are cached, because the
+ * same batch often goes to many subscribers.
  */
 export class Frames {
   #answer: Answer | undefined
@@ -100,8 +102,8 @@ export class Frames {
 }
 
 /**
- * The numbered subscriptions of one WebSocket or event stream. Each is a `Stream` that writes to the socket of
- * `parent`.
+ * The subscriptions of one WebSocket or event stream, by the numbers that the client has given them. Each is a `Stream`
+ * that writes to the socket of `parent`.
  */
 export class Subscriptions {
   readonly #all = new Map<number, Stream>()
@@ -178,8 +180,8 @@ export class Subscriptions {
 }
 
 /**
- * Once a poll's response has this size, the remaining subscriptions are left out. They keep their cursors for the next
- * poll.
+ * Once a poll's response has reached this size, the results of the remaining subscriptions are left out. Their cursors
+ * do not advance, so the next poll gets their messages.
  */
 const responseBytes = 2 ** 20
 
@@ -221,7 +223,10 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
   }
 }
 
-/** With `resumes=1` in its query, a client promises to reconnect however its stream ends, so the node may move it. */
+/**
+ * True if the query has `resumes=1`. With it, a client promises to reconnect whenever its stream ends, so the node may
+ * end the stream for load balancing.
+ */
 export const promisesToResume = ({ query }: HttpRequest): boolean => query.split('&').includes('resumes=1')
 
 const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Partial<Wanted>): Wanted =>
@@ -245,7 +250,8 @@ const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: cha
 /** Reads the list `subscriptions` in the body of a poll or an event stream. */
 export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
   const all = readList(reader, 'subscriptions', () => readWanted(reader))
-  // Refuse the whole request only far above the limit. Slightly above it, only the excess subscriptions get an error.
+  // Refuse the whole request only if it has more than twice the allowed number of subscriptions. Otherwise only the
+  // excess subscriptions get an error.
   if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
   return all.length > 0 ? all : refuse('subscriptions must not be empty')
 }
@@ -282,7 +288,10 @@ class Allowance {
   }
 }
 
-/** Returns the opening of a frame's JSON. Frames for the channels in a WebSocket's URL carry no subscription number. */
+/**
+ * Returns the start of a frame's JSON. `subscription` is undefined for the channels that are named in a WebSocket's
+ * URL.
+ */
 const frameStart = (type: string, subscription: number | undefined): string =>
   subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
 
@@ -293,8 +302,9 @@ const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object:
 const encodeJson = (members: object): string => toByteString(JSON.stringify(members))
 
 /**
- * Appends the frames of an answer. A gap that precedes messages carries the old cursor `at`, so that a client that
- * disconnects after it receives the gap again.
+ * Appends the frames for a batch of messages, preceded by a `gap` frame if the client has missed some. If messages
+ * follow, the `gap` frame carries the old cursor `at`, so that a client that disconnects right after it is told about
+ * the gap again.
  */
 const addAnswer = (
   framing: Framing,

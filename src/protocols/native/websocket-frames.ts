@@ -22,7 +22,7 @@ const encodeFrameHead = (bytes: number): string => {
   return head.toString('latin1')
 }
 
-/** Encodes answers as WebSocket text frames. */
+/** Encodes messages for subscribers as WebSocket text frames. */
 export const frames = new Frames({
   add(builder, before, middle, after) {
     builder.add(encodeFrameHead(before.length + middle.length + after.length) + before)
@@ -38,12 +38,12 @@ export const frames = new Frames({
  */
 const bufferBytes = 256
 /**
- * This many buffered parts per WebSocket are not charged to the client, because the memory reserved for a stream covers
- * them.
+ * The first few buffers of an incomplete message, up to this number, are not charged to the client's memory quota. The
+ * memory budgeted for each WebSocket already covers them.
  */
 const freeBuffers = 4
 
-/** What a frame reader passes to its WebSocket session. */
+/** The callbacks through which a `FrameReader` informs its WebSocket session. */
 export interface FrameListener {
   received(data: Buffer, isBinary: boolean): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
@@ -53,9 +53,9 @@ export interface FrameListener {
 }
 
 /**
- * The stream that `ws` is given in place of the real socket. `ws` receives one frame at a time, so that the connection
- * can pause between frames and the memory of an incomplete message is known. What `ws` writes goes straight to the real
- * socket, in order with our own frames.
+ * A fake socket that the `ws` library is given in place of the real one. It feeds `ws` one frame at a time, so that the
+ * node can pause between frames and measure the memory of an incomplete message. Whatever `ws` writes goes straight to
+ * the real socket, in order with the node's own frames.
  */
 export class WebSocketLink extends Duplex {
   readonly #request: HttpRequest
@@ -68,8 +68,8 @@ export class WebSocketLink extends Duplex {
   override _read(): void {}
 
   /**
-   * Writes for `ws`, and pauses input until the bytes have been sent. Otherwise a flood of pings could pile up
-   * thousands of pongs in memory.
+   * Forwards output of the `ws` library to the real socket, and pauses input until it has been sent. Otherwise a flood
+   * of pings could pile up thousands of pongs in memory.
    */
   override _write(chunk: Buffer, _encoding: BufferEncoding, done: () => void): void {
     const { connection } = this.#request
@@ -107,8 +107,9 @@ export class FrameReader implements ConnectionHandler {
   #missing: number | undefined
   /** True between the first and the last fragment of a message. */
   #isFragmented = false
-  /** The total size and the number of the parts of the incomplete message that `ws` is holding. */
+  /** The number of bytes of the incomplete message that the `ws` library is buffering. */
   #keptBytes = 0
+  /** The number of buffers in which the `ws` library holds the incomplete message. */
   #keptParts = 0
   #hold: ((bytes: number) => void) | undefined
   /** The size of the complete message that is waiting in the work queue, or 0 if there is none. */
@@ -161,7 +162,8 @@ export class FrameReader implements ConnectionHandler {
     this.#waitingBytes = Math.max(1, data.length)
     connection.pause()
     context.workQueue.defer(() => {
-      // `#waitingBytes` is 0 if the client has exceeded a limit meanwhile, and the message is then dropped.
+      // Deliver the message, unless `#waitingBytes` was reset to 0 because the client exceeded a limit while the
+      // message was queued.
       if (this.#waitingBytes > 0) this.listener.received(data, isBinary)
       this.#waitingBytes = 0
       this.#count()
@@ -169,7 +171,7 @@ export class FrameReader implements ConnectionHandler {
     }, request.client)
   }
 
-  /** Charges the client for its incomplete or waiting message. */
+  /** Charges the client's memory quota for a message that is incomplete or waiting in the work queue. */
   #count(): void {
     const { request } = this
     const bytes = this.#keptBytes + this.#waitingBytes
@@ -190,8 +192,8 @@ export class FrameReader implements ConnectionHandler {
   }
 
   /**
-   * Ends the connection immediately to free the memory. With a normal close, `ws` would hold it until the client
-   * answered.
+   * Reports the error and ends the connection immediately, to free its buffers. With a normal WebSocket close, the `ws`
+   * library would keep them until the client replied.
    */
   #stop(error: unknown): void {
     this.#waitingBytes = 0

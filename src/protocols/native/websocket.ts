@@ -1,4 +1,4 @@
-// The WebSocket protocol at `/{database}/bus/ws`: the upgrade, and one session for each socket. A session carries
+// The WebSocket protocol at `/{database}/bus/socket`: the upgrade, and one session for each socket. A session carries
 // subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order in which they
 // arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
 import type { IncomingMessage } from 'node:http'
@@ -50,7 +50,10 @@ const codes: { readonly [code in Code]?: number } = {
   too_many_requests: closeCodes.tooMany,
 }
 
-/** Returns the close code for an error. Permanent errors count as malformed requests. */
+/**
+ * Returns the WebSocket close code for an error code. Errors that have no close code of their own are permanent, and
+ * get `malformed`.
+ */
 const closeCodeOf = (code: string): number => codes[code as Code] ?? closeCodes.malformed
 
 const idMax = 256
@@ -81,7 +84,7 @@ type FrameFields = Partial<ReturnType<typeof requestFields.readBody>>
 
 export const tokenFields = new Fields({ token: (reader: JsonReader) => readString(reader, 'token') })
 
-/** Splits the engine's list of names into the `channels` and `patterns` fields of a frame. */
+/** Splits a mixed list of channel names and patterns into the `channels` and `patterns` fields of a frame. */
 const membersFor = (names: readonly string[]): object => {
   const patterns = names.filter(isPatternName).map(plainName)
   return patterns.length === 0
@@ -96,8 +99,8 @@ const idText = (id: RequestId | undefined): string =>
   id === undefined ? '' : `,"id":${toByteString(JSON.stringify(id))}`
 
 /**
- * Returns an error's message, cut to the 123 bytes that a close reason may have (RFC 6455, section 5.5). The preceding
- * error frame has the full text.
+ * Returns an error's message, shortened to fit a WebSocket close reason, which may have 123 bytes (RFC 6455, section
+ * 5.5). The client gets the full text in the preceding error frame.
  */
 const formatCloseReason = (body: ErrorResponse['body']): string =>
   (JSON.parse(String(body) || '{}').error?.message ?? '').replace(/[^ -~]/g, '?').slice(0, 100)
@@ -114,8 +117,8 @@ class WebSocketPublish extends BusRequest {
 
   begin(data: Buffer): void {
     const { counters, options } = this.context
-    // Pass no headers: an `Idempotency-Key` in the upgrade request would make every later message on the socket a
-    // duplicate.
+    // Pass no headers to `publish`. If the upgrade request had an `Idempotency-Key`, every message on this socket would
+    // get that same key, and count as a duplicate.
     const handle = (): void => publish(this, new JsonReader(data, options), {})
     counters.requests++
     try {
@@ -150,9 +153,12 @@ class WebSocketSession implements StreamTransport, FrameListener {
   #publishing = 0
   /** False if nothing has arrived since the last ping. */
   #isResponsive = true
-  /** How many bytes had arrived on the socket when the last lookup of the client's session began. */
+  /**
+   * The socket's `bytesRead` when the client's login session was last checked. Frames that had arrived by then need no
+   * further check.
+   */
   #checkedBytes = -1
-  /** True once two lookups in a row have returned the same claims. */
+  /** True once two consecutive checks of the client's login session have returned the same claims. */
   #hasStableSession = false
 
   /** Creates the session of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
@@ -163,7 +169,8 @@ class WebSocketSession implements StreamTransport, FrameListener {
     readonly counts: TransportCounts,
   ) {
     this.#stream = new Stream(streams, request, this)
-    // On an error, `ws` has already sent its close frame, so stop the stream: no frame may follow a close frame.
+    // Stop the stream on an error, because the `ws` library has then already sent a close frame, and no frame may
+    // follow that.
     ws.on('error', () => this.#stream.close())
     ws.on('pong', () => {
       this.#isResponsive = true
@@ -171,8 +178,8 @@ class WebSocketSession implements StreamTransport, FrameListener {
   }
 
   /**
-   * True if the balancer may close this socket. It must not while a publish is pending, because the outcome would be
-   * lost.
+   * True if this socket may be closed for load balancing. The client must have promised to reconnect, and no publish
+   * may be pending, because its response would be lost.
    */
   get resumes(): boolean {
     return promisesToResume(this.request) && this.#publishing === 0
@@ -186,7 +193,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
     return this.request.context.options
   }
 
-  /** Starts with the channels in the query, if there are any. */
+  /** Starts the session, and subscribes to the channels in the URL's query if there are any. */
   begin(query: StreamQuery): void {
     try {
       this.streams.add(this.#stream)
@@ -216,13 +223,13 @@ class WebSocketSession implements StreamTransport, FrameListener {
     this.#endWith(this.request.toRefusal(error))
   }
 
-  /** Closes the WebSocket if nothing has arrived since the last ping, and sends the next one. */
+  /** Closes the WebSocket if nothing has arrived since the last ping, and otherwise sends another ping. */
   checkClient(): void {
     if (!this.#isResponsive) this.ws.terminate()
     this.#isResponsive = false
     this.ws.ping()
-    // Count the ping as a write. A socket without channels sends no heartbeats, and would otherwise be checked again
-    // within a second.
+    // Record the ping as a write, so that the socket no longer counts as idle. A socket without channels gets no
+    // heartbeats, and would otherwise be pinged again within a second.
     this.#stream.writtenMs = this.streams.nowMs
   }
 
@@ -259,8 +266,9 @@ class WebSocketSession implements StreamTransport, FrameListener {
       return
     }
     const { identity, connection } = this.request
-    // The rights in a token never change, but those of a session may. So a subscription or a publish looks the session
-    // up, as it would over HTTP. One lookup serves all frames that had arrived when it began.
+    // If the client's rights come from a login session, check that session again before each subscribe or publish, as
+    // over HTTP. Unlike the rights in a token, they can change at any time. One check covers all frames that had
+    // arrived when it began.
     const isCurrent = identity.sessionText === undefined || connection.socket.bytesRead <= this.#checkedBytes
     if (isCurrent || (fields.type !== 'subscribe' && fields.type !== 'publish')) this.#handle(fields, data)
     else void this.#handleWithCurrentSession(fields, data)
@@ -280,7 +288,10 @@ class WebSocketSession implements StreamTransport, FrameListener {
     }
   }
 
-  /** Looks the client's session up, and then handles the frame. Later frames wait for the result. */
+  /**
+   * Checks the client's login session again, and then handles the frame. Later frames wait until the check has
+   * finished.
+   */
   async #handleWithCurrentSession(fields: FrameFields, data: Buffer): Promise<void> {
     const { request } = this
     const { sessionText } = request.identity
@@ -292,9 +303,10 @@ class WebSocketSession implements StreamTransport, FrameListener {
       if (request.identity.sessionText === sessionText) this.#hasStableSession = true
       else await this.#subscriptions?.authorize()
     } catch (error) {
-      // If the session now has another user or `info`, send an error that makes the client reconnect rather than give
-      // up. But if every lookup differs, as with a random id for guests, the client would reconnect for ever. Then the
-      // old claims stay in effect until the periodic check.
+      // `forbidden` usually means that the login session now has another user or `info`. In that case, close with an
+      // error that makes the client reconnect instead of giving up. But some sessions differ on every check, for
+      // example by a random id for guests, and the client would reconnect forever. So if the session has never been
+      // stable, handle the frame with the old claims.
       const refusal = request.toRefusal(error)
       if (refusal.code === 'forbidden' && !this.#hasStableSession) this.#handle(fields, data)
       else if (this.#isOpen) this.#endWith(refusal.code === 'forbidden' ? sessionChanged : refusal, fields.id)
@@ -415,8 +427,8 @@ export const socketRoute = (streams: Streams): Route => {
     closeTimeout: closeMs,
     handleProtocols: (offered) => (offered.has(subprotocol) ? subprotocol : false),
   }
-  // `ws` emits `wsClientError` synchronously in `handleUpgrade`, so throwing here refuses an invalid upgrade like any
-  // other request.
+  // Throw on an invalid upgrade request, so that it is refused like any other bad request. This works because `ws`
+  // emits `wsClientError` synchronously inside `handleUpgrade`.
   const server = new WebSocketServer(options).on('wsClientError', ({ message }) => refuse(message))
 
   const handle = (request: HttpRequest): void => {

@@ -29,7 +29,10 @@ const reportedProxiesMax = 16
 /** The maximum number of session checks that are running or queued. One database or one client may use at most half. */
 const checksMax = 16_384
 
-/** After this long without a failure, an answer from trytond about any database ends the outage. */
+/**
+ * An outage of trytond normally ends when the database that failed works again. After this long without any failure, a
+ * successful check for any other database ends it too.
+ */
 const quietMs = 60_000
 
 /** Admits clients that have a valid trytond session. Such clients may subscribe, but never publish. */
@@ -88,8 +91,8 @@ export class TrytondAuthenticator implements Authenticator {
   }
 
   /**
-   * Queues a session check, grouped by database and client, so that a slow group cannot use up all connections to
-   * trytond. Failures are not cached.
+   * Queues a session check. The queue limits each database and each client address to a share of the connections to
+   * trytond, so that a slow one cannot block the others. Verdicts are cached, but failures to reach trytond are not.
    */
   #check(key: string, question: SessionQuestion): Promise<SessionVerdict> {
     const groups = [`database ${question.database}`, `address ${question.address}`]
@@ -124,8 +127,8 @@ export class TrytondAuthenticator implements Authenticator {
   }
 
   /**
-   * Logs a hint if the request came through an untrusted proxy. trytond would then see the proxy's address, and refuse
-   * a valid session.
+   * Logs a hint if a refused request came through a proxy that is not configured as trusted. The node then gives
+   * trytond the proxy's address instead of the client's, so trytond may refuse a valid session.
    */
   #adviseOnProxy({ address, clientAddress, headers }: AuthRequest): void {
     const named = bareAddress(String(headers['x-forwarded-for'] ?? address).replace(/.*,/, ''))
@@ -161,8 +164,8 @@ const createCacheKey = ({ database, credentials, address }: SessionQuestion): st
 }
 
 /**
- * Returns the identity of a Tryton user. Like trytond, it silently drops other users' channels, and always adds the
- * user's own channel.
+ * Returns the identity of a Tryton user. As in trytond, subscriptions to other users' channels are silently dropped,
+ * and the user's own channel is always added.
  */
 const createIdentity = (database: string, user: number): Identity => {
   const own = `user:${user}`
@@ -191,8 +194,8 @@ class Outage {
   }
 
   /**
-   * Records an answer from trytond. It ends the outage unless it concerns another database, while the failing one has
-   * failed recently.
+   * Records that trytond has answered a session check, which ends the outage. An answer for a database other than the
+   * failing one counts only if there has been no recent failure.
    */
   answered(database: string): void {
     if (!this.#since) return

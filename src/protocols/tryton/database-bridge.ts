@@ -108,7 +108,10 @@ export class DatabaseBridge {
     }
   }
 
-  /** Reconnects after a random delay, because all nodes lose a database at the same moment. */
+  /**
+   * Reconnects after a random delay. All nodes lose their database connection at the same moment, and should not all
+   * retry together.
+   */
   #reconnect(why: string): void {
     if (this.#closed) return
     const { first, max } = this.#dependencies.options.reconnectMs
@@ -129,7 +132,8 @@ export const createBridges = (
   retentionMs: number,
   dependencies: Omit<DatabaseBridgeDependencies, 'options'>,
 ): readonly DatabaseBridge[] => {
-  // Notifications count as stale after half of the key retention. The other half is a reserve for further delays.
+  // Drop notifications that are older than half the time for which idempotency keys are kept. Once a key has expired, a
+  // notification that another node has published would be published twice. The other half is a safety margin.
   const staleMs = retentionMs / 2
   const { listener, queue, reconnectMs } = databaseBridgeDefaults
   const options = {

@@ -102,8 +102,8 @@ const checkBus = async (ask: Ask, path: string): Promise<DoctorFinding> => {
 }
 
 /**
- * Checks that the node requires a session. The test sends invalid JSON, which a node reports only after it has accepted
- * the client.
+ * Checks that the node requires a login session. The test sends invalid JSON without a session: 401 means that a
+ * session is required, and 400 that the node let the client in and parsed the body.
  */
 const checkAccess = async (ask: Ask, path: string): Promise<DoctorFinding> => {
   const { status } = await ask('POST', path, '{')
@@ -113,14 +113,14 @@ const checkAccess = async (ask: Ask, path: string): Promise<DoctorFinding> => {
 }
 
 /**
- * Sixteen numbered host names for `X-Forwarded-Host`. trytond picks the Nth from the right, which reveals its
- * `num_proxies` setting.
+ * Sixteen numbered host names to send in `X-Forwarded-Host`. With `num_proxies = N`, trytond uses the Nth name from the
+ * right, so the name in its redirect reveals that setting.
  */
 const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
 
 /**
- * Checks how trytond reads the proxy's headers. It redirects a path without a trailing slash to what it believes is its
- * public address.
+ * Checks how trytond interprets the proxy's headers. The test requests a path without a trailing slash, because
+ * trytond's redirect then shows what it believes its public address to be.
  */
 const checkProxies = async (ask: Ask, url: string, path: string): Promise<readonly DoctorFinding[]> => {
   const marked = (await ask('POST', path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
@@ -147,8 +147,8 @@ const checkProxies = async (ask: Ask, url: string, path: string): Promise<readon
 const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
 
 /**
- * Checks that the database exists. If trytond does not list its databases, requesting a missing avatar shows whether it
- * can open this one.
+ * Checks that the database exists and that trytond can open it. Besides reading trytond's list of databases, the test
+ * requests a nonexistent avatar, which gets 404 only if the database can be opened.
  */
 const checkDatabase = async (
   ask: Ask,
@@ -163,7 +163,8 @@ const checkDatabase = async (
     const canUse = await trytond.canUse(database, AbortSignal.timeout(timeout * 1000))
     return canUse ? ok(`trytond can use the database ${database}.`) : unusable
   } catch {
-    // A timeout also means that the database is unusable, because Tryton 8 keeps trying to connect to it for 30 s.
+    // Treat a timeout as an unusable database too, because Tryton 8 keeps trying to connect to such a database for 30
+    // s.
     return unusable
   } finally {
     trytond.close()

@@ -2,8 +2,8 @@
 import { BusError } from '../../core/errors.js'
 
 /**
- * A pool of slots for tasks. A group can take a slot only while it holds fewer than are free, so no group gets more
- * than half.
+ * A pool of slots for tasks. A group of tasks, such as those of one client, gets another slot only while it holds fewer
+ * slots than are still free. So no group gets more than half of the pool.
  */
 class Places {
   #free: number
@@ -44,9 +44,9 @@ interface QueuedTask {
 }
 
 /**
- * Runs a limited number of tasks at the same time, in order of arrival.
- * A task waits while its group has its share of the places; tasks of other groups pass it. A slow group therefore
- * delays only itself.
+ * Runs a limited number of tasks at the same time, in order of arrival. A task waits while its group, such as its
+ * client or database, has used up its share of the slots. Tasks of other groups may overtake it, so a slow group delays
+ * only itself.
  */
 export class FairQueue {
   readonly #running: Places
@@ -90,7 +90,7 @@ export class FairQueue {
     })
   }
 
-  /** Frees the slot of a finished task, and starts the first waiting task whose groups allow it. */
+  /** Frees the slot of a finished task, and starts the first waiting task whose groups have not used up their share. */
   #release(groups: readonly string[]): void {
     this.#running.release(groups)
     for (const waiting of this.#waiting) {

@@ -33,8 +33,8 @@ export const pgListenerDefaults = {
   /** How long the database may take to answer the query that checks the connection. */
   answerMs: 10_000,
   /**
-   * If the connection has not been checked for this long, as after a pause of the process, it is dropped, because its
-   * notifications may be stale.
+   * If the last successful connection check is older than this, for example after the process was suspended, the
+   * connection is dropped. The notifications waiting in it may be too old to publish safely.
    */
   staleMs: 150_000,
 }
@@ -43,10 +43,9 @@ export const pgListenerDefaults = {
 const channel = 'bus'
 
 /**
- * One connection that listens until it breaks.
- * A process that was paused for minutes finds old notifications in its socket. The other nodes have published them,
- * and their keys may have expired.
- * To avoid duplicates, such a connection counts as lost.
+ * One PostgreSQL connection that listens for notifications until it breaks. If the process was suspended for minutes,
+ * the connection is dropped on purpose. Other nodes have already published the notifications in its socket, and their
+ * idempotency keys may have expired, so publishing them now could create duplicates.
  */
 export class PgListener {
   readonly #socket = new Socket()

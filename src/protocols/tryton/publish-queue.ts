@@ -11,8 +11,8 @@ export const publishQueueDefaults = {
    */
   waitingMax: 100_000,
   /**
-   * A message that has waited this long is dropped. Another node may have published it, and its idempotency key may
-   * have expired.
+   * A message that has waited this long is dropped, to avoid a duplicate: another node may already have published it,
+   * and its idempotency key may have expired since.
    */
   staleMs: 150_000,
   retryMs: { first: 50, max: 2000 },
@@ -30,14 +30,14 @@ export interface PublishQueueDependencies {
 
 type PublishFailure = Extract<Outcome, { ok: false }>
 
-/** True for errors that the same message would cause again. */
+/** True for errors that a retry cannot fix, because the same message would fail again. */
 const isFinal = ({ code }: PublishFailure): boolean => code === 'key_conflict' || code === 'too_large'
 
 /**
  * Publishes messages in order.
- * 1. Only one publish is in progress; messages that arrive meanwhile form the next one. Nodes that receive the same
- * notifications therefore publish them in the same order.
- * 2. A publish with an unknown result is repeated. The idempotency keys prevent duplicates.
+ * 1. Only one publish is in progress at a time, and messages that arrive meanwhile form the next batch. Nodes that
+ *    receive the same notifications therefore publish them in the same order.
+ * 2. A publish whose result is unknown is retried. The idempotency keys prevent duplicates.
  */
 export class PublishQueue implements ResultHandler {
   published = 0

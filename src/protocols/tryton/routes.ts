@@ -30,8 +30,8 @@ const trytonBody = ({ messages, gap }: Answer): Output => {
 
 /**
  * Handles the long poll of Tryton's clients at `POST /{database}/bus`. An invalid message id is ignored, because these
- * clients cannot show an error. A poll without channels is refused, because an empty answer would make them poll in a
- * tight loop.
+ * clients cannot show an error. A poll without channels is refused, because an immediate empty response would make the
+ * client poll in a tight loop.
  */
 export const pollForTryton: Route['handle'] = (request, body) => {
   const { context, identity } = request
@@ -42,7 +42,7 @@ export const pollForTryton: Route['handle'] = (request, body) => {
   new PollOfOne(request, { channels: request.authorizeChannels(channels) }, from, terms, trytonBody).begin()
 }
 
-/** Returns the string as it was sent, including quotes and escapes, as latin1. */
+/** Reads a JSON string and returns its source text, including quotes and escapes, with one character for each byte. */
 const readSpan = (reader: JsonReader, name: string): string => {
   const from = reader.at
   readString(reader, name)

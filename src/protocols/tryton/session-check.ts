@@ -4,15 +4,15 @@ import type { CallPath, SessionQuestion, Trytond, TrytondAnswer } from './tryton
 export type SessionVerdict = 'valid' | 'invalid'
 
 /**
- * Matches the page with which trytond refuses a method. Pages of nginx, Apache and HAProxy have a `<body>` before the
- * heading.
+ * Matches the HTML error page that trytond sends when it refuses an RPC method. The error pages of nginx, Apache and
+ * HAProxy do not match, because they have a `<body>` tag before the heading.
  */
 const refusalPage = /<title>40[03] [^<]*<\/title>\s*<h1>[^<]*<\/h1>\s*<p>/i
 
 /**
- * True if the answer proves the session valid: trytond checks the session first, and then refuses our nonexistent
- * method with 403, or also 400 from version 8. An empty body counts, because a proxy may strip it, but a proxy's own
- * error page does not.
+ * True if trytond's response shows that the session is valid. The check calls a nonexistent RPC method, and only with a
+ * valid session does trytond get as far as refusing that method, with 403 (or 400 from version 8). The body must be
+ * trytond's or empty, so that a proxy's own error page does not count.
  */
 const provesSession = ({ status, body }: TrytondAnswer): boolean =>
   (status === 403 || status === 400) && (body === '' || body === '{}' || refusalPage.test(body))
@@ -33,7 +33,10 @@ const errorIn = (body: string): string => {
   }
 }
 
-/** The maximum length of a database name in PostgreSQL, in bytes. Its errors quote longer names truncated. */
+/**
+ * The maximum length of a database name in PostgreSQL, in bytes. PostgreSQL truncates longer names in its error
+ * messages.
+ */
 const nameBytes = 63
 
 /** True if PostgreSQL reports that the database is missing, accepts no connections, or has no tables of Tryton. */
@@ -60,16 +63,16 @@ const listsOthers = ({ status, body }: TrytondAnswer, database: string): boolean
 const isWrongPath = ({ status }: TrytondAnswer): boolean => status === 404 || status === 405
 
 /**
- * Asks trytond whether a session is valid. trytond has no call for that, so the check calls a method that does not
+ * Asks trytond whether a session is valid. trytond has no API for that, so the check calls an RPC method that does not
  * exist.
- * 1. A session is valid only if trytond refuses the method, and refuses an invented session in a different way. The
- *    comparison detects proxies that refuse everything.
- * 2. If the database does not exist, the session is invalid. trytond lists its databases unless `[database] list`
- *    forbids it; in that case the error for the session may reveal it.
- * 3. Any other response proves nothing, and the check rejects.
+ * 1. The session is valid if trytond refuses the method, but answers 401 to the same call with a made-up session. The
+ *    second call rules out a proxy that refuses everything.
+ * 2. The session is invalid if trytond answers 401, or if the database does not exist. A missing database shows in
+ *    trytond's list of databases or, if that list is disabled, in the error message.
+ * 3. Any other response proves nothing, and the promise rejects.
  */
 export class SessionCheck {
-  /** The path prefix for calls that trytond accepted last. It depends on trytond's version. */
+  /** The path prefix for RPC calls that last worked with this trytond. It depends on trytond's version. */
   #path: CallPath = ''
   /** The databases in which a valid session has been found, most recent last. They are known to exist. */
   readonly #databases = new Set<string>()
@@ -112,7 +115,8 @@ export class SessionCheck {
   }
 
   /**
-   * True if trytond can use another database but not this one. The error text of PostgreSQL depends on its language.
+   * True if the database seems not to exist, because trytond fails for it but works for another database. This is a
+   * fallback for PostgreSQL error messages that are not in English.
    */
   async #isMissing(database: string, signal: AbortSignal): Promise<boolean> {
     const other = [...this.#databases].at(-1)

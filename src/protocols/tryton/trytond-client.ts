@@ -1,6 +1,6 @@
 // The HTTP requests that a node sends to trytond, Tryton's server, and the parsing of Tryton's session headers and
-// cookies. The session check and the doctor call it. None of the requests changes anything in Tryton, and trytond
-// always sees the same user as the node does.
+// cookies. The session check and `carillon doctor` use this file. None of the requests changes anything in Tryton.
+// Credentials are parsed strictly, so that trytond and the node cannot disagree about who the user is.
 import { Agent, type IncomingHttpHeaders, request as requestHttp } from 'node:http'
 import { Agent as AgentTls, request as requestHttps } from 'node:https'
 import { isIP } from 'node:net'
@@ -36,22 +36,22 @@ export interface SessionQuestion {
 export type CallPath = '' | 'rpc/'
 
 /**
- * The body of a call to a method that does not exist. trytond refuses the method only if the session is valid, and
- * changes nothing.
+ * The request body for checking a session: a call to an RPC method that does not exist, and so changes nothing. trytond
+ * reports the bad method only if the session is valid, and otherwise answers 401.
  */
 const checkBody = JSON.stringify({ id: 1, method: 'model.res.user.session_check', params: [{}] })
 
 const listBody = JSON.stringify({ id: 1, method: 'common.db.list', params: [] })
 
 /**
- * How often the client's address is repeated in `X-Forwarded-For`. trytond picks one entry by its `num_proxies`
- * setting, so repeating it works with any setting.
+ * How many times the client's address is repeated in `X-Forwarded-For`. trytond picks one entry according to its
+ * `num_proxies` setting, so with enough copies it gets the right address under any setting.
  */
 const forwardedEntries = 16
 
 /**
- * An invented session. Its base64 lacks the padding, so trytond refuses it without logging a failed login.
- * Programs that ban addresses read that log.
+ * A made-up session, for testing that trytond refuses invalid ones. The base64 padding is removed so that trytond
+ * refuses it without logging a failed login, which could get the node's address banned.
  */
 const inventedSession = `Session ${Buffer.from(`nobody:1:${'0'.repeat(64)}`)
   .toString('base64')
@@ -76,13 +76,13 @@ export class Trytond {
     this.#base = url.replace(/\/*$/, '/')
     const options = { keepAlive: true, scheduling: 'lifo' } as const
     const { protocol, hostname } = new URL(url)
-    // Check the certificate against the host of the URL, not against `Host`. TLS does not accept an address as server
-    // name.
+    // Verify the TLS certificate against the host in the URL, even if a request sets another `Host` header. For an IP
+    // address the server name stays empty, because TLS allows only DNS names there.
     const servername = isIP(hostname.replace(/^\[|\]$/g, '')) > 0 ? '' : hostname
     this.#agent = protocol === 'https:' ? new AgentTls({ ...options, servername }) : new Agent(options)
   }
 
-  /** Sends the probing call to trytond with a client's session and address. */
+  /** Sends the RPC call that tests a session to trytond, with the client's session and address. */
   ask(
     { database, credentials, address }: SessionQuestion,
     path: CallPath,
@@ -93,7 +93,10 @@ export class Trytond {
     return this.#call(database, path, { ...writeCredentials(credentials), ...forwarded }, signal)
   }
 
-  /** Sends the probing call with an invented session, to learn how this trytond answers an invalid one. */
+  /**
+   * Sends the RPC call that tests a session, but with a made-up session, to learn how this trytond answers an invalid
+   * one.
+   */
   askMadeUp(database: string, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
     return this.#call(database, path, { Authorization: inventedSession }, signal)
   }
@@ -104,8 +107,8 @@ export class Trytond {
   }
 
   /**
-   * True if trytond can open the database: it then reports that an invented avatar does not exist. This needs no
-   * session.
+   * True if trytond can open the database. The test requests a nonexistent avatar, which needs no session, and gets 404
+   * only if the database could be opened.
    */
   async canUse(database: string, signal: AbortSignal): Promise<boolean> {
     const name = Buffer.from(database).toString('base64').replaceAll('+', '-').replaceAll('/', '_')
@@ -168,8 +171,8 @@ export class Trytond {
 class StaleConnection extends Error {}
 
 /**
- * Parses `login:user:key` from the right, because a login may contain colons. Versions of trytond that parse from the
- * left refuse such logins, so no version sees a different user than we do.
+ * Parses `login:user:key` from the right, because a login may contain colons. Some versions of trytond parse from the
+ * left, but they refuse such logins, so trytond and the node never disagree about the user.
  */
 const parse = (text: string, carrier: Credentials['carrier']): Credentials | undefined => {
   const parts = /^(.*):([1-9]\d{0,14}):([\w-]{1,256})$/s.exec(text)

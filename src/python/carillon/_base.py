@@ -1,4 +1,4 @@
-"""What both clients have in common: their options, and the requests that their methods stand for."""
+"""What the blocking and the asyncio client have in common: their options, and the building of their requests."""
 from __future__ import annotations
 
 import os
@@ -15,7 +15,7 @@ from ._types import Published
 Names = Union[str, Iterable[str]]
 BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
 
-# The most messages that the response to a poll has for one subscription.
+# The maximum number of messages per subscription in the response to one poll.
 PAGE_MESSAGES = 500
 
 
@@ -23,17 +23,20 @@ class BaseClient:
     def __init__(self, servers: Names, database: str = 'main',
                  token: str | Callable[[], str | Awaitable[str]] | None = None, *, attempt_timeout: float = 5,
                  poll_wait: float = 10, ssl_context: ssl.SSLContext | None = None, dumps: Dumps = default_dumps) -> None:
-        """`servers` are URLs of nodes or proxies. `token` is a token, an API key, or a function that returns one.
+        """Create a client.
 
-        A server may be silent for `attempt_timeout`, and a poll waits `poll_wait` for a message. `dumps` turns a message
-        into JSON, as str or bytes. Raises ValueError for an invalid URL. The first call opens the first connection.
+        `servers` are URLs of nodes or proxies. `token` is a token, an API key, or a function that returns one. The client
+        tries another server if one is silent for `attempt_timeout`. A long poll waits up to `poll_wait` for a message.
+        `dumps` turns a message into JSON, as str or bytes. Raises ValueError for an invalid URL. No connection is opened
+        until the first call.
         """
         self._servers, self._tokens = Servers(servers, attempt_timeout), Tokens(token)
         self._path = f'/{quote(database, safe="")}/bus'
         self._poll_wait, self._ssl_context, self._dumps = poll_wait, ssl_context, dumps
-        # The ids and next numbers of idle producers, for each process: after a fork, two would use the same numbers.
+        # The producer ids that no publish is using now, each with its next sequence number. They are kept per process,
+        # because parent and child would otherwise send the same numbers after a fork.
         self._producers: dict[object, list[tuple[str, int]]] = {}
-        # The connections and locks, which each kind of client creates at their first use.
+        # The connection pools and locks. The blocking and the asyncio client each create theirs on first use.
         self._resources: dict[Any, Any] = {}
 
     def _call(self, path: str, body: bytes, expect: Sequence[str], timeout: float, **terms: Any) -> Call:
@@ -42,9 +45,10 @@ class BaseClient:
     def _prepare_publish(self, messages: Iterable[BatchItem], timeout: float, min_copies: int, ttl: float | None,
                          traceparent: str | None, field: bytes = b'message',
                          **member: object) -> tuple[Call | None, Callable[[JsonObject], list[Published]]]:
-        """Return the call that publishes `messages`, if there are any, and the function that reads its response.
+        """Return the call that publishes `messages` (None if there are none), and a function that parses its response.
 
-        The state or the leave of a `member` goes into another `field`. Nodes number those apart from messages.
+        For a presence request, `field` is `state` or `leave`, and `member` identifies the room member. Such requests use
+        separate producer ids, because nodes count their sequence numbers separately from those of messages.
         """
         given: list[tuple[Any, ...]] = [(*each, None)[:3] for each in messages]
         idle = self._producers.setdefault((identify_process(), bool(member)), [])
@@ -55,16 +59,18 @@ class BaseClient:
         items, keys, number = [], [], sequence
         for channel, message, key in given:
             target: JsonObject = {'channel': channel} if isinstance(channel, str) else {'channels': list(channel)}
-            # The program's encoder sees only the message, so it cannot change the rest of the request.
+            # Encode the envelope separately from the message, so that the application's custom encoder cannot alter it.
             head = encode(omit_none(**target, key=key, ttl=ttl, **member))
             items.append(b'%s,"%s":%s}' % (head[:-1], field, b'true' if field == b'leave' else encode(message, self._dumps)))
             keys.append(f'carillon:{producer}:{number}' if key is None else key)
             number += key is None
 
         def read_results(response: JsonObject) -> list[Published]:
-            # A producer is reused only after a success. So the cluster remembers a failed call for a later retry.
+            # Release the producer id for reuse only now, after a success. The id of a failed call is never reused, so the
+            # cluster keeps its sequence numbers and can deduplicate a later retry.
             idle.append((producer, number))
-            # Without a key of the program, a duplicate is only our own retry.
+            # Report a duplicate only if the application gave an idempotency key. Any other comes from the client's own
+            # retry.
             duplicates = {i for i in response.get('duplicates', ()) if given[i][2] is not None}
             return [Published(each, response['copies'], i in duplicates) for i, each in enumerate(response['message_ids'])]
 
@@ -74,7 +80,8 @@ class BaseClient:
         return self._call('/publish', body, ['message_ids', 'copies'], timeout, keys=keys) if items else None, read_results
 
     def _prepare_poll(self, interest: JsonObject, cursor: str, timeout: float, wait: float = 0, **terms: Any) -> Call:
-        # Waiting polls take turns like publishes. A read stays at the last server, which surely shows the last publish.
+        # Rotate to the next server only for a long poll. An immediate read stays at the server that was used last, which is
+        # certain to have this client's latest publish.
         if wait:
             self._servers.rotate()
         body = encode({**interest, 'cursor': cursor, 'timeout': wait, 'limit': PAGE_MESSAGES})
@@ -87,7 +94,7 @@ class BaseClient:
                                      member=room['member'], session=room['session'], state_version=version)
 
     def _to_plain(self, value: object) -> object:
-        """Return a copy of `value` as the program's JSON encoder writes it."""
+        """Return a copy of `value` in plain JSON types, by encoding it with the application's encoder and parsing it."""
         return decode(encode(value, self._dumps))
 
     def _describe_room(self, room: str, member: str | None, info: object) -> JsonObject:
@@ -96,13 +103,13 @@ class BaseClient:
 
 
 def describe_channels(channels: Names, patterns: Names) -> JsonObject:
-    """Return the members of a poll that say what it reads. The other files call such members an interest."""
+    """Return the JSON fields of a poll that select channels and patterns. Other modules call this dict an `interest`."""
     lists = [[each] if isinstance(each, str) else list(each) for each in (channels, patterns)]
     return omit_none(channels=lists[0], patterns=lists[1] or None)
 
 
 def identify_process() -> object:
-    """Return a value that changes at a fork. The process id is not enough: it may be that of an ancestor that ended."""
+    """Return a value that changes at every fork. The process id alone may repeat that of an ancestor that has exited."""
     return os.getpid(), len(_forks)
 
 

@@ -19,35 +19,40 @@ _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
 
 class Client(BaseClient):
-    """A client for all threads of a process. It also works after a fork."""
+    """A blocking client. All threads of a process can share it, and it keeps working after a fork."""
 
     def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30, min_copies: int = 1,
                 *, ttl: float | None = None, traceparent: str | None = None) -> Published:
-        """Publish a message to at least `min_copies` nodes. It is delivered once, also with the same `key` again.
+        """Publish a message, and return once at least `min_copies` nodes hold it.
 
-        A message on several channels reaches each subscription once. Nobody receives it after `ttl`.
-        Raises RefusedError, UnreachableError or UnknownOutcomeError, or TypeError or ValueError if it is not JSON.
+        The message is delivered once, even if it is published again with the same idempotency `key`. A message on several
+        channels reaches each subscription once. It expires after `ttl` seconds. Raises RefusedError, UnreachableError or
+        UnknownOutcomeError. Raises TypeError or ValueError if the message cannot be encoded as a JSON object.
         """
         return self.publish_batch([(channel, message, key)], timeout, min_copies, ttl=ttl, traceparent=traceparent)[0]
 
     def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_copies: int = 1, *,
                       ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
-        """Publish up to 1,000 `(channel, message)` or `(channel, message, key)`, all or none. Raises like publish()."""
+        """Publish up to 1,000 messages atomically: either all are stored, or none.
+
+        Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish().
+        """
         call, read_results = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent)
         return read_results(self._run(call)) if call else []
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> Subscription:
-        """Subscribe from `now`, `earliest`, `last`, `last:N` or a cursor. Returns when a node has confirmed that.
+        """Subscribe to channels, and return once a node has confirmed the subscription.
 
-        In `patterns`, `*` matches any characters. The loop calls `on_caught_up` once, after the events from the past.
-        Raises RefusedError, or UnreachableError after `timeout`. Later polls have no time limit.
+        `start` is `now`, `earliest`, `last`, `last:N` or a cursor. In `patterns`, `*` matches any characters. While you
+        iterate, `on_caught_up` is called once, between the replayed events and the live ones. Raises RefusedError, or
+        UnreachableError if no node confirms within `timeout`. Once subscribed, the client retries without a time limit.
         """
         return Subscription(describe_channels(channels, patterns), start, on_caught_up)._open(self, timeout)
 
     def history(self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *,
                 patterns: Names = ()) -> History:
-        """Return the kept messages up to now. Raises like subscribe(), and `timeout` applies to each page."""
+        """Return the retained messages up to now. Raises like subscribe(). `timeout` applies to each page of results."""
         interest = describe_channels(channels, patterns)
         pages = [self._run(self._prepare_poll(interest, start, timeout))]
         while pages[-1].get('more'):
@@ -55,13 +60,16 @@ class Client(BaseClient):
         return read_history(pages)
 
     def presence(self, room: str, member: str | None = None, info: object = None, timeout: float = 30) -> Presence:
-        """Watch who is in a room, and be there as `member`. Returns with the first list. Raises like subscribe()."""
+        """Watch who is in a room and, if `member` is given, join the room under that id.
+
+        Returns once the first member list has arrived. Raises the same errors as subscribe().
+        """
         return Presence(self._describe_room(room, member, info))._open(self, timeout)
 
     def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0) -> JsonObject:
-        """POST `body` to `/{database}/bus{path}` until a server responds with the members in `expect`.
+        """POST `body` to `/{database}/bus{path}`, and retry until a response has all the JSON fields named in `expect`.
 
-        A `timeout` of 0 tries each server once. A node may hold the request for `wait`.
+        A `timeout` of 0 tries each server once. `wait` is how long a node may delay its response, as in a long poll.
         """
         self._servers.rotate()
         return self._run(self._call(path, encode(body), expect, timeout, wait=wait))
@@ -71,8 +79,9 @@ class Client(BaseClient):
         self._resources.clear()
 
     def _run(self, call: Call) -> JsonObject:
-        # A child must not share sockets with its parent, or wait for a lock that one of the parent's threads held.
-        # Once gevent has replaced the socket class, older sockets and locks would block all greenlets.
+        # Keep separate connections and locks for each process and socket class. A forked child must not share its parent's
+        # sockets, or wait for a lock that a thread of the parent held. And after gevent's monkey-patching, sockets and locks
+        # created earlier would block all greenlets.
         owner = identify_process(), socket.socket
         pools: Pools
         pools, token_lock = self._resources.get(owner) or self._resources.setdefault(
@@ -91,7 +100,7 @@ class Client(BaseClient):
         raise call.error()
 
     def _renew_token(self, call: Call, lock: threading.Lock) -> None:
-        """Call the token function if that is due. Threads that need a token meanwhile wait for the same result."""
+        """Call the token function if a new token is needed. Other threads wait for that call instead of making their own."""
         while not lock.acquire(timeout=min(STEP_SECONDS, call.time_left())):
             if not call.time_left():
                 raise TimeoutError
@@ -105,19 +114,21 @@ class Client(BaseClient):
 
 
 class _Iterator(Reader[Item]):
-    """Polls whenever the program asks for an item that has not been received yet."""
+    """Base class of the blocking iterators. It polls whenever the application asks for an item and none is buffered."""
 
     def _open(self: _Self, client: Client, timeout: float) -> _Self:
         self._client, self._in_use = client, threading.Lock()
-        # The thread of a poll that get() has left running, and the page or the error that a poll has produced.
+        # `_poller` is the background thread that polls for get(timeout). `_outcome` is the response or the error of the
+        # latest poll, until get() consumes it.
         self._poller: threading.Thread | None = None
         self._outcome: JsonObject | Exception | None = None
         self._receive(client._run(client._prepare_poll(self._interest, self._position, timeout)))
         return self
 
     def get(self, timeout: float | None = None) -> Item | None:
-        """Return the next item, or None after close(). Raises TimeoutError after `timeout`, which loses nothing."""
-        # Waiting for the lock would lose messages: they would go to threads that the program has given up on.
+        """Return the next item, or None after close(). Raises TimeoutError after `timeout`; no item is lost by that."""
+        # Refuse concurrent calls instead of waiting for the lock. A waiting thread may be one that the application has
+        # abandoned after a timeout, and messages returned to that thread would be lost.
         if not self._in_use.acquire(blocking=False):
             raise RuntimeError('another thread is already waiting for this subscription. For a time limit, use '
                                'get(timeout), and with asyncio, use carillon.aio.AsyncClient')
@@ -130,7 +141,7 @@ class _Iterator(Reader[Item]):
             self._in_use.release()
 
     def _advance(self, end: float) -> None:
-        """Take one step towards the next page: start a poll, wait for it, or use its outcome."""
+        """Take one step towards the next poll response: start a poll, wait for the running poll, or process its result."""
         if self._poller and self._poller.is_alive():
             if time.monotonic() >= end:
                 raise TimeoutError('nothing has arrived within the timeout')
@@ -143,7 +154,8 @@ class _Iterator(Reader[Item]):
         elif end == math.inf:
             self._poll()
         else:
-            # The poll outlives the time limit. If it were aborted, short limits would never let a response through.
+            # Poll in a background thread, which keeps running after get() has timed out. If the poll were aborted instead, a
+            # caller with a short timeout would never receive a response.
             self._poller = threading.Thread(target=self._poll, name='carillon-poll', daemon=True)
             self._poller.start()
 
@@ -175,17 +187,24 @@ class _Iterator(Reader[Item]):
 
 
 class Subscription(EventReader, _Iterator[Event]):
-    """An iterator of Message and Gap for one thread. Only close() ends it. It raises RefusedError if access ends."""
+    """An iterator of Message and Gap, for use by one thread.
+
+    It ends only when close() is called, and raises RefusedError if the client loses access.
+    """
 
 
 class Presence(RoomReader, _Iterator[Change]):
-    """An iterator of Change for one thread, from the first list on. It ends and raises like a Subscription.
+    """An iterator of the changes to a room's member list, for use by one thread. It ends and raises like a Subscription.
 
-    A member is present while the loop runs, and leaves if one change takes longer than 40 seconds to process.
+    The first Change describes the initial list. This client stays in the room only while the application keeps iterating: it
+    drops out if processing one change takes longer than 40 seconds.
     """
 
     def update(self, state: object, timeout: float = 30) -> None:
-        """Set what others see of this member: a dict of at most 512 bytes as JSON. Raises like publish()."""
+        """Set this member's state, which others in the room see: a dict of at most 512 bytes as JSON.
+
+        Raises like publish().
+        """
         self._state = self._send(b'state', state, timeout), self._client._to_plain(state)
 
     def close(self) -> None:

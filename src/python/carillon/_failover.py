@@ -20,24 +20,26 @@ from ._types import CarillonError, RefusedError, UnknownOutcomeError, Unreachabl
 
 logger = logging.getLogger('carillon')
 
-# Error codes that every node would repeat, and codes with which one node says that it has stored nothing.
+# Error codes that are final, because every other node would refuse the request in the same way.
 _REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'unauthorized', 'forbidden',
              'not_found', 'key_conflict', 'too_large', 'headers_too_large', 'wrong_host')
+# Error codes with which a node says that it is temporarily unable to serve, and has stored nothing.
 _UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_copies', 'auth_unavailable')
 # Statuses with which a proxy rejects or permanently redirects a request. They are final if every server gives one.
 _REJECTIONS = (301, 308, 400, 413, 431)
-# A server that has failed is tried last for this long, because a frozen one costs a whole attempt each time.
+# A server that has failed is tried last for this long, because trying a hung server wastes a whole timeout each time.
 _AVOID_SECONDS = 60
-# The slowest lines that are not mistaken for a silent server, in bytes a second. The progress of a download is
-# visible. That of an upload is not, because buffers swallow it, so its time has to be granted in advance.
+# The slowest transfer rates, in bytes per second, that are not mistaken for a dead server. A download's timeout is extended
+# as bytes arrive. An upload's progress is hidden by socket buffers, so its extra time is granted in advance.
 _SLOWEST_UPLOAD, _SLOWEST_DOWNLOAD = 10_000, 500
 
 
 class Call:
-    """One request with all its attempts. A client repeats these steps while `plan()` returns a pause:
+    """One request with all its attempts. This class only decides; the client performs the I/O.
 
-    wait, get a token, `start()`, connect, `sending()`, `received()` for each piece of the response, and `finish()`.
-    If a step raises, or if `time_left()` reaches 0, it calls `fail()`. When no attempt is left, it raises `error()`.
+    While `plan()` returns a delay, the client sleeps that long, gets a token, calls `start()`, connects, and then calls
+    `sending()`, `received()` for each piece of the response, and `finish()`. If a step raises or `time_left()` reaches 0,
+    the client calls `fail()`. When `plan()` returns None, the client raises `error()`.
     """
 
     def __init__(self, servers: Servers, tokens: Tokens, path: str, body: bytes, expect: Sequence[str], timeout: float,
@@ -45,7 +47,8 @@ class Call:
         self.path, self.body, self.wait = path, body, wait
         self._servers, self._tokens, self._expect, self._keys, self.is_closed = servers, tokens, expect, keys, is_closed
         self._end = self._limit = time.monotonic() + (timeout or math.inf)
-        # A retry at the last moment would only make a known outcome unknown. A timeout of 0 allows no retry at all.
+        # Start no retry in the last 0.25 s: if the deadline interrupted it, the client would not know whether it was
+        # executed. A timeout of 0 allows no retry at all.
         self._last_retry = self._end - 0.25 if timeout else -math.inf
         self._retry_at = dict.fromkeys(servers.urls, -math.inf)
         self._failures: dict[str, _Failure] = {}
@@ -53,7 +56,7 @@ class Call:
         self._backoff = 0.1
 
     def time_left(self) -> float:
-        """Return the seconds until the current attempt is given up. Between attempts, only the call's limit counts."""
+        """Return the seconds until the current attempt times out or, between attempts, until the whole call does."""
         return 0 if self.is_closed() else max(0, min(self._limit, self._end) - time.monotonic())
 
     def plan(self) -> float | None:
@@ -68,7 +71,7 @@ class Call:
         """Choose the server, which becomes `url`, and return the headers of the request."""
         self.url = min(self._servers.rank(), key=self._retry_at.__getitem__)
         self._token, self._started_at = self._tokens.current, time.time()
-        # If the first address of a name is silent, there must be time left for the second.
+        # Allow at most half of the remaining time for connecting, so that a host name's second address can still be tried.
         self.connect_timeout = max(0.001, min(self._servers.attempt_timeout, self.time_left() / 2))
         headers = {'Content-Type': 'application/json', 'Content-Length': str(len(self.body))}
         return {**headers, 'Authorization': f'Bearer {self._token}'} if self._token else headers
@@ -77,19 +80,21 @@ class Call:
         """Note that the connection is open. From here on, a failure leaves the outcome of a publish unknown."""
         if not self.time_left():
             raise TimeoutError
-        # The upload gets at most half of the remaining time, so that a frozen server leaves some for the next one.
+        # Grant extra time for the upload, but at most half of what remains, so that a hung server leaves time to try
+        # another.
         upload = min(len(self.body) / _SLOWEST_UPLOAD, self.time_left() / 2)
         self.is_sent, self._limit = True, time.monotonic() + self._servers.attempt_timeout + self.wait + upload
 
     def received(self, size: int) -> None:
-        """Extend the attempt, because `size` more bytes of the response have arrived."""
+        """Extend the attempt's timeout, because `size` more bytes of the response have arrived."""
         silent_at = time.monotonic() + self._servers.attempt_timeout
         self._limit = max(self._limit, min(silent_at, self._limit + size / _SLOWEST_DOWNLOAD))
 
     def finish(self, status: int, headers: Mapping[str, str], data: bytes) -> JsonObject | None:
         """Return the body of a node's successful response. Any other response counts as a failed attempt."""
         body = decode(data)
-        # A node that cannot serve a poll of many subscriptions says so in their frames.
+        # Treat a "not ready" or "draining" frame as a 503. In a poll for several subscriptions, a node reports these errors
+        # in the frames rather than in the HTTP status.
         for frame in body.get('frames', ()):
             if frame.get('error', {}).get('code') in ('not_ready', 'draining'):
                 status, body = 503, frame
@@ -99,7 +104,7 @@ class Call:
         details = body['error'] if isinstance(body.get('error'), dict) else {}
         code, delay = str(details.get('code', '')), headers.get('Retry-After', '')
         why = details.get('message', 'the response is not from a node')
-        if 300 <= status < 400:  # Following a redirect could hand the token to another host.
+        if 300 <= status < 400:  # Report a redirect instead of following it, which could leak the token to another host.
             why = f'the server redirects to {headers.get("Location")}: correct its URL in `servers`'
         self._in_doubt |= body.get('outcome') == 'unknown' or not (300 <= status < 500 or code in _UNAVAILABLE)
         retry_after = int(delay) if re.fullmatch('[0-9]{1,4}', delay) else 0
@@ -113,15 +118,16 @@ class Call:
             self.url = self._servers.urls[0]
             why = f'there is no token: {error!r}' if self.time_left() else 'other calls or the token took all the time'
             self._record(_Failure(why, code='no_token'))
-        else:  # The text of an error may quote the URL of a proxy, with its password.
+        else:  # Remove credentials from the error's text, which may quote a proxy's URL with its password.
             why = re.sub(r'//[^/\s]*@', '//', str(error) or repr(error)) if self.time_left() else 'no response in time'
             self._record(_Failure(why))
 
     def _record(self, failure: _Failure, retry_after: int = 0) -> None:
-        """Decide what follows a failure: a new token, the end of the call, or a pause for one server or for all."""
+        """Record a failed attempt, and decide what follows: renew the token, give up, or back off from one or all servers.
+        """
         self._failures[self.url] = self._last = failure
         if failure.code in ('unauthorized', 'forbidden') and self._tokens.can_renew and not self._was_denied:
-            # A token that expired on its way says nothing about the next one.
+            # Retry with a new token only once. A token that expired during the request does not use up that one retry.
             self._was_denied = not self._started_at < read_expiry(self._token) <= time.time()
             self._tokens.renew(self._token, failure.code == 'unauthorized')
             return
@@ -153,7 +159,7 @@ class Call:
 
 @dataclass
 class _Failure:
-    """`status` is 0 if there was no response."""
+    """Why one attempt failed. `status` is the HTTP status, or 0 if there was no response."""
     why: str
     status: int = 0
     code: str = ''

@@ -15,7 +15,7 @@ default_dumps: Dumps = functools.partial(json.dumps, allow_nan=False, ensure_asc
 def encode(value: object, dumps: Dumps = default_dumps) -> bytes:
     """Return `value` as a JSON object in UTF-8. Raises TypeError or ValueError if it is anything else."""
     text = dumps(value)
-    # UTF-8 has no lone surrogates, but JSON has escapes for them.
+    # Write lone surrogates as \uXXXX escapes, which are valid JSON, because UTF-8 cannot encode them.
     data = text.encode(errors='backslashreplace') if isinstance(text, str) else text
     if not data.lstrip().startswith(b'{'):
         raise TypeError(f'expected a dict (a JSON object), not {type(value).__name__}')
@@ -25,7 +25,8 @@ def encode(value: object, dumps: Dumps = default_dumps) -> bytes:
 def decode(data: bytes) -> JsonObject:
     """Return the JSON object in `data`, or an empty dict if `data` is anything else."""
     with contextlib.suppress(ValueError):
-        # int() refuses longer numbers, so one such message would block a subscription.
+        # Parse integers of more than 4,300 digits as floats. int() refuses them, so one such message would block a
+        # subscription forever.
         value = json.loads(data, parse_int=lambda digits: int(digits) if len(digits) <= 4300 else float(digits))
         return value if isinstance(value, dict) else {}
     return {}

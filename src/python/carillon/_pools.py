@@ -1,7 +1,7 @@
-"""Sends one attempt of the blocking client through urllib3.
+"""Performs the blocking client's HTTP requests with urllib3.
 
-A timeout of urllib3 starts again with every byte, and no other thread can interrupt it. So the connections here wait
-in short steps, and ask their call after each step whether it still has time.
+urllib3's timeout restarts with every byte, and another thread cannot interrupt it. So the connection classes here wait in
+short steps, and check after each step whether the request has timed out or was cancelled.
 """
 # urllib3 has type hints only from version 2 on.
 # mypy: disable-error-code="import, misc, assignment", no-warn-unused-ignores
@@ -21,9 +21,9 @@ import urllib3
 from ._failover import Call
 from ._json import JsonObject
 
-# How soon a wait notices that its subscription was closed.
+# The longest single blocking wait, and so the longest time until a waiting thread notices that its subscription was closed.
 STEP_SECONDS = 0.2
-# The idle connections that are kept for each server. More threads than this open and close their own.
+# The maximum number of idle connections that are kept per server. Any further connection is closed after its request.
 _IDLE_CONNECTIONS = 64
 
 _current_call: contextvars.ContextVar[Call] = contextvars.ContextVar('carillon_call')
@@ -35,7 +35,8 @@ class Pools:
     def __init__(self, proxies: dict[str, str | None], tls: ssl.SSLContext | None) -> None:
         self._proxies, self._tls = proxies, tls
         self._managers: dict[str, urllib3.PoolManager] = {}
-        # gevent replaces SSLContext by a subclass. A context from before that could no longer wrap any socket.
+        # Convert an SSLContext that was created before gevent's monkey-patching to gevent's subclass. Otherwise that context
+        # could no longer wrap any socket.
         if tls and type(tls) in ssl.SSLContext.__bases__:
             tls.__class__ = ssl.SSLContext
 
@@ -47,7 +48,7 @@ class Pools:
             response = manager.urlopen('POST', call.url + call.path, body=call.body, headers=headers, retries=False,
                                        redirect=False, timeout=call.connect_timeout)
         except (urllib3.exceptions.HTTPError, http.client.HTTPException, OSError) as error:
-            # The server's idle connections are probably dead too, and each would cost another attempt.
+            # Drop the server's connection pool: its idle connections are probably dead too, and each would waste an attempt.
             if not call.is_closed():
                 self._managers.pop(call.url, None)
             call.fail(error)
@@ -72,7 +73,10 @@ class Pools:
 
 
 class _ContextForHost:
-    """An SSLContext that knows its host. urllib3 1.26 withholds IP addresses, which the context needs for its check."""
+    """Wraps an SSLContext so that it always gets the server's host name.
+
+    urllib3 1.26 omits the host name if it is an IP address, but the context needs it to verify the certificate.
+    """
 
     def __init__(self, context: ssl.SSLContext, host: str | None) -> None:
         self._context, self._host = context, host
@@ -87,7 +91,7 @@ class _ContextForHost:
 class _Response(http.client.HTTPResponse):
     def __init__(self, sock: socket.socket, *args: Any, **kwargs: Any) -> None:
         super().__init__(sock, *args, **kwargs)
-        if _current_call.get().is_sent:  # Before that, the response is a proxy's answer to CONNECT.
+        if _current_call.get().is_sent:  # Otherwise this is a proxy's response to CONNECT, which is left alone.
             self.fp = io.BufferedReader(_Input(sock, self.fp))
 
 
@@ -115,7 +119,10 @@ class _TlsConnection(_Connection, urllib3.connection.HTTPSConnection):
 
 
 class _Input(io.RawIOBase):
-    """Reads a response. `file` is the socket's own reader, which keeps the socket open until it is closed."""
+    """Reads a response from a socket within the request's time limit.
+
+    `file` is the socket's original reader. It is kept only because it holds the socket open until it is closed.
+    """
 
     def __init__(self, sock: socket.socket, file: io.BufferedReader) -> None:
         self._sock, self._file = sock, file

@@ -1,6 +1,6 @@
 """Turns the responses to polls, called pages, into the events of a subscription or the changes of a room.
 
-A reader knows from which cursor its next poll starts. How that poll is sent and awaited is up to each client.
+A reader tracks the cursor from which its next poll starts. The blocking and the asyncio client send the polls.
 """
 from __future__ import annotations
 
@@ -14,34 +14,41 @@ from ._types import Change, Gap, History, Message
 Event = Union[Message, Gap]
 Item = TypeVar('Item')
 
-# A cursor would keep the list of a node that has died, so a room is read afresh after this time.
+# The interval at which a room's newest member list is fetched without a cursor. Polling only from a cursor could keep
+# showing a list that was lost when its node died.
 REREAD_SECONDS = 25
-# How long close() tries to tell a node. After that, the member is removed as after a lost connection.
+# How long close() tries to tell a node that the member leaves. If that fails, the cluster removes the member later, as it
+# does after a lost connection.
 LEAVE_SECONDS = 3
 
 
 class Reader(Generic[Item]):
     def __init__(self, interest: JsonObject, start: str) -> None:
-        # `_position` is the cursor after everything that was received. While `_is_behind`, a poll must not wait.
+        # `_position` is the cursor after everything that was received. `_is_behind` is true while more messages may be
+        # available already, so that the next poll must return immediately.
         self._interest, self._position, self._is_behind, self._closed = interest, start, True, False
-        # How many pages with events have arrived since the program last took everything.
+        # How many poll responses with events have arrived since the application last emptied the queue.
         self._pages_ahead = 0
 
     def _receive(self, page: JsonObject) -> None:
         raise NotImplementedError
 
     def _take(self) -> Item | None:
-        """Return the next item for the program, or None if the reader is closed or needs another page."""
+        """Return the next item for the application, or None if the reader is closed or must poll first."""
         raise NotImplementedError
 
 
 class EventReader(Reader[Event]):
-    """`cursor` is the position after the last processed event. An event is processed when you ask for the next one."""
+    """Buffers the events of a subscription.
+
+    `cursor` is the position after the last processed event. An event counts as processed when you ask for the next one.
+    """
 
     def __init__(self, interest: JsonObject, start: str, on_caught_up: Callable[[], object] | None) -> None:
         super().__init__(interest, start)
         self.cursor, self._on_caught_up, self._has_started = start, on_caught_up, False
-        # The events that were received, and between them the cursors that they lead to. None marks the present.
+        # The received events, interleaved with cursors (str) that take effect once the preceding events are processed. None
+        # marks the point at which the subscription has caught up.
         self._queue: collections.deque[Event | str | None] = collections.deque()
 
     def _receive(self, page: JsonObject) -> None:
@@ -49,10 +56,11 @@ class EventReader(Reader[Event]):
         for message in read_messages(page):
             entries += [message, message.id]
         if not self._has_started and (self._position == 'now' or not entries):
-            # No event lies before this cursor, so the program can save it before it has asked for any.
+            # Expose the first cursor immediately. No event precedes it, so the application can safely save it before
+            # iterating.
             self.cursor, entries = page['cursor'], []
         if not entries and self._queue and isinstance(self._queue[-1], str):
-            self._queue.pop()  # Otherwise the cursors of a quiet subscription that nobody reads would pile up.
+            self._queue.pop()  # Replace the previous cursor, so that cursors do not pile up while nobody iterates.
         self._queue.extend([*entries, page['cursor']])
         self._position, self._is_behind, self._has_started = page['cursor'], page.get('more', False), True
         self._pages_ahead += bool(entries)
@@ -74,9 +82,10 @@ class EventReader(Reader[Event]):
 
 
 class RoomReader(Reader[Change]):
-    """`members` maps the id of each member to its info or None. It is empty if `count` is above `--presence-members`.
+    """Tracks who is in a room.
 
-    `states` has the state of each of those members that has set one.
+    `members` maps each member's id to its info, or to None. It is empty if `count` exceeds the server's `--presence-members`
+    limit. `states` maps a member's id to its state, if the member has set one.
     """
 
     def __init__(self, interest: JsonObject) -> None:
@@ -84,18 +93,22 @@ class RoomReader(Reader[Change]):
         self.count = 0
         self.members: dict[str, dict[str, Any] | None] = {}
         self.states: dict[str, dict[str, Any]] = {}
-        # The version and the content of the own member's latest state, which is sent again if a list lacks it.
+        # The version and content of this client's latest member state. It is sent again if a member list shows an older
+        # state.
         self._state: tuple[int, object] = (0, None)
         self._reread_at = 0.0
-        # The states in the last list that named its members, and the newest list, which the program may not have seen.
+        # `_known` maps member ids to states, as of the last list that included ids (a very large room's list has only a
+        # count). `_newest` is the latest list received, which the application may not have seen yet.
         self._known: dict[str, object] = {}
         self._newest: JsonObject | None = None
-        # The first list is shown immediately, and its change waits here for the loop.
+        # The Change for the first member list. That list is applied at once, and the Change waits here until iteration
+        # begins.
         self._first: Change | None = None
 
     def _receive(self, page: JsonObject) -> None:
         is_first, is_fresh = self._newest is None, self._position == 'last'
-        # After a gap the room is read afresh, because the missing list may have been the last one of an empty room.
+        # Fetch the newest member list again after a gap, and also periodically. The list that was lost in a gap may have
+        # been the final one, which said that the room is empty.
         self._is_behind = not is_fresh and (bool(page.get('gap')) or time.monotonic() > self._reread_at)
         if is_fresh:
             self._reread_at = time.monotonic() + REREAD_SECONDS
@@ -112,7 +125,10 @@ class RoomReader(Reader[Change]):
             self._first = self._take() or Change([], [])
 
     def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
-        """Publish a state or a leave, and ignore a failure: the next list or the end of the lease makes up for it."""
+        """Send a state update or a leave, and ignore a failure.
+
+        A lost update is sent again when the next member list arrives. After a lost leave, the member's presence expires.
+        """
         raise NotImplementedError
 
     def _take(self) -> Change | None:

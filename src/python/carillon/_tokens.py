@@ -13,7 +13,7 @@ from ._json import decode, encode
 
 logger = logging.getLogger('carillon')
 
-# What the nodes remove around a secret. Unlike the default of str.strip(), this includes the byte order mark.
+# The whitespace that nodes strip from a secret. Unlike the default of str.strip(), this includes the byte order mark.
 _SPACES = ' \t\n\v\f\r\xa0\u1680\u2028\u2029\u202f\u205f\u3000\ufeff' + ''.join(map(chr, range(0x2000, 0x200b)))
 
 
@@ -30,7 +30,10 @@ def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float
 
 
 class Tokens:
-    """The current token of a client. While `is_due`, the client calls `fetch`, and then `store` or `fall_back`."""
+    """Holds a client's current token.
+
+    When `is_due()` is true, the client calls `fetch()`, and passes the result to `store()` or the error to `fall_back()`.
+    """
 
     def __init__(self, source: str | Callable[[], object] | None) -> None:
         self.current, self.can_renew = '', callable(source)
@@ -45,18 +48,23 @@ class Tokens:
             raise ValueError('a token must be a str of ASCII characters without spaces')
         self.current, self._valid_until = token.strip(_SPACES), read_expiry(token)
         lifetime = self._valid_until - time.time()
-        # If the token has already expired by our clock, that clock may be wrong, so the node decides.
+        # Schedule the renewal shortly before the token expires. If the token seems to have expired already, the local clock
+        # may be wrong, so keep the token until a node refuses it.
         self._renew_at = self._valid_until - min(30, lifetime / 4) if lifetime > 0 else math.inf
 
     def fall_back(self, error: Exception) -> None:
-        """Keep the current token for another second if it is still valid. Otherwise raise the function's error."""
+        """Handle a failure of the token function: retry in a second if the current token is still valid, else raise `error`.
+        """
         if time.time() >= self._valid_until:
             raise error
         logger.warning('the token function failed, so the previous token stays in use: %r', error)
         self._renew_at = time.time() + 1
 
     def renew(self, token: str, is_invalid: bool) -> None:
-        """Ask for a successor of a token that a node has refused. A token that only lacked a right stays valid."""
+        """Schedule the replacement of a token that a node has refused.
+
+        Unless `is_invalid`, the token only lacked a permission, and remains usable if no new token can be fetched.
+        """
         if token == self.current:
             self._renew_at, self._valid_until = 0, 0 if is_invalid else self._valid_until
 

@@ -7,7 +7,7 @@ from typing import Any, Sequence
 
 @dataclass(frozen=True)
 class Published:
-    """`copies` nodes hold the message. `duplicate` says that the key you gave was used before."""
+    """The result of a publish. `copies` nodes hold the message. `duplicate` is true if your `key` was used before."""
     message_id: str
     copies: int
     duplicate: bool
@@ -15,10 +15,11 @@ class Published:
 
 @dataclass(frozen=True)
 class Message:
-    """`id` is also the cursor after this message. A `late` message comes from the other side of a network split.
+    """A received message. `id` is also the cursor from which to resume after this message.
 
-    `channels` is empty unless the subscription includes several channels of this message. `channel` is the first.
-    `sender` is the verified subject of the publisher's token, if that token has the claim `sender`.
+    `late` is true if the message arrives out of order, because it was published on the other side of a network split. If the
+    subscription includes several of the message's channels, `channels` lists them and `channel` is the first; otherwise
+    `channels` is empty. `sender` is the verified subject of the publisher's token, if that token has the claim `sender`.
     """
     channel: str
     message: dict[str, Any]
@@ -31,13 +32,20 @@ class Message:
 
 @dataclass(frozen=True)
 class Gap:
-    """Messages are missing here. `reason` is `evicted`, `unknown_origin` or `other_log`."""
+    """An event that says that messages are missing at this point of a subscription.
+
+    `reason` is `evicted` (they are no longer retained), `unknown_origin` (the cursor refers to nodes that this cluster does
+    not know) or `other_log` (the cursor comes from another cluster or stream).
+    """
     reason: str
 
 
 @dataclass(frozen=True)
 class History:
-    """A subscription from `cursor` gets exactly the later messages. With a `gap`, some before that are missing."""
+    """The retained messages of some channels.
+
+    A subscription from `cursor` receives exactly the later messages. `gap` is set if the history is incomplete.
+    """
     messages: list[Message]
     cursor: str
     gap: Gap | None
@@ -45,17 +53,21 @@ class History:
 
 @dataclass(frozen=True)
 class Change:
-    """The ids of the members that have joined, have left, and have stayed with another state since the previous change."""
+    """A change of a room's member list: the ids of the members that have joined, have left, or have updated their state."""
     joined: list[str]
     left: list[str]
     updated: list[str] = field(default_factory=list)
 
 
 class CarillonError(Exception):
-    """Programs can rely on `code`. `status` is the HTTP status of a final refusal, and `keys` are those of a publish."""
+    """Base class of the client's errors. `code` is a stable identifier that programs can rely on.
+
+    `status` is the HTTP status if a server refused the request. `keys` are the idempotency keys of a failed publish.
+    """
 
     def __init__(self, text: str, code: str = '', status: int = 0, keys: Sequence[str] = ()) -> None:
-        # Task queues such as Celery store only `args`, and rebuild the error from them in another process.
+        # Pass all fields to Exception, because task queues such as Celery rebuild an error in another process from `args`
+        # alone.
         super().__init__(text, code, status, keys)
         self.code, self.status, self.keys, self.key = code, status, keys, keys[0] if keys else None
 
@@ -72,4 +84,7 @@ class UnreachableError(CarillonError):
 
 
 class UnknownOutcomeError(CarillonError):
-    """The message may be stored. It is safe to publish it again with `key`, or a batch with `keys`."""
+    """The message may or may not have been stored.
+
+    To retry safely, publish it with this error's `key` (`keys` for a batch).
+    """

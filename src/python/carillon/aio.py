@@ -18,22 +18,24 @@ __all__ = ['AsyncClient', 'AsyncPresence', 'AsyncSubscription']
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
-# Further publishes and reads wait for their turn, so that a burst of tasks does not open a connection for each.
+# The maximum number of concurrent publishes and reads, so that a burst of tasks does not open a connection for each.
 _CONCURRENT_REQUESTS = 16
-# The channels and patterns of one shared poll. This stays within all limits of a node, and more open another poll.
+# Subscriptions share one poll up to this many channels and patterns, which is within a node's limits. Further subscriptions
+# start another poll.
 _FEED_CHANNELS = 1000
-# A subscription that is this many pages ahead of its program leaves the shared poll until the program has caught up.
+# A subscription with this many unprocessed poll responses stops being polled until the application has processed them.
 _PAGES_AHEAD = 32
-# Subscriptions that are opened within this time interrupt the shared poll only once.
+# A new subscription restarts the shared long poll after this delay, so that several new subscriptions cause only one
+# restart.
 _JOIN_SECONDS = 0.05
 
 
 class AsyncClient(BaseClient):
-    """A client for all tasks of an event loop. Its methods take, return and raise the same as those of Client."""
+    """An asyncio client that all tasks can share. Its methods have the same arguments, results and errors as Client's."""
 
     async def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30,
                       min_copies: int = 1, *, ttl: float | None = None, traceparent: str | None = None) -> Published:
-        """If the task is cancelled, the message may or may not be stored."""
+        """Publish a message, like Client.publish(). If the task is cancelled, the message may or may not be stored."""
         batch = [(channel, message, key)]
         return (await self.publish_batch(batch, timeout, min_copies, ttl=ttl, traceparent=traceparent))[0]
 
@@ -44,7 +46,7 @@ class AsyncClient(BaseClient):
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> AsyncSubscription:
-        """Use the result with `async with` or `await`. Both return when a node has confirmed the subscription."""
+        """Subscribe to channels. Use the result with `async with` or `await`, which wait until a node has confirmed."""
         return AsyncSubscription(describe_channels(channels, patterns), start, on_caught_up)._bind(self, timeout)
 
     async def history(self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *,
@@ -56,7 +58,7 @@ class AsyncClient(BaseClient):
         return read_history(pages)
 
     def presence(self, room: str, member: str | None = None, info: object = None, timeout: float = 30) -> AsyncPresence:
-        """Use the result with `async with` or `await`. Both return with the first list."""
+        """Watch or join a room. Use the result with `async with` or `await`, which wait for the first member list."""
         return AsyncPresence(self._describe_room(room, member, info))._bind(self, timeout)
 
     async def close(self) -> None:
@@ -75,7 +77,10 @@ class AsyncClient(BaseClient):
         await self.close()
 
     def _get_session(self) -> _Session:
-        """Return what belongs to the running loop. So a client can be created at import, before a loop or a fork."""
+        """Return the connections and subscriptions of the running event loop, creating them on first use.
+
+        This lets an application create the client at import time, before a loop exists or the process forks.
+        """
         loop = asyncio.get_running_loop()
         if loop not in self._resources:
             self._resources = {each: session for each, session in self._resources.items() if not each.is_closed()}
@@ -88,7 +93,8 @@ class AsyncClient(BaseClient):
             await asyncio.sleep(pause)
             attempt = asyncio.ensure_future(self._attempt(call, self._get_session()))
             try:
-                # The limit of an attempt moves while it runs. Also, wait_for() can swallow a cancellation before 3.12.
+                # Wait in a loop instead of using wait_for(): the attempt's deadline moves while it runs, and before Python
+                # 3.12 wait_for() can swallow a cancellation.
                 while not attempt.done():
                     if not call.time_left():
                         raise TimeoutError
@@ -106,7 +112,8 @@ class AsyncClient(BaseClient):
             call.sending()  # aiohttp asks for the body when the connection is open.
             yield call.body
 
-        # A waiting poll would hold its turn for long, so it gets a semaphore of its own.
+        # Limit the number of concurrent requests. A long poll would hold a slot for too long, so it bypasses the limit by
+        # taking a new semaphore.
         async with asyncio.Semaphore() if call.wait else session.turns:
             async with session.token_lock:
                 try:
@@ -126,12 +133,16 @@ class AsyncClient(BaseClient):
 
 
 class _Iterator(Reader[Item]):
-    """Waits for the pages that a feed delivers. It polls alone only at its start, and after an error in the feed."""
+    """Base class of the asyncio iterators, which normally get their messages from a poll that they share (`_Feed`).
+
+    An iterator sends a poll of its own only when it is opened, and after an error in the shared poll.
+    """
 
     def _bind(self: _Self, client: AsyncClient, timeout: float) -> _Self:
         self._client, self._timeout = client, timeout
         self._arrived: asyncio.Event | None = None
-        # Where the next page comes from: a feed, a poll of this reader alone, or nowhere yet.
+        # What supplies this reader's next response: a shared poll (`_Feed`), a task that polls for this reader alone, or
+        # None.
         self._source: _Feed | asyncio.Task[None] | None = None
         self._error: Exception | None = None
         return self
@@ -184,7 +195,8 @@ class _Iterator(Reader[Item]):
             self._arrived.set()
 
     async def _poll_alone(self) -> None:
-        """A poll of its own gets the usual retries and a new token, without delaying the other subscriptions."""
+        """Poll for this reader alone after an error, so that its retries and token renewal do not delay other subscriptions.
+        """
         page, wait = None, 0 if self._is_behind else self._client._poll_wait
         try:
             page = await self._client._run(self._client._prepare_poll(self._interest, self._position, math.inf, wait))
@@ -215,18 +227,24 @@ class _Iterator(Reader[Item]):
 
 
 class AsyncSubscription(EventReader, _Iterator[Event]):
-    """An asynchronous iterator of Message and Gap. Only close() ends it. It raises RefusedError if access ends."""
+    """An asynchronous iterator of Message and Gap.
+
+    It ends only when close() is called, and raises RefusedError if the client loses access.
+    """
 
 
 class AsyncPresence(RoomReader, _Iterator[Change]):
-    """An asynchronous iterator of Change. A member is present until close(), whether or not a loop runs."""
+    """An asynchronous iterator of Change. This client stays in the room until close(), even if nobody iterates."""
 
     async def update(self, state: object, timeout: float = 30) -> None:
-        """Set what others see of this member: a dict of at most 512 bytes as JSON. Raises like publish()."""
+        """Set this member's state, which others in the room see: a dict of at most 512 bytes as JSON.
+
+        Raises like publish().
+        """
         self._state = await self._send(b'state', state, timeout), self._client._to_plain(state)
 
     def close(self) -> Awaitable[None]:
-        """End the iteration, and leave the room in the background. Closing the client waits for that."""
+        """End the iteration, and leave the room in the background. AsyncClient.close() waits until the leave is done."""
         if 'member' in self._interest and self._arrived and not self._closed:
             self._send_quietly(b'leave', True)
         return super().close()
@@ -251,8 +269,8 @@ class _Session:
     """The connections, locks and subscriptions of one client in one event loop."""
 
     def __init__(self, client: AsyncClient) -> None:
-        # Before version 3.10, aiohttp tries the next address of a name only in the next attempt, and only while its
-        # DNS cache remembers the name. So the cache must outlast a round of attempts.
+        # Keep DNS results for longer than one round of attempts at all servers. Before version 3.10, aiohttp moves on to a
+        # host's next address only at the next attempt, and only if the host is still in its DNS cache.
         cache_seconds = 10 + math.ceil(client._servers.attempt_timeout * len(client._servers.urls))
         tls: dict[str, Any] = {'ssl': client._ssl_context} if client._ssl_context else {}
         self.http = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, ttl_dns_cache=cache_seconds, **tls))
@@ -262,7 +280,7 @@ class _Session:
         self.tasks: set[asyncio.Task[Any]] = set()
 
     def join(self, reader: _Iterator[Any]) -> None:
-        """Add a reader to the first feed that has room for its channels."""
+        """Add a subscription's reader to the first shared poll (`_Feed`) that has room for its channels, or to a new one."""
         if reader._closed:
             return
         size = len(reader._interest['channels']) + len(reader._interest.get('patterns', ()))
@@ -279,10 +297,11 @@ class _Session:
 
 
 class _Feed:
-    """Serves many readers with one poll at a time, each from its own position. So a poll can be aborted at any moment.
+    """Serves many subscriptions (readers) with one shared long poll.
 
-    A new reader aborts a waiting poll. The next poll does not wait and is not aborted, because otherwise a steady
-    stream of new readers would starve the others.
+    Each reader is polled from its own cursor, so a poll can be aborted at any time without losing messages. Adding a reader
+    aborts the waiting poll. The poll after that returns immediately and is never aborted, so that a steady stream of new
+    readers cannot starve the existing ones.
     """
 
     def __init__(self, session: _Session) -> None:
@@ -302,7 +321,7 @@ class _Feed:
         del self.sizes[reader]
         if self._poll and not self.sizes:
             self._poll.cancel()
-        elif 'member' in reader._interest:  # A member stays in its room for as long as a poll names it.
+        elif 'member' in reader._interest:  # Restart the poll: while it is open, it keeps this member in its room.
             self._replace_poll(0)
 
     def _replace_poll(self, delay: float) -> None:
@@ -322,15 +341,18 @@ class _Feed:
                 await asyncio.wait([self._poll])
                 if not self._poll.cancelled():
                     self._distribute(readers, self._poll.result())
-        except Exception:  # Polls of their own will show which readers a refusal is about, and tell their programs.
+        except Exception:  # Let each reader poll alone, so that only the readers at fault receive the error.
             for reader in self.sizes:
                 reader._source = self._session.spawn(reader._poll_alone())
         finally:
             self._session.feeds.remove(self)
 
     def _distribute(self, readers: list[_Iterator[Any]], response: JsonObject) -> None:
-        """The frames of a reader come together, and end with a heartbeat that has its cursor, or with an error."""
-        if response.get('moved'):  # The node is crowded, and asks us to continue at another.
+        """Pass each reader its part of a shared poll's response.
+
+        A reader's frames are consecutive, and end with either a heartbeat that carries its new cursor, or an error.
+        """
+        if response.get('moved'):  # The node has too many subscribers, and asks this client to move to another node.
             self._session.client._servers.rotate()
         page: JsonObject = {'messages': []}
         for frame in response['frames']:
@@ -347,7 +369,7 @@ class _Feed:
             elif frame['type'] == 'heartbeat':
                 reader._deliver({**page, **frame})
                 page = {'messages': []}
-                # A full response leaves the last readers out, so those that were served move to the end.
+                # Move this reader to the end of the polling order, because a full response leaves out the last readers.
                 self.sizes[reader] = self.sizes.pop(reader)
                 if reader._pages_ahead >= _PAGES_AHEAD:
                     del self.sizes[reader]

@@ -14,7 +14,10 @@ const always: Span = { from: Number.NEGATIVE_INFINITY, to: Number.POSITIVE_INFIN
 
 const meets = (span: Span, from: number, to: number): boolean => span.from <= to && span.to >= from
 
-/** Returns the periods in which all observed nodes were in one view. */
+/**
+ * Returns the periods in which all nodes were ready and reported the same view (list of cluster members), with every
+ * node in it.
+ */
 const connectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] => {
   const said = new Map<string, ViewEvent>()
   const spans: Span[] = []
@@ -36,20 +39,20 @@ const connectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): 
 }
 
 /**
- * Periods in which the cluster was certainly connected, and others in which it may have been split.
- * During a split, both sides may accept the same key, and messages may arrive late. The checker excuses both unless
- * the cluster was certainly connected.
+ * Tells the periods in which the cluster was certainly connected from those in which it may have been split. During a
+ * network split, both sides may accept the same idempotency key, and messages may arrive out of order. The checker
+ * tolerates these anomalies only while the cluster may have been split.
  */
 export class ConnectedPeriods {
   readonly faults: readonly FaultPeriod[]
   /**
-   * The periods, from a first failure until the cluster is complete again, during which every node was killed. No
-   * earlier message survives such a period.
+   * The outages in which every node was killed before the cluster had recovered. Each lasts from the first kill until
+   * that recovery. All earlier messages are lost in such an outage.
    */
   readonly wipes: readonly Span[]
   /**
-   * The periods of faults and of all other view changes, sorted by their start. A fault lasts until the cluster is
-   * complete again.
+   * The periods of faults and of other membership changes, sorted by their start. A fault's period lasts until all
+   * nodes have rejoined the cluster.
    */
   readonly disturbances: readonly Span[]
   readonly #whole: readonly Span[]
@@ -73,8 +76,9 @@ export class ConnectedPeriods {
   }
 
   /**
-   * True if this node has certainly served its clients throughout a period. An observer reports no views, and a node
-   * may have lacked a majority between two of its reports.
+   * True if this node certainly served its clients throughout the period. That is never certain for an observer, whose
+   * status is not recorded, or in a cluster that needs a majority, where a node may have lost the majority between two
+   * status reports.
    */
   hasWorked(node: string | undefined, { from, to }: Span): boolean {
     const own = this.#views.filter((view) => view.node === node)
@@ -83,7 +87,10 @@ export class ConnectedPeriods {
     return own.length > 0 && !this.#hasMajority && !hasFault && !wasUnready
   }
 
-  /** True if the cluster was certainly not split between these times, or if only a majority can have continued. */
+  /**
+   * True if no split-brain was possible between these times: either the cluster was certainly not split, or it is
+   * configured so that only a majority keeps working.
+   */
   isConnected(from: number, to: number): boolean {
     return this.#hasMajority || !this.mayBeSplit(from, to)
   }
@@ -92,7 +99,7 @@ export class ConnectedPeriods {
     return this.#splits.some((span) => meets(span, from, to))
   }
 
-  /** Returns the first time from `at` on at which all nodes are in one view. */
+  /** Returns the first time, at or after `at`, at which all nodes were in the cluster and agreed on its membership. */
   connectedAfter(at: number): number {
     const span = this.#whole.find(({ to }) => to >= at)
     return span ? Math.max(at, span.from) : Number.POSITIVE_INFINITY
@@ -134,7 +141,10 @@ export class ConnectedPeriods {
       .map(({ from, to }) => ({ from, to: this.connectedAfter(to) }))
   }
 
-  /** Returns the periods in which some node had a view without another node that was still running. */
+  /**
+   * Returns the periods in which some node had excluded another node from its list of members, although that other node
+   * was still running.
+   */
   #apart(nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] {
     const deaths = this.#deaths.map(({ begin, to }) => ({
       node: begin.node,

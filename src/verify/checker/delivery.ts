@@ -25,8 +25,8 @@ const check = (
 })
 
 /**
- * Checks that every delivered message was published to that channel and not refused, and that it lists all of its
- * channels that the subscriber follows.
+ * Checks that every delivered message was really published to that channel, and that its publish was not refused. A
+ * delivery must also list exactly those of the message's channels that the subscriber follows.
  */
 export const phantoms = ({ messages, subscribers, deliveries }: HistoryIndex): Finding =>
   check('phantom', deliveries, ({ message: name, channel, channels = [channel], subscriber, at }) => {
@@ -113,8 +113,8 @@ export const identities = (index: HistoryIndex): Finding => {
 }
 
 /**
- * Collects the ids under which each message was seen. Late deliveries after a split are left out, because their ids
- * also encode what that subscriber had received before.
+ * Collects the ids under which each message was seen. Deliveries around a network split are left out, because an id
+ * doubles as a cursor and then also depends on what that subscriber had received before.
  */
 const collectIds = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
   const ids = new Map<string, Ids>()

@@ -93,8 +93,8 @@ export class SubscriberHistory {
     this.name = subscriber
     this.channels = new Set(channels)
     this.hasPattern = pattern !== undefined
-    // A subscriber from `earliest` must get everything only if the nodes are ours. On shared nodes, older messages may
-    // have been evicted.
+    // Expect every message of the run only if the subscriber reads from `earliest` and nobody else uses the nodes. On
+    // shared nodes, older messages may have been evicted.
     this.basedAt = from === 'earliest' && own ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY
   }
 
@@ -123,7 +123,8 @@ export class SubscriberHistory {
 }
 
 /**
- * Returns the first delivery of each message, in order, without late ones. All subscribers must agree on this order.
+ * Returns the first delivery of each message to one subscriber, in order. Deliveries marked `late` (out of order after
+ * a network split) are left out. All subscribers must agree on this order.
  */
 export const sequenceOf = (chain: SubscriberHistory): readonly Deliver[] =>
   [...chain.of.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
@@ -135,7 +136,7 @@ interface DeliveryPlace {
 }
 
 /**
- * An order of all messages that agrees with every subscriber, if one exists.
+ * A global order of all messages that agrees with the order seen by every subscriber, if such an order exists.
  * Otherwise, contradictions are resolved by the time of delivery, so that the other messages can still be checked.
  */
 class OrderGraph {
@@ -147,8 +148,8 @@ class OrderGraph {
   readonly circle: Deliver | undefined
 
   /**
-   * Builds the graph. `placeOf` maps a delivery to its vertex: messages whose order is not fixed share a vertex, and
-   * undefined leaves a message out.
+   * Builds the graph from each subscriber's deliveries. `placeOf` returns the name of a delivery's vertex, or undefined
+   * to leave the message out. Messages that may arrive in any order share one vertex.
    */
   constructor(chains: readonly SubscriberHistory[], placeOf: (delivery: Deliver) => string | undefined) {
     const places = new Map<string, DeliveryPlace>()
@@ -164,7 +165,10 @@ class OrderGraph {
     }
   }
 
-  /** Returns a message's rank in the global order, or undefined if the message was never delivered, or only late. */
+  /**
+   * Returns a message's rank in the global order. Returns undefined if the message was never delivered, or was
+   * delivered only with the `late` (out of order) mark.
+   */
   of(message: string): number | undefined {
     const place = this.#places.get(message)
     return place === undefined ? undefined : this.#ranks.get(place)
@@ -207,10 +211,16 @@ class OrderGraph {
   }
 }
 
-/** The maximum number of origins in a cursor that the checker parses. Each start of each node adds an origin. */
+/**
+ * The maximum number of origins (node processes that accept messages) in a cursor that the checker parses. Each start
+ * of a node adds one origin.
+ */
 const originsMax = 1000
 
-/** A history, indexed by message and subscriber. If two publishers claim the same name, the first one counts. */
+/**
+ * A recorded history, indexed by message and by subscriber. If two publishers use the same message name, the message is
+ * attributed to the first.
+ */
 export class HistoryIndex {
   readonly start: Start
   readonly end: EndEvent | undefined
@@ -238,8 +248,8 @@ export class HistoryIndex {
   }
 
   /**
-   * Builds the order graph. Messages with equal Lamport times around a split share one vertex, because nodes may
-   * legitimately order them differently after the split has healed.
+   * Builds the graph of the delivery order. Messages that have equal Lamport timestamps and were published around a
+   * network split share one vertex, because nodes may legitimately order them differently after the split has healed.
    */
   #buildOrder(subscribers: readonly SubscriberHistory[]): OrderGraph {
     const times = new Map<string, number | undefined>()
@@ -258,8 +268,8 @@ export class HistoryIndex {
   }
 
   /**
-   * True if `id` and `other` can name the same message, where `id` was given to a subscriber that had already received
-   * more.
+   * True if `id` and `other` can be ids of the same message. An id doubles as a cursor, so `id` may be further ahead
+   * than `other` if its subscriber had already received more messages.
    */
   covers(id: string, other: string): boolean {
     const [mine, theirs] = [parseCursor(id, originsMax), parseCursor(other, originsMax)]
@@ -268,8 +278,8 @@ export class HistoryIndex {
   }
 
   /**
-   * True if both sides of a split may have accepted the message, which then has two ids and arrives twice.
-   * That needs two attempts with a possible success, and a split in between.
+   * True if both sides of a network split may have accepted the message, which then has two ids and arrives twice. This
+   * requires at least two publish attempts that were not refused, and a possible split between them.
    */
   mayHaveTwoIds(message: CheckedMessage): boolean {
     return message.chances.length > 1 && !this.periods.isConnected(message.sentAt, message.settledAt)

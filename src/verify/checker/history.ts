@@ -1,6 +1,6 @@
 // The format of the history that `carillon verify` records: one JSON object per line, for each publish, delivery, fault
-// and view. The clients of a run write these records, and the checker reads nothing else, so a saved history can be
-// checked again later.
+// and membership change. The clients of a run write these records, and the checker reads nothing else, so a saved
+// history can be checked again later.
 
 /**
  * The records of a history, which `carillon verify` writes as one JSON object per line, and which is all that the
@@ -34,13 +34,16 @@ export interface Start extends Timed {
   /** The wall-clock date and time at which the run started. */
   readonly date: string
   readonly seed: string
-  /** True if only this run uses the nodes and they keep all messages. Then no message may be missing. */
+  /**
+   * True if only this run uses the nodes, and they retain all messages. A subscriber that reads from `earliest` must
+   * then receive every message.
+   */
   readonly own: boolean
   /** The names of the cluster's members, without observers. */
   readonly nodes: readonly string[]
   /**
-   * True if a view needs a majority of the members, and only one fails at a time. A network split then excuses no
-   * anomaly.
+   * True if the cluster works only with a majority of its members, and only one member fails at a time. The checker
+   * then tolerates none of the anomalies that a network split could otherwise cause.
    */
   readonly hasMajority?: boolean
   readonly channels: readonly string[]
@@ -64,7 +67,7 @@ export interface PublishEvent extends Timed {
   readonly minCopies?: number
 }
 
-/** Result of an attempt. `refused` means that it certainly changed nothing. */
+/** The result of one attempt to publish. `refused` means that this attempt certainly did not store the message. */
 export interface ResultEvent extends Timed {
   readonly type: 'result'
   readonly message: string
@@ -139,16 +142,21 @@ export interface Fault extends Timed {
   readonly node: string
   /** Details of the fault. For a cut of links, its kind and the affected nodes. */
   readonly how?: string
-  /** True if the fault only slows the network down. No node should be excluded then. */
+  /** True if the fault only slows the network down, so that the cluster should not exclude any node. */
   readonly mild?: true
 }
 
-/** Records that a node reports a new view. The node was last seen with its previous view at `since`. */
+/**
+ * Records that a node reports a new view (list of cluster members). `since` is the last time at which the node was seen
+ * with its previous view.
+ */
 export interface ViewEvent extends Timed {
   readonly type: 'view'
   readonly node: string
   readonly since: number
-  /** The id of the node's view, or an empty string if the node does not respond. */
+  /**
+   * The id of the node's view (its current list of cluster members), or an empty string if the node does not respond.
+   */
   readonly view: string
   readonly members: readonly string[]
   readonly ready: boolean
@@ -160,13 +168,13 @@ export interface MemberChange extends Timed {
   readonly member: string
   readonly phase: 'connected' | 'closed' | 'left'
   readonly transport: string
-  /** True if the connection that closes has sent a leave for its session. */
+  /** True if the client explicitly left the room when it closed this connection, instead of just disconnecting. */
   readonly sendsLeave?: boolean
-  /** The node of the connection that closes, unless its client has also used another one. */
+  /** The node that the closing connection used. Undefined if its client used more than one node. */
   readonly node?: string | undefined
 }
 
-/** The members of the room that a watcher sees from now on. */
+/** Records that a watcher (a client that observes the presence room) has received a new member list. */
 export interface MemberList extends Timed {
   readonly type: 'members'
   readonly watcher: string

@@ -1,11 +1,12 @@
-// The checker's rules about missing messages: nothing is lost without a gap, and no node stays deaf to the others.
+// The checker's rules about missing messages: a subscriber never misses a message without being told (by a gap event),
+// and a node never keeps serving clients for long while it lacks the other nodes' messages.
 import type { Deliver } from './history.js'
 import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenceOf } from './history-index.js'
 import { type Finding, formatSeconds, type Violation } from './violation.js'
 
 /**
- * Nodes keep the messages of at least this many dead processes. Older ones may be dropped, because a cursor cannot name
- * them all.
+ * The cluster keeps the messages of at least this many dead node processes. It may drop the messages of processes that
+ * died earlier, because a cursor holds a position for only a limited number of processes.
  */
 const deadKept = 63
 
@@ -18,7 +19,10 @@ const buildPaths = ({ subscribers: chains, order: ranks }: HistoryIndex): readon
     return new Map(placed.map(({ message }, i) => [message, i]))
   })
 
-/** How far a subscriber had read at time `at`, as a position in the delivery order of every subscriber. */
+/**
+ * How far a subscriber had read at time `at`. `far` has one number for each subscriber of the run: the furthest
+ * position reached in the sequence of messages which that subscriber received.
+ */
 interface Reached {
   readonly at: number
   readonly far: readonly number[]
@@ -29,7 +33,10 @@ class SubscriberProgress {
   readonly #index: HistoryIndex
   readonly #paths: readonly Path[]
   readonly #gaps: Reached[] = []
-  /** For each subscriber's delivery order, the furthest position that this subscriber has reached in it. */
+  /**
+   * How far this subscriber has read, measured against the sequence of messages that each subscriber of the run
+   * received: one position per sequence.
+   */
   readonly #far: readonly number[]
 
   constructor(
@@ -57,9 +64,9 @@ class SubscriberProgress {
   }
 
   /**
-   * True if a gap that the subscriber received may cover this message: the message had been published by then, and the
-   * subscriber had not yet read past it. The next delivery does not mark the end of a gap, because another channel may
-   * retain older messages.
+   * True if one of the subscriber's gap events may explain this missing message: when the gap was reported, the message
+   * had been published and the subscriber had not yet read past it. A gap may also cover messages after the next
+   * delivered one, because that delivery may come from a channel that retains older messages.
    */
   hasGapFor(message: CheckedMessage): boolean {
     const { periods } = this.#index
@@ -69,7 +76,10 @@ class SubscriberProgress {
     )
   }
 
-  /** True if the message was lost before this subscriber got its first cursor. No gap is reported in that case. */
+  /**
+   * True if the cluster may have lost the message before this subscriber got its first cursor. The subscriber then
+   * cannot be told of a gap.
+   */
   beganTooLate({ sentAt }: CheckedMessage): boolean {
     const { basedAt, firstAt } = this.chain
     const { periods } = this.#index
@@ -77,15 +87,18 @@ class SubscriberProgress {
     return !Number.isFinite(basedAt) && (isWiped || periods.deaths(sentAt, firstAt).length >= deadKept)
   }
 
-  /** True if some subscriber received this message before the position that `far` holds for that subscriber's order. */
+  /**
+   * True if the message lies before the reading position `far`. `far` has one position in each subscriber's sequence of
+   * deliveries, and it is enough that one of these sequences has the message earlier.
+   */
   #isPast({ name }: CheckedMessage, far: readonly number[]): boolean {
     return this.#paths.some((path, i) => (path.get(name) ?? Number.POSITIVE_INFINITY) < (far[i] ?? -1))
   }
 }
 
 /**
- * True if as many nodes as held copies of this message, including the node that accepted it, were killed before the
- * cluster was complete again.
+ * True if all copies of this acknowledged message may have been destroyed: before the cluster recovered, at least as
+ * many nodes were killed as there were copies, including the node that accepted the message.
  */
 export const diedWithAll = (index: HistoryIndex, message: CheckedMessage): boolean => {
   const { acknowledged } = message
@@ -123,7 +136,10 @@ const describeLoss = (
   }
 }
 
-/** Checks that every acknowledged or delivered message reaches all of its subscribers, or that they receive a gap. */
+/**
+ * Checks that every acknowledged or delivered message reaches each of its subscribers, unless that subscriber is told
+ * of a gap.
+ */
 export const losses = (index: HistoryIndex): Finding => {
   const paths = buildPaths(index)
   const progresses = [...index.subscribers.values()].map((chain) => new SubscriberProgress(index, chain, paths))
@@ -145,8 +161,8 @@ export const losses = (index: HistoryIndex): Finding => {
     evicted += unreported.length - silent.length
     if (silent.length === 0) continue
     const hasDied = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithItsNodes(index, delivered)
-    // When all members have died, no old cursor is valid any more, so every subscriber must receive a gap and the loss
-    // is not excused.
+    // Check whether all cluster members were killed together after the message was sent. That invalidates all cursors,
+    // so every subscriber must be told of a gap, and a silent loss is a violation.
     const isWiped = index.periods.wipes.some(({ to }) => message.sentAt < to)
     if (hasDied && !isWiped && !index.start.hasMajority) died++
     else violations.push(...silent.map((progress) => describeLoss(message, progress, delivered)))
@@ -163,8 +179,8 @@ export const losses = (index: HistoryIndex): Finding => {
 }
 
 /**
- * How long a node may lack an acknowledged message: the default `--observer-lag`, plus the time to detect a fault, plus
- * a poll's timeout.
+ * How long a node may lack an acknowledged message before the checker reports it. This is the sum of the default
+ * `--observer-lag`, the time to detect a fault, and a poll's timeout.
  */
 const deafMs = 10_000 + 4000 + 2500
 

@@ -71,7 +71,10 @@ const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly
     return [disorder(delivery, delivery, `${subscriber} received ${message} marked as late, without a split`)]
   })
 
-/** True if the same member, without a restart in between, accepted both messages at their first attempt. */
+/**
+ * True if both messages were acknowledged at their first attempt by the same cluster member, and that node did not
+ * restart in between.
+ */
 const isOneLife = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): boolean => {
   const [first, second] = [a.attempts[0], b.attempts[0]]
   if (!first || !second || a.attempts.length > 1 || b.attempts.length > 1) return false
@@ -84,8 +87,8 @@ const isBefore = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): bo
   a.acknowledgedAt <= b.sentAt && (isOneLife(index, a, b) || index.periods.isConnected(a.sentAt, b.settledAt))
 
 /**
- * Checks that the messages of one publisher arrive in order. If they went through the same member, this must also hold
- * during splits.
+ * Checks that the messages of one publisher arrive in the order in which they were published. For messages that the
+ * same cluster member accepted, this must hold even during a network split.
  */
 export const publishersOrder = (index: HistoryIndex): Finding => {
   let checked = 0

@@ -1,4 +1,5 @@
-// Checks the member lists in a history for ghosts, false leaves and missing members.
+// Checks the presence member lists in a history for three errors: a member that is still listed after it has left (a
+// ghost), a member that is dropped although it is present (a false leave), and a member that never appears.
 import type { ConnectedPeriods, Span } from './connected-periods.js'
 import type { MemberChange, MemberList } from './history.js'
 import type { HistoryIndex } from './history-index.js'
@@ -6,41 +7,42 @@ import { type Finding, formatSeconds, type Violation, type ViolationKind } from 
 
 /** What nodes with the default options promise about presence, in milliseconds. */
 export const presenceTimes = {
-  /** Until a join is seen, or a leave that the member has sent. */
+  /** The longest time until the member lists show that a member has joined, or that it has explicitly left. */
   join: 2000,
-  /**
-   * The longest time until a member is removed from the lists: after its connection has closed, and after its last poll
-   * or the failure of its node.
-   */
+  /** The longest time until a member is removed from the lists after its connection has closed. */
   leave: 12_000,
+  /** The longest time until a member is removed from the lists after its last poll, or after its node has failed. */
   expire: 62_000,
   /** A member that reconnects within this time must not be shown as having left. */
   reconnect: 8000,
   /** The longest time until all lists are correct after a network split has healed. */
   heal: 3000,
   /**
-   * The longest time until all lists are correct after any other fault or view change. A new announcer removes nobody
-   * at first.
+   * The longest time until all member lists are correct after a fault or membership change other than a split. It is
+   * long because a node that takes over publishing the lists waits a while before it removes anybody.
    */
   recover: 13_000,
-  /** Added to each limit, for a machine that also runs all nodes and clients. */
+  /** Extra time that is added to each limit, because one busy machine runs all nodes and clients. */
   slack: 5000,
 }
 
 const { slack } = presenceTimes
 
-/** Follows the members and the lists of each watcher through a history. */
+/**
+ * Replays the presence events of a history: tracks who is really in the room, and compares that with the member lists
+ * that each watching client has received.
+ */
 class RoomHistory {
   readonly violations: Violation[] = []
   checked = 0
   excused = 0
   /** When each present member first connected. */
   readonly #present = new Map<string, number>()
-  /** The last close of each member that has no connection. */
+  /** For each member that currently has no connection, the event that closed its last connection. */
   readonly #closed = new Map<string, MemberChange>()
-  /** When the last lease of each member's closed connections ends. */
+  /** For each member, the time by which none of its closed connections may keep it in the member lists any longer. */
   readonly #goneAt = new Map<string, number>()
-  /** When each member last took too long to reconnect, so that a leave was allowed. */
+  /** For each member, the last time at which it reconnected so late that the lists were allowed to drop it. */
   readonly #lateAt = new Map<string, number>()
   readonly #lists = new Map<string, MemberList>()
   readonly #reported = new Set<string>()
@@ -98,7 +100,10 @@ class RoomHistory {
     else this.#report('false leave', at, watcher, member, 'leave, although it was present')
   }
 
-  /** Checks a list for ghosts and missing members, given that its watcher kept showing it until `at`. */
+  /**
+   * Checks a member list that a watcher saw unchanged until `at`. The list must not include a member that left long ago
+   * (a ghost), nor lack a member that joined long ago.
+   */
   #checkUntil({ watcher, members, at: since }: MemberList, at: number): void {
     this.checked++
     for (const member of members) {
@@ -111,7 +116,11 @@ class RoomHistory {
         this.#report('false leave', at, watcher, member, `as absent, although it joined at ${formatSeconds(joinedAt)}`)
   }
 
-  /** Any fault may lose a leave. A close takes the whole timeout only if the connection's own node may have missed it. */
+  /**
+   * Returns the time by which a closed connection must have stopped keeping its member in the lists. An explicit leave
+   * is fastest, but any fault may lose it. A plain close takes longer, and the full expiry timeout applies if the
+   * connection's node may not have noticed the close.
+   */
   #leaseEndOf({ at, transport, sendsLeave, node }: MemberChange): number {
     const disturbances = this.#disturbancesAt(at)
     if (sendsLeave && disturbances.length === 0) return at + presenceTimes.join
@@ -120,8 +129,9 @@ class RoomHistory {
   }
 
   /**
-   * True if a change that was due at `dueAt` should have been seen by `at`. A fault at `dueAt` may delay the change,
-   * and one more fault may keep the watcher from receiving it. Further faults excuse nothing.
+   * True if a watcher should have seen, by `at`, a change of the member list that was due at `dueAt`. The deadline is
+   * extended for at most two faults: one that delays the change itself, and one that keeps the watcher from receiving
+   * it.
    */
   #isOverdue(dueAt: number, at: number): boolean {
     const after = (due: number, ms: number): number =>
@@ -137,7 +147,10 @@ class RoomHistory {
   }
 }
 
-/** Every watcher sees a member soon after it joins, without a break, and not long after it has left. */
+/**
+ * Checks that every watcher of the room sees a member soon after it joins, keeps seeing it while it is present, and
+ * stops seeing it soon after it has left.
+ */
 export const presence = ({ presenceLines, periods, end }: HistoryIndex): Finding => {
   const rooms = new RoomHistory(periods)
   for (const line of presenceLines) {

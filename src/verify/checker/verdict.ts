@@ -11,11 +11,16 @@ import { collectEvidence, type Finding, kinds, type Violation, type ViolationKin
 
 /** Times from the first attempt to publish until delivery, in milliseconds. */
 interface Wait {
-  /** The fault during which the times were measured, or `quiet`. */
+  /** The kind of fault during which the delays were measured, or `quiet` for the periods without a fault. */
   readonly during: FaultName | 'quiet'
-  /** The number of faults of this kind or, for `quiet`, the number of messages published without a fault. */
+  /**
+   * The number of samples: one per fault of this kind or, for `quiet` (the periods without a fault), one per message.
+   */
   readonly count: number
-  /** The median over the longest delay during each fault or, for `quiet`, over the delays of all messages. */
+  /**
+   * The median of the samples. For a kind of fault, each sample is the longest delay during one such fault. For `quiet`
+   * (the periods without a fault), each sample is one message's delay.
+   */
   readonly median: number
   readonly most: number
 }
@@ -37,7 +42,10 @@ const measureWaits = (index: HistoryIndex): readonly { readonly message: Checked
   return [...waits].map(([message, ms]) => ({ message, ms }))
 }
 
-/** Measures delays without judging them. They include the timeouts of this run's own clients. */
+/**
+ * Summarizes the delivery delays for each kind of fault. The delays are only reported, and never count as violations.
+ * They include time that the run's own clients spent waiting for timeouts.
+ */
 const stalls = (index: HistoryIndex): readonly Wait[] => {
   const waits = measureWaits(index)
   const spans = index.periods.faults.map((fault) => ({
@@ -90,7 +98,7 @@ export interface Verdict {
   readonly rows: readonly Row[]
   /** How many messages, deliveries and other things the rules have checked, by name. */
   readonly counts: { readonly [name: string]: number }
-  /** How often each kind of anomaly occurred that the guarantees allow, such as a duplicate across a split. */
+  /** How often each kind of permitted anomaly occurred, such as a duplicate caused by a network split. */
   readonly excused: { readonly [name: string]: number }
   readonly faults: { readonly [name: string]: number }
   readonly waits: readonly Wait[]

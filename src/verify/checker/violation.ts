@@ -18,7 +18,7 @@ export const kinds = [
   'stuck',
 ] as const
 
-/** Kinds of violations, as shown in the table. */
+/** The kinds of violations, as named in the result table of `carillon verify`. */
 export type ViolationKind = (typeof kinds)[number]
 
 /** A guarantee that was broken. */
@@ -38,7 +38,7 @@ export const formatSeconds = (at: number): string => (Number.isFinite(at) ? `${(
 /** Result of one rule. */
 export interface Finding {
   readonly violations: readonly Violation[]
-  /** Anomalies that the guarantee allows, by name. */
+  /** How many anomalies the rule has found that the guarantee permits, by kind of anomaly. */
   readonly excused?: { readonly [name: string]: number }
   /** How many messages, deliveries or other things the rule has checked. */
   readonly checked: number
