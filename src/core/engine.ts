@@ -274,8 +274,9 @@ export class Engine {
   }
 
   /**
-   * If this node has just woken from a long pause, refuses presence messages that an observer has forwarded, and
-   * returns true. Such messages may be outdated, and could put a user who has left back into a room.
+   * Refuses presence messages that another node has forwarded to this one, if this process has just woken from a long
+   * pause, and then returns true. The messages may have waited in the socket all that time, and could put a user who
+   * has since left back into a room.
    */
   #refusesForward(input: LogInput): boolean {
     if (input.type !== 'received' || input.message.type !== 'forward') return false

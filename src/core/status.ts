@@ -55,7 +55,7 @@ export interface WorkerStatus {
   readonly delivered: number
 }
 
-/** How closely an observer is following the cluster. */
+/** The replication status of an observer: which node it copies messages from, and how far it lags behind. */
 export interface ObserverStatus {
   /** The name of the node that the observer follows, or an empty string if it has none. */
   readonly source: string

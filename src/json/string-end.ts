@@ -24,7 +24,7 @@ const sharedBytes = 64 * 1024
  */
 const scratchBytes = 64 * 1024
 /**
- * A text shorter than this is searched in JavaScript, which is faster than copying the text into the module's memory.
+ * A text shorter than this is searched in JavaScript, which is faster than copying the text into WebAssembly memory.
  */
 const copyMinBytes = 96
 

@@ -248,8 +248,8 @@ export class Log {
     if (text === undefined) return
     const batch = { uid, node, at, key: this.#computeKey(part), text }
     const entries = decodeEntries(batch)
-    // Report a loss if the first batch that this server reads back is not the first one that it wrote: the earlier
-    // batches were lost in a gap at start-up.
+    // This server receives its own batches back from the channel. If the first one to arrive is not the first that it
+    // published, the earlier ones were lost, so report that.
     if (uid === this.uid && !this.#isLive && first > 0) this.#lose()
     this.#isLive ||= uid === this.uid
     this.listener.batch(batch, entries, this.#isLive)

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
 import { signToken } from '../../src/auth/sign-token.js'
-import { connect } from '../../src/client/index.js'
+import { type Client, connect } from '../../src/client/index.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 
@@ -14,18 +14,23 @@ const subscriptionsPerUser = 20
 const roomsPerUser = 5
 const usersPerRoom = 5
 /** Users that log in at the same moment. */
-const wave = 50
+const wave = 100
 
 test('10,000 users with 20 subscriptions and 5 rooms each meet no refusal', { timeout: 890_000 }, async (t) => {
   // All users of this test share one address, as they would behind a proxy.
   const flags = ['--auth', 'jwt', '--trust-proxy', '127.0.0.0/8']
   const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: secret })
   t.teardown(() => cluster.stop())
+  const clients: Client[] = []
+  // Closing a client takes a moment for its leaves, so they are not closed one after the other.
+  t.teardown(async () => {
+    while (clients.length > 0) await Promise.all(clients.splice(-wave).map((client) => client.close()))
+  })
   const errors: string[] = []
   const open = (token: string, server: number) => {
     const servers = [cluster.urls[server % cluster.urls.length] ?? '']
     const client = connect({ servers, token, discover: false, onError: (error) => errors.push(error.message) })
-    t.teardown(() => client.close())
+    clients.push(client)
     return client
   }
 

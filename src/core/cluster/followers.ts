@@ -178,7 +178,10 @@ export class Followers implements CommitListener {
     }
   }
 
-  /** Queues a record that is being committed for the followers. It is called while the record still has its payload. */
+  /**
+   * Queues a newly committed record to be sent to the observers that follow this node. It must be called before
+   * eviction can free the record's payload.
+   */
   commit(entry: Entry, nowMs: number): void {
     if (this.#followers.size === 0) return
     if (this.#bytes > 0 && this.#bytes + entry.size > this.#log.options.frameBytes) this.#send(nowMs)

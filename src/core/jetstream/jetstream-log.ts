@@ -434,8 +434,8 @@ class KnownNodes {
     const isNew = !this.#others.has(announcement.id)
     if (isNew && this.#others.size >= othersMax) return
     this.#others.set(announcement.id, { announcement, databases, heardMs: nowMs })
-    // Announce this node promptly to a newly seen node. Until that node hears of older nodes, it assumes that it must
-    // publish the presence member lists of every database that it opens.
+    // Answer a new node's announcement promptly. The oldest node publishes the presence member lists, and the new node
+    // would assume that role until it learns that older nodes exist.
     if (isNew) this.announceSoon()
   }
 

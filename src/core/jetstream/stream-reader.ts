@@ -279,8 +279,8 @@ export class StreamReader {
   }
 
   /**
-   * Treats the database as empty, because it has no stream. Once a stream is created, this node reads it from its first
-   * message.
+   * Serves this tenant's database as empty, because NATS has no stream for it yet. When that stream is created, this
+   * node reads the stream from its first message.
    */
   #awaitStream(): void {
     this.state = 'absent'

@@ -169,8 +169,8 @@ export class Proposal {
       })
     }
     const forgotten = this.#forgotten()
-    // Select the logs that all members must hold: the log of every member, and the log of each dead node unless some
-    // member has already discarded all of its records.
+    // Select the logs that all members must hold: each member's own log, and the log of each dead node. A dead node's
+    // log is left out if some member has already discarded that whole log.
     const wanted = [...logs.values()]
       .filter(({ origin, held }) => this.members.includes(origin) || held.seq > (forgotten.get(origin) ?? -1))
       .sort((a, b) => (a.origin < b.origin ? -1 : 1))

@@ -25,7 +25,10 @@ import {
 import { checkMember, interestReaders, readObjectText } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
-/** Instead of a message, a member may publish its `state` to a presence channel, or `leave` it. */
+/**
+ * The parsers for the fields of one published item. Instead of `message`, a room member may send `state` to set its
+ * status, or `leave`.
+ */
 const nativeReaders = {
   ...itemReaders,
   member: interestReaders.member,

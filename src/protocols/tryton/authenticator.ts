@@ -194,8 +194,8 @@ class Outage {
   }
 
   /**
-   * Records that trytond has answered a session check, which ends the outage. An answer for a database other than the
-   * failing one counts only if there has been no recent failure.
+   * Records that trytond has answered a session check, so that a reported outage of trytond counts as over. If the
+   * outage concerned another database, it is over only once no check has failed for a while.
    */
   answered(database: string): void {
     if (!this.#since) return
