@@ -71,6 +71,12 @@ class ResponseRelay extends Duplex {
       return response.write(body, 'latin1')
     }
     this.response = undefined
+    // Write a small response only after all waiting requests have been read. Alternating between reading and writing
+    // costs a quarter more CPU time.
+    if (body.length < response.writableHighWaterMark) {
+      setImmediate(() => response.end(body, 'latin1'))
+      return true
+    }
     response.end(body, 'latin1')
     return response.writableLength < response.writableHighWaterMark
   }
