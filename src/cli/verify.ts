@@ -105,7 +105,7 @@ const meanings: { readonly [kind in ViolationKind]: string } = {
   'wrong outcome': 'a repeated key was not recognised, or too few copies',
   'ready and deaf': 'a node served polls, but lacked an old message',
   ghost: 'a room member was listed long after it had left',
-  'false leave': 'a room member was missing from a list while it was present',
+  'false leave': 'a room member was present, but missing from a list',
   'node failed': 'a node crashed',
   stuck: 'the cluster or a subscriber did not recover',
 }
