@@ -309,7 +309,7 @@ export const mutants = {
   /** R10: the holes of a closed log are passed after all messages of the view change, so these have one id. */
   holesComeLast: {
     edits: [['merge(mesh, open)', 'merge(mesh, decisions)']],
-    caughtBy: 'memberReturnsDuringPublish',
+    caughtBy: ['majority', 27],
   },
   /** Records that the previous view has committed get their ids without the holes that another view has left. */
   holesOfMembersOnly: {
@@ -552,7 +552,7 @@ export const mutants = {
   /** A node renews the leases of its subscribers. */
   renewLeases: {
     edits: [['if (seat.dueMs <= nowMs) write', "if (news === 'asked') write"]],
-    caughtBy: ['presence', 1],
+    caughtBy: ['presence', 47],
   },
   /** An announcer that was paused removes nobody at first. */
   cautiousAnnouncer: {

@@ -465,10 +465,14 @@ export class Presence {
     return Math.max(endMs, (trouble?.toMs ?? 0) + this.#graceMs)
   }
 
-  /** True if all nodes that held a publish may have died: all together, or one that confirmed it during a split. */
+  /**
+   * True if all nodes that held a publish may have died: the whole cluster, or a node that confirmed the publish while
+   * the others were cut off, paused or down.
+   */
   isLost(keeper: Life | undefined, confirmedMs: number): boolean {
     if (this.views.amnesiaMs > confirmedMs - checkMs) return true
-    return keeper?.alive === false && this.#mayHaveSplit(confirmedMs - this.timeoutMs)
+    if (keeper?.alive !== false) return false
+    return this.#mayHaveSplit(confirmedMs - this.timeoutMs) || this.views.haveAllCopiesDied(keeper, confirmedMs)
   }
 
   #judgeState({ id, state }: Listed): void {

@@ -36,6 +36,8 @@ export class Views {
   readonly #ready = new Set<Life>()
   /** Living nodes that have been ready. They hold the messages of the cluster. */
   readonly #holders = new Set<Life>()
+  /** Every view that a node has installed, oldest first. */
+  readonly #history: { readonly atMs: number; readonly life: Life; readonly members: readonly NodeId[] }[] = []
   readonly reach: Reach
 
   constructor(world: World) {
@@ -86,6 +88,18 @@ export class Views {
   /** Was the cluster split at this moment, or at any time after it? */
   splitSince(ms: number): boolean {
     return this.#splitEndMs > ms
+  }
+
+  /**
+   * True if no running node can have a record that `keeper` confirmed at `confirmedMs`. The record reaches the members
+   * of the keeper's view, and then everyone who installs a view together with one of them.
+   */
+  haveAllCopiesDied(keeper: Life, confirmedMs: number): boolean {
+    const view = this.#history.findLast(({ atMs, life }) => life === keeper && atMs <= confirmedMs)
+    const copies = new Set(view?.members ?? [keeper.id])
+    for (const { atMs, life, members } of this.#history)
+      if (atMs > confirmedMs && members.some((id) => copies.has(id))) copies.add(life.id)
+    return !this.#world.members.some(({ id }) => copies.has(id))
   }
 
   get #minMembers(): number {
@@ -141,6 +155,7 @@ export class Views {
     if (ids.length < this.#minMembers) throw new Violation('majority', `${life.host.name} installs a view of ${ids}`)
     this.reach.installs(life, ids)
     this.#views.set(life, { text: view.id, members: ids })
+    this.#history.push({ atMs: this.#world.nowMs, life, members: ids })
     for (const other of this.#world.members) {
       if (ids.includes(other.id) || other.leaving || this.#isApart) continue
       const joined = this.#ready.has(other) || this.of(other).members.length > 1
