@@ -148,7 +148,11 @@ class _Iterator(Reader[Item]):
         return self
 
     async def get(self, timeout: float | None = None) -> Item | None:
-        """Return the next item, or None after close(). Neither TimeoutError nor a cancellation loses an item."""
+        """Return the next item, or None after close(). Neither TimeoutError nor a cancellation loses an item.
+
+        `timeout` is in seconds. If the subscription was not opened by `await` or `async with`, this call opens it first,
+        which may take as long as the `timeout` of subscribe() or presence().
+        """
         arrived, loop = await self._open(), asyncio.get_running_loop()
         end = math.inf if timeout is None else loop.time() + timeout
         while (item := self._take()) is None and not self._closed:
