@@ -119,7 +119,7 @@ test('the package, as it would be published', async (t) => {
   })
 
   await t.test('has every file that its documents for users link to', (t) => {
-    for (const document of files.filter((file) => file === 'README.md' || file.startsWith('docs/'))) {
+    for (const document of files.filter((file) => file === 'README.md' || /^docs\/(?!images\/)/.test(file))) {
       const links = linksOf(readFileSync(join(root, document), 'utf8')).filter((link) => !/^(https?:|#)/.test(link))
       for (const link of links) {
         const target = join(dirname(document), link.replace(/#.*/, ''))
