@@ -134,7 +134,11 @@ test('an idempotency key stays within its cost, also if three nodes publish in t
       if (n % 50 === 49) for (const { outcomes } of nodes) outcomes.clear()
     }
   }
-  const measure = (): number => heapUsed() + process.memoryUsage().arrayBuffers
+  // V8 frees dead buffers on a background thread after a collection, and only the next collection waits for that.
+  const measure = (): number => {
+    heapUsed()
+    return heapUsed() + process.memoryUsage().arrayBuffers
+  }
   publish(1000)
   const before = measure()
   publish(keys / nodes.length)
