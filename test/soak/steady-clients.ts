@@ -1,0 +1,75 @@
+// The clients of the steady-load test: one publisher and 1,000 subscribers of the client library.
+//
+// They run in a worker thread, because tap tracks every promise of its own thread with async hooks. That made the
+// clients too slow for the rate, and their growing backlog looked like a delay in the nodes.
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parentPort, workerData } from 'node:worker_threads'
+import { build } from 'hdr-histogram-js'
+import { createNetwork } from '../../bench/network.js'
+import { Client } from '../../src/client/client.js'
+import { until } from '../support/until.js'
+
+/** The `workerData` of the thread. */
+export interface SteadyPlan {
+  readonly servers: readonly string[]
+  readonly durationMs: number
+  /** The parts of the run whose delays are measured, in milliseconds since the first publish. */
+  readonly windows: readonly { readonly fromMs: number; readonly toMs: number }[]
+}
+
+/** The thread posts `'started'` just before the first publish, and this result after the last message or a fault. */
+export interface SteadyResult {
+  /** The first few refusals, gaps, and messages that were out of order. */
+  readonly faults: readonly string[]
+  readonly missing: number
+  /** For each window, the delay from the time at which a message was due until its delivery. */
+  readonly delays: readonly { readonly p50Ms: number; readonly p99Ms: number }[]
+}
+
+const messagesPerSecond = 10_000
+const subscribers = 1000
+const text = 'x'.repeat(160)
+
+const { servers, durationMs, windows } = workerData as SteadyPlan
+const histograms = windows.map(() => build({ useWebAssembly: false }))
+// With `ws` and `fetch`, 1,000 clients would need more than the one core that a thread can use.
+const network = createNetwork(() => {})
+const faults: string[] = []
+let received = 0
+let startMs = 0
+const elapsedMs = (): number => performance.now() - startMs
+
+// Message number n goes to subscriber n modulo 1,000, and is due at n / 10 ms.
+for (let i = 0; i < subscribers; i++) {
+  let expected = i
+  await new Client({ servers }, network).subscribe(`user:${i}`, (event) => {
+    const n = event.type === 'message' ? Number(event.message['n']) : Number.NaN
+    if (n !== expected) faults.push(`subscriber ${i} expected ${expected}, and got ${JSON.stringify(event)}`)
+    expected = n + subscribers
+    received++
+    const dueMs = (1000 * n) / messagesPerSecond
+    const window = windows.findIndex(({ fromMs, toMs }) => fromMs <= dueMs && dueMs < toMs)
+    histograms[window]?.recordValue(Math.max(0, Math.round(1000 * (elapsedMs() - dueMs))))
+  }).ready
+}
+
+// The publisher keeps to its schedule and never waits for confirmations. If the cluster cannot keep up, the library's
+// queue fills, and the refused messages fail the test.
+const publisher = new Client({ servers }, network)
+const total = (messagesPerSecond * durationMs) / 1000
+const refuse = (error: unknown): void => void faults.push(String(error))
+parentPort?.postMessage('started')
+startMs = performance.now()
+for (let n = 0; n < total && faults.length === 0; await sleep(5))
+  for (const due = Math.min(total, (messagesPerSecond * elapsedMs()) / 1000); n < due; n++)
+    publisher.publish(`user:${n % subscribers}`, { n, text }).catch(refuse)
+await until('every message has arrived', () => received >= total || faults.length > 0, 60_000).catch(refuse)
+
+parentPort?.postMessage({
+  faults: faults.slice(0, 5),
+  missing: total - received,
+  delays: histograms.map((histogram) => ({
+    p50Ms: histogram.getValueAtPercentile(50) / 1000,
+    p99Ms: histogram.getValueAtPercentile(99) / 1000,
+  })),
+} satisfies SteadyResult)
