@@ -147,6 +147,27 @@ test('an idempotency key stays within its cost, also if three nodes publish in t
   t.end()
 })
 
+test('a node that has copied its messages needs no more heap for them than the others', (t) => {
+  const messages = 30_000
+  const options = { retentionCount: messages }
+  const net = new SimulatedNetwork()
+  const [first] = net.start(['a', 'b'], options) as [SimulatedNode]
+  for (let n = 0; n < messages; n++) {
+    first.publish(message('c', 'x'))
+    if (n % 100 < 99) continue
+    net.until(() => first.outcomes.size === 100)
+    first.outcomes.clear()
+  }
+  const before = heapUsed()
+  const late = net.add('c', options)
+  net.link(first, late)
+  net.until(() => late.view === 'abc')
+  const bytes = Math.round((heapUsed() - before) / messages)
+  t.equal(late.status.gauges['retained_messages'], messages)
+  t.ok(bytes < 80, `${bytes} bytes for each message`)
+  t.end()
+})
+
 test('limits are lowered to the memory of the process, and the log says so', (t) => {
   const given = limitsFor(resolveOptions({}))
   const large = fitToMemory(given, { heapBytes: 4 * 2 ** 30, totalBytes: 2 ** 34 }).limits

@@ -473,18 +473,20 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Returns, for each of these origins, the sequence numbers up to which channels have evicted its messages, in
-   * ascending order. A joining node needs them to report gaps.
+   * Returns, for each of these parts of a log, the sequence numbers within it up to which channels have evicted the
+   * log's messages. A joining node needs them to report gaps.
    */
-  collectFloors(origins: ReadonlySet<OriginLog>): Map<OriginLog, Floor[]> {
-    const floors = new Map<OriginLog, Floor[]>([...origins].map((origin) => [origin, []]))
+  collectFloors(parts: readonly { origin: OriginLog; after: number; to: number }[]): Floor[][] {
+    const byOrigin = new Map(parts.map(({ origin, after, to }) => [origin, { after, to, floors: [] as Floor[] }]))
     for (const channel of this.all()) {
       if (channel.floors.size === 0 || channel instanceof Pattern) continue
-      const { database, name } = channel
-      for (const [origin, { seq }] of channel.floors) floors.get(origin)?.push({ database, channel: name, seq })
+      for (const [origin, { seq }] of channel.floors) {
+        const part = byOrigin.get(origin)
+        if (part && seq > part.after && seq <= part.to)
+          part.floors.push({ database: channel.database, channel: channel.name, seq })
+      }
     }
-    for (const list of floors.values()) list.sort((a, b) => a.seq - b.seq)
-    return floors
+    return parts.map(({ origin }) => byOrigin.get(origin)?.floors ?? [])
   }
 
   /**

@@ -10,7 +10,15 @@ import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { LogEnd, Position, ReplicatedRecord } from '../log/record.js'
-import { type Entry, type OriginLog, sizeOf, storeRecord } from '../log/record-store.js'
+import {
+  createRun,
+  type Entry,
+  isRun,
+  type OriginLog,
+  type PositionSource,
+  sizeOf,
+  storeRecord,
+} from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { FetchRequest, FetchResponse, Floor } from '../peer-messages.js'
 
@@ -186,13 +194,21 @@ export const isInOrder = ({ after, to, time, records, lost }: FetchResponse): bo
 }
 
 /**
- * Returns an equal position that uses the array `ids` as its list of origins, if the two lists have the same content.
- * Many records can then share one array.
+ * Returns the compact form of a position that another node has given to this record. Consecutive records of one origin
+ * then share one `PositionRun`, as they do at the node that committed them. `ids` is this node's list of origins, which
+ * is reused if it has the same content.
  */
-export const intern = (position: Position, ids: readonly NodeId[]): Position =>
-  position.origins.length === ids.length && position.origins.every((id, i) => id === ids[i])
-    ? { time: position.time, origins: ids, seqs: position.seqs }
-    : position
+export const intern = (entry: Entry, position: Position, ids: readonly NodeId[]): PositionSource => {
+  const { time, origins, seqs } = position
+  const slot = origins.indexOf(entry.origin.id)
+  if (time !== entry.time || seqs[slot] !== entry.seq) return position
+  const hasSameOrigins = (other: readonly NodeId[]): boolean =>
+    other.length === origins.length && other.every((id, i) => id === origins[i])
+  const previous = entry.origin.at(entry.seq - 1)?.positionSource
+  if (isRun(previous) && hasSameOrigins(previous[0]) && seqs.every((seq, i) => i === slot || seq === previous[i + 1]))
+    return previous
+  return createRun(hasSameOrigins(ids) ? ids : origins, seqs)
+}
 
 /**
  * Returns the records of these logs that are held but not committed, in Lamport order. `ends` limits how far each log
@@ -231,34 +247,20 @@ export const serve = (
     return [{ origin: known, after, last, end, time: known.timeAt(end) }]
   })
   const time = Math.min(...ranges.map((range) => range.time))
-  const gone = collectGone(new Set(ranges.map(({ origin }) => origin)), log, held)
-  const frames = ranges.flatMap(({ origin, after, last, end, time: endTime }) => {
-    const to = endTime === time ? end : Math.min(last, origin.upTo(time))
-    return after < to
-      ? [createFrame(origin, after, to, { ...gone(origin), bytes: options.frameBytes, nowMs: now.ms })]
-      : []
+  const parts = ranges
+    .map(({ origin, after, last, end, time: endTime }) => {
+      return { origin, after, to: endTime === time ? end : Math.min(last, origin.upTo(time)) }
+    })
+    .filter(({ after, to }) => after < to)
+  const applied = store.channels.collectFloors(parts)
+  const frames = parts.map(({ origin, after, to }, i) => {
+    // Include the eviction marks that this node has fetched from others and not applied yet.
+    const pending = held.filter((each) => each.origin === origin)
+    const floors = [...(applied[i] ?? []), ...pending.flatMap((each) => each.floors)].sort((a, b) => a.seq - b.seq)
+    const lost = Math.max(origin.evictedUpTo, ...pending.map((each) => each.lost))
+    return createFrame(origin, after, to, { floors, lost, bytes: options.frameBytes, nowMs: now.ms })
   })
   return frames.map((frame, i) => ({ ...frame, last: i === frames.length - 1 }))
-}
-
-/**
- * Returns a function that gives the eviction marks for each of these logs. It includes the marks in `held`, which this
- * node has fetched from others and not applied yet.
- */
-const collectGone = (
-  origins: ReadonlySet<OriginLog>,
-  { store }: TransferContext,
-  held: readonly HeldFloors[],
-): ((origin: OriginLog) => { floors: readonly Floor[]; lost: number }) => {
-  const applied = store.channels.collectFloors(origins)
-  return (origin) => {
-    const own = held.filter((each) => each.origin === origin)
-    const floors = [...(applied.get(origin) ?? []), ...own.flatMap((each) => each.floors)]
-    return {
-      floors: floors.sort((a, b) => a.seq - b.seq),
-      lost: Math.max(origin.evictedUpTo, ...own.map(({ lost }) => lost)),
-    }
-  }
 }
 
 const createFrame = (

@@ -3,7 +3,7 @@
 
 import type { NodeId } from './node-id.js'
 import type { LogEnd, Position } from './record.js'
-import { type Entry, OriginLog, type PositionRun, type PositionSource, RecordStore } from './record-store.js'
+import { createRun, type Entry, OriginLog, type PositionRun, type PositionSource, RecordStore } from './record-store.js'
 
 /**
  * The logs of all origins (nodes that have accepted messages) known to this node, sorted by id. The set of origins
@@ -145,11 +145,8 @@ export class OrderedLog {
   /** Returns the position to store with a record that has just been committed. */
   positionSourceOf(entry: Entry): PositionSource {
     if (this.lastTime !== entry.time) return this.position()
-    if (this.#run?.origin !== entry.origin) {
-      // Unlike a spread, `concat` reserves no spare capacity in the new array.
-      const positions = ([this.ids] as unknown[]).concat(this.committed) as unknown as PositionRun
-      this.#run = { origin: entry.origin, positions }
-    }
+    if (this.#run?.origin !== entry.origin)
+      this.#run = { origin: entry.origin, positions: createRun(this.ids, this.committed) }
     return this.#run.positions
   }
 

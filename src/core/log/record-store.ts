@@ -183,6 +183,10 @@ export class RecordStore {
  */
 export type PositionRun = readonly [origins: readonly NodeId[], ...seqs: number[]]
 
+/** Creates a `PositionRun`. It uses `concat`, which unlike a spread reserves no spare capacity in the new array. */
+export const createRun = (origins: readonly NodeId[], seqs: readonly number[]): PositionRun =>
+  ([origins] as unknown[]).concat(seqs) as unknown as PositionRun
+
 export const isRun = (source: PositionSource | undefined): source is PositionRun => Array.isArray(source)
 
 /**

@@ -130,7 +130,8 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
   const ofMembers = decisions.filter(({ wasMember }) => wasMember)
   for (const entry of entries.filter(isOurs)) commit(entry, ofMembers)
   for (const entry of decided) {
-    if (entry.position) entry.positionSource = intern(entry.position, orderedLog.ids)
+    const { position } = entry
+    if (position) entry.positionSource = intern(entry, position, orderedLog.ids)
     orderedLog.advance(entry)
     store.adopt(entry)
     confirm(entry, undefined)

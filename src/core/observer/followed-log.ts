@@ -100,7 +100,7 @@ export class FollowedLog {
     for (const entry of uncommitted(orderedLog.origins)) {
       const { position } = entry
       orderedLog.advance(entry)
-      entry.positionSource = position ? intern(position, orderedLog.ids) : orderedLog.cut(entry)
+      entry.positionSource = position ? intern(entry, position, orderedLog.ids) : orderedLog.cut(entry)
       store.adopt(entry)
     }
     for (const origin of orderedLog.origins) orderedLog.advanceTo(origin, origin.received)
@@ -144,7 +144,7 @@ export class FollowedLog {
         orderedLog.advance(entry)
         entry.positionSource = isSame
           ? orderedLog.positionSourceOf(entry)
-          : intern({ time: record.time, origins: ids, seqs: seqs.slice() }, orderedLog.ids)
+          : intern(entry, { time: record.time, origins: ids, seqs: seqs.slice() }, orderedLog.ids)
         this.#keep(entry, record)
       }
     }
