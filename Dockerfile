@@ -15,8 +15,8 @@ RUN npm run build
 RUN npm pkg delete devDependencies peerDependenciesMeta && npm prune --ignore-scripts
 
 FROM node:24-bookworm-slim
-# The heap option saves a third of the memory of each waiting client.
-ENV NODE_ENV=production NODE_OPTIONS=--max-semi-space-size=2
+# The heap option limits the memory that short-lived garbage takes.
+ENV NODE_ENV=production NODE_OPTIONS=--max-semi-space-size=16
 WORKDIR /opt/carillon
 COPY LICENSE package.json ./
 COPY docs/openapi.yaml docs/

@@ -40,10 +40,11 @@ export interface ProcessEvents {
 }
 
 /**
- * A V8 option that keeps the young generation of the heap small, so that each waiting client takes a third less memory.
+ * A V8 option that sets the size of the heap's young generation, which by default is larger in newer versions of
+ * Node.js. A size of 2 MiB would save 30 MiB, but a busy node would then spend a fifth of its time collecting garbage.
  * The systemd unit and the Dockerfile set the same option. A size in `NODE_OPTIONS` takes precedence.
  */
-export const heapOption = '--max-semi-space-size=2'
+export const heapOption = '--max-semi-space-size=16'
 
 /** The Node.js command-line options for a child process that runs a Carillon node. */
 export const execArgvOfNode: readonly string[] = [

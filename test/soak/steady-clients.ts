@@ -12,12 +12,14 @@ import { until } from '../support/until.js'
 /** The `workerData` of the thread. */
 export interface SteadyPlan {
   readonly servers: readonly string[]
-  readonly durationMs: number
   /** The parts of the run whose delays are measured, in milliseconds since the first publish. */
   readonly windows: readonly { readonly fromMs: number; readonly toMs: number }[]
 }
 
-/** The thread posts `'started'` just before the first publish, and this result after the last message or a fault. */
+/**
+ * The thread posts `'started'` just before the first publish. It publishes until it receives any message or meets a
+ * fault, and then posts this result.
+ */
 export interface SteadyResult {
   /** The first few refusals, gaps, and messages that were out of order. */
   readonly faults: readonly string[]
@@ -30,7 +32,7 @@ const messagesPerSecond = 10_000
 const subscribers = 1000
 const text = 'x'.repeat(160)
 
-const { servers, durationMs, windows } = workerData as SteadyPlan
+const { servers, windows } = workerData as SteadyPlan
 const histograms = windows.map(() => build({ useWebAssembly: false }))
 // With `ws` and `fetch`, 1,000 clients would need more than the one core that a thread can use.
 const network = createNetwork(() => {})
@@ -56,18 +58,22 @@ for (let i = 0; i < subscribers; i++) {
 // The publisher keeps to its schedule and never waits for confirmations. If the cluster cannot keep up, the library's
 // queue fills, and the refused messages fail the test.
 const publisher = new Client({ servers }, network)
-const total = (messagesPerSecond * durationMs) / 1000
 const refuse = (error: unknown): void => void faults.push(String(error))
+let published = 0
+let isStopped = false
+parentPort?.once('message', () => {
+  isStopped = true
+})
 parentPort?.postMessage('started')
 startMs = performance.now()
-for (let n = 0; n < total && faults.length === 0; await sleep(5))
-  for (const due = Math.min(total, (messagesPerSecond * elapsedMs()) / 1000); n < due; n++)
-    publisher.publish(`user:${n % subscribers}`, { n, text }).catch(refuse)
-await until('every message has arrived', () => received >= total || faults.length > 0, 60_000).catch(refuse)
+for (; !isStopped && faults.length === 0; await sleep(5))
+  for (const due = (messagesPerSecond * elapsedMs()) / 1000; published < due; published++)
+    publisher.publish(`user:${published % subscribers}`, { n: published, text }).catch(refuse)
+await until('every message has arrived', () => received >= published || faults.length > 0, 60_000).catch(refuse)
 
 parentPort?.postMessage({
   faults: faults.slice(0, 5),
-  missing: total - received,
+  missing: published - received,
   delays: histograms.map((histogram) => ({
     p50Ms: histogram.getValueAtPercentile(50) / 1000,
     p99Ms: histogram.getValueAtPercentile(99) / 1000,
