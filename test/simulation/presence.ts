@@ -471,8 +471,7 @@ export class Presence {
    */
   isLost(keeper: Life | undefined, confirmedMs: number): boolean {
     if (this.views.amnesiaMs > confirmedMs - checkMs) return true
-    if (keeper?.alive !== false) return false
-    return this.#mayHaveSplit(confirmedMs - this.timeoutMs) || this.views.haveAllCopiesDied(keeper, confirmedMs)
+    return keeper?.alive === false && this.views.haveAllCopiesDied(keeper, confirmedMs)
   }
 
   #judgeState({ id, state }: Listed): void {
