@@ -147,7 +147,7 @@ test('an idempotency key stays within its cost, also if three nodes publish in t
   t.end()
 })
 
-test('a node that has copied its messages needs no more heap for them than the others', (t) => {
+test('a node that joins keeps no position object for each message that it has copied', (t) => {
   const messages = 30_000
   const options = { retentionCount: messages }
   const net = new SimulatedNetwork()

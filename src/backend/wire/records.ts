@@ -4,7 +4,7 @@
 // block of bytes, which the receiver copies straight into its store. A field is left out if it is the same as in the
 // previous record, so a typical record costs only four small values. Parsing validates every length and index.
 import { copyContent } from '../../core/log/arena.js'
-import type { NodeId } from '../../core/log/node-id.js'
+import { sameIds } from '../../core/log/node-id.js'
 import {
   type BorrowedRecord,
   type Claim,
@@ -190,12 +190,9 @@ export const messageList = (max: number): Field<readonly OwnedMessage[]> => ({
 const origins = list(nodeId, originsMax)
 const seqs = list(count, originsMax)
 
-const same = (a: readonly NodeId[], b: readonly NodeId[] | undefined): boolean =>
-  a.length === b?.length && a.every((id, i) => id === b[i])
-
 const packPosition = (position: Position | undefined, before: Position | undefined): unknown =>
   position
-    ? [position.time, position.seqs, ...(same(position.origins, before?.origins) ? [] : [position.origins])]
+    ? [position.time, position.seqs, ...(sameIds(position.origins, before?.origins) ? [] : [position.origins])]
     : null
 
 const parsePosition = (raw: unknown, before: Position | undefined): Position => {

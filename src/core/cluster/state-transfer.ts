@@ -7,7 +7,7 @@
 import type { MessageStore } from '../delivery/message-store.js'
 import type { Now } from '../log/lamport-order.js'
 import { byOrder } from '../log/lamport-order.js'
-import type { NodeId } from '../log/node-id.js'
+import { type NodeId, sameIds } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { LogEnd, Position, ReplicatedRecord } from '../log/record.js'
 import {
@@ -202,12 +202,10 @@ export const intern = (entry: Entry, position: Position, ids: readonly NodeId[])
   const { time, origins, seqs } = position
   const slot = origins.indexOf(entry.origin.id)
   if (time !== entry.time || seqs[slot] !== entry.seq) return position
-  const hasSameOrigins = (other: readonly NodeId[]): boolean =>
-    other.length === origins.length && other.every((id, i) => id === origins[i])
   const previous = entry.origin.at(entry.seq - 1)?.positionSource
-  if (isRun(previous) && hasSameOrigins(previous[0]) && seqs.every((seq, i) => i === slot || seq === previous[i + 1]))
+  if (isRun(previous) && sameIds(origins, previous[0]) && seqs.every((seq, i) => i === slot || seq === previous[i + 1]))
     return previous
-  return createRun(hasSameOrigins(ids) ? ids : origins, seqs)
+  return createRun(sameIds(origins, ids) ? ids : origins, seqs)
 }
 
 /**
@@ -254,7 +252,8 @@ export const serve = (
     .filter(({ after, to }) => after < to)
   const applied = store.channels.collectFloors(parts)
   const frames = parts.map(({ origin, after, to }, i) => {
-    // Include the eviction marks that this node has fetched from others and not applied yet.
+    // If this node is itself still catching up, it holds eviction marks from its own source that its channels do not
+    // show yet. Send those too, or the receiver could not tell its subscribers which messages are missing.
     const pending = held.filter((each) => each.origin === origin)
     const floors = [...(applied[i] ?? []), ...pending.flatMap((each) => each.floors)].sort((a, b) => a.seq - b.seq)
     const lost = Math.max(origin.evictedUpTo, ...pending.map((each) => each.lost))

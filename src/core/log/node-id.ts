@@ -48,3 +48,7 @@ export const parseNodeId = (text: unknown): NodeId | undefined =>
 /** Returns when the node with this id started, or the stream was created, in milliseconds by its own wall clock. */
 export const bornAt = (id: NodeId): number =>
   [...id.slice(isStreamId(id) ? 1 : 0, 8)].reduce((ms, digit) => ms * 64 + alphabet.indexOf(digit), 0)
+
+/** True if both lists hold the same ids in the same order. */
+export const sameIds = (a: readonly NodeId[], b: readonly NodeId[] | undefined): boolean =>
+  a.length === b?.length && a.every((id, i) => id === b[i])

@@ -183,7 +183,10 @@ export class RecordStore {
  */
 export type PositionRun = readonly [origins: readonly NodeId[], ...seqs: number[]]
 
-/** Creates a `PositionRun`. It uses `concat`, which unlike a spread reserves no spare capacity in the new array. */
+/**
+ * Packs the ids of all origins and their committed sequence numbers into one flat array, which consecutive records can
+ * share. A node may keep a million such arrays, so this uses `concat`: with a spread, V8 would reserve unused slots.
+ */
 export const createRun = (origins: readonly NodeId[], seqs: readonly number[]): PositionRun =>
   ([origins] as unknown[]).concat(seqs) as unknown as PositionRun
 
