@@ -1,11 +1,11 @@
 // The messages that nodes send each other, as the core sees them. `backend/wire/codec.ts` encodes them for the network.
 //
-// Members exchange heartbeats, batches of records, the five steps of a view change, and requests for missing records.
+// Members exchange heartbeats, batches of records, the five steps of a view change, and streams of missing records.
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The
 // protocol tolerates the loss of any message, because each one is repeated until it has had its effect.
 import type { Outcome } from './errors.js'
 import type { NodeId } from './log/node-id.js'
-import type { BorrowedRecord, LogEnd, OwnedMessage, Record, ReplicatedRecord } from './log/record.js'
+import type { BorrowedRecord, LogEnd, OwnedMessage, ReplicatedRecord } from './log/record.js'
 
 /**
  * Identifies a view, which is an agreed list of the cluster's members. Views are ordered by `ballot`, and then by
@@ -93,6 +93,10 @@ export interface MemberState extends KnownMember {
    * records that were fetched for a view change and are not in the log yet.
    */
   readonly have: readonly LogEnd[]
+  /** True while this node has stepped out of its view, and copies the messages of another view in order to join it. */
+  readonly isLagging: boolean
+  /** The nodes outside this node's view of whose records it lacks so few that a view change could copy the rest. */
+  readonly currentWith: readonly NodeId[]
   readonly roster: Roster
   readonly info: NodeInfo
   /** The observers that follow this node, directly or through other observers. */
@@ -160,6 +164,8 @@ export interface State {
   readonly id: ViewId
   /** The view that the sender installed last. */
   readonly view: ViewId
+  /** True if the sender has stepped out of that view, and may since have committed records of another view. */
+  readonly hasSteppedOut: boolean
   readonly have: readonly LogEnd[]
   /** For each log in `have`, the sequence number up to which the sender has committed it. */
   readonly committed: readonly number[]
@@ -213,7 +219,10 @@ export interface Sync {
    */
   readonly decided: readonly number[]
   readonly deciders: readonly NodeId[]
-  /** For each of `members`, the view that it installed last. */
+  /**
+   * For each of `members`, the view whose order its committed records follow. A member that has stepped out of its view
+   * follows no other member's order, and is listed with the view in which it started.
+   */
   readonly views: readonly ViewId[]
   readonly time: number
   readonly ready: boolean
@@ -254,35 +263,65 @@ export interface Install {
   readonly id: ViewId
 }
 
-/** Asks a node for the records of these origins whose sequence numbers are above `after` and at most `to`. */
-export interface FetchRequest {
-  readonly type: 'want'
-  readonly wants: readonly { readonly origin: NodeId; readonly after: number; readonly to: number }[]
+/**
+ * Opens a stream of pages with the records that the sender lacks, and acknowledges the pages that have arrived. It is
+ * sent after each page, and repeated while none arrives.
+ */
+export interface Fetch {
+  readonly type: 'fetch'
+  /** The sender's serial number for this stream. A stream with a higher number replaces the previous one. */
+  readonly stream: number
+  /** The `number` of the last page that the sender has taken, or 0 before the first. */
+  readonly taken: number
+  /**
+   * - `join`: a member copies ahead of a view change.
+   * - `sync`: a member copies the rest during a view change.
+   * - `follow`: an observer copies, and then receives `Following` and every later commit.
+   */
+  readonly purpose: 'join' | 'sync' | 'follow'
+  /** Where the stream begins in each log. Like `until`, it is sent only while `taken` is 0. */
+  readonly have: readonly LogEnd[]
+  /**
+   * The logs to send, and where each ends, whether the records are committed or not. If the list is empty, the stream
+   * carries all committed records of all logs, and continues with those that are committed later.
+   */
+  readonly until: readonly LogEnd[]
+}
+
+/** The next records of a stream. Each page continues the previous one in Lamport order, over all logs. */
+export interface Page {
+  readonly type: 'page'
+  readonly stream: number
+  /** A serial number over all pages that the sender has ever sent. */
+  readonly number: number
+  /** The `number` of the previous page of this stream, or 0 in its first page. It reveals a page that was lost. */
+  readonly previous: number
+  /** How many sequence numbers the stream has still to cover. */
+  readonly remaining: number
+  /** True if the stream has now carried all that its sender has for it: every record, and every eviction mark. */
+  readonly isComplete: boolean
+  readonly parts: readonly PagePart[]
 }
 
 /**
- * Answers a `FetchRequest` with the records of one origin whose sequence numbers are above `after` and at most `to`.
- * Records missing from that range were evicted, and `floors` and `lost` describe the evictions.
+ * The records of one origin whose sequence numbers are above `after` and at most `to`. Records that are missing from
+ * that range were evicted.
  */
-export interface FetchResponse {
-  readonly type: 'copies'
+export interface PagePart {
   readonly origin: NodeId
+  /** Where the stream stood at its last complete page. `floors` and `lost` describe the evictions after this number. */
+  readonly since: number
   readonly after: number
   readonly to: number
   /** The Lamport time of the record with the number `to`, even if that record is evicted. */
   readonly time: number
-  readonly records: readonly ReplicatedRecord[]
-  readonly floors: readonly Floor[]
   /**
-   * Records up to this sequence number may have been evicted from any channel, even from channels that `floors` does
-   * not list.
+   * Records up to this sequence number may have been evicted from any channel. Until a page is complete, the value also
+   * covers the evictions whose `floors` are still to come.
    */
   readonly lost: number
-  /**
-   * True in the last frame of a response. The response may not cover the whole requested range, in which case the rest
-   * must be requested again.
-   */
-  readonly last: boolean
+  readonly floors: readonly Floor[]
+  readonly records: readonly ReplicatedRecord[]
 }
 
 /** Announces that the sender is stopping, so that the members exclude it without waiting for a timeout. */
@@ -303,33 +342,11 @@ export interface Relay {
   readonly message: Direct
 }
 
-export type Direct =
-  | Heartbeat
-  | RecordBatch
-  | Propose
-  | Nack
-  | State
-  | Sync
-  | Synced
-  | Install
-  | FetchRequest
-  | FetchResponse
-  | Leave
+export type Direct = Heartbeat | RecordBatch | Propose | Nack | State | Sync | Synced | Install | Fetch | Page | Leave
 /** Any message that one member sends to another after their handshake. */
 export type MemberMessage = Direct | Relay
 /** Any message between two nodes, including those between an observer and its source. */
 export type PeerMessage = MemberMessage | ObserverMessage
-
-/** Sent by an observer to its source: asks for the committed records beyond `have`, and then for every later commit. */
-export interface Follow {
-  readonly type: 'follow'
-  /**
-   * A serial number for this request. The reply, `Following`, echoes it, so that the observer can ignore replies to its
-   * earlier `Follow` requests.
-   */
-  readonly number: number
-  readonly have: readonly LogEnd[]
-}
 
 /** Sent by an observer to its source: asks it to send no further commits. */
 export interface Unfollow {
@@ -386,12 +403,12 @@ export interface SourceClocks {
 }
 
 /**
- * The last message of the reply to `Follow`. It comes after the records that the observer lacked, so the observer now
- * has everything that the sender has committed.
+ * Ends the stream of pages to an observer. It comes after the first complete page, so the observer now has everything
+ * that the sender has committed.
  */
 export interface Following {
   readonly type: 'following'
-  readonly number: number
+  readonly stream: number
   readonly pulse: Pulse
   /** The sequence number up to which the source has committed each origin. */
   readonly committed: readonly LogEnd[]
@@ -442,7 +459,7 @@ export interface Pong {
 export interface CommittedRun {
   readonly origin: NodeId
   readonly first: number
-  readonly records: readonly Record[]
+  readonly records: readonly BorrowedRecord[]
 }
 
 /**
@@ -461,8 +478,8 @@ export interface Committed {
 }
 
 /**
- * Tells an observer that the sender has stopped sending it commits. If `ready` is true, the observer sends a new
- * `Follow` to the same node. Otherwise it chooses another node to follow.
+ * Tells an observer that the sender has stopped sending it commits. If `ready` is true, the observer opens a new
+ * stream from the same node. Otherwise it chooses another node to follow.
  */
 export interface Unfollowed {
   readonly type: 'unfollowed'
@@ -511,13 +528,12 @@ export interface PeerDirectory {
   readonly observers: readonly ObserverState[]
 }
 
-/** Any message between an observer and its source, except `FetchResponse`, which members use too. */
+/** Any message between an observer and its source, except `Fetch` and `Page`, which members use too. */
 export type ObserverMessage =
   | Observers
   | PeerDirectory
   | Ping
   | Pong
-  | Follow
   | Unfollow
   | Following
   | Committed
@@ -526,7 +542,6 @@ export type ObserverMessage =
   | Forwarded
 
 const types: ReadonlySet<PeerMessage['type']> = new Set<ObserverMessage['type']>([
-  'follow',
   'unfollow',
   'following',
   'committed',

@@ -224,6 +224,8 @@ export type Effect =
   | { readonly type: 'dial'; readonly peer: NodeId; readonly address: string }
   /** Stop connecting to this peer: it has left, or was restarted. */
   | { readonly type: 'forget'; readonly peer: NodeId; readonly address: string }
+  /** Drop the link to this peer with everything that waits in it. A new link is dialled as after any loss. */
+  | { readonly type: 'reconnect'; readonly peer: NodeId }
   /** The peer has violated the protocol. Close its link with this code, and refuse its connections for a while. */
   | { readonly type: 'hangup'; readonly peer: NodeId; readonly code: number; readonly reason: string }
   | { readonly type: 'report'; readonly report: Report }

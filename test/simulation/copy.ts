@@ -10,7 +10,7 @@ import { Violation } from './violation.js'
  */
 export const copy = <T>(value: T): T => copyOf(value, new Map()) as T
 
-/** Records share their claim in a copy as they do after the wire, and their content no longer lies in the sender's store. */
+/** Records share their claim and position in a copy as they do after the wire, and their content no longer lies in the sender's store. */
 const copyOf = (value: unknown, claims: Map<unknown, unknown>): unknown => {
   if (typeof value !== 'object' || value === null) return value
   if (value instanceof Piece) return value.toString()
@@ -20,7 +20,7 @@ const copyOf = (value: unknown, claims: Map<unknown, unknown>): unknown => {
     const field = made[name]
     if (typeof field !== 'object') continue
     made[name] = claims.get(field) ?? copyOf(field, claims)
-    if (name === 'claim') claims.set(field, made[name])
+    if (name === 'claim' || name === 'position') claims.set(field, made[name])
   }
   return Object.freeze(made)
 }

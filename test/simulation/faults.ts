@@ -1,4 +1,5 @@
 import type { Prng } from '../../src/verify/prng.js'
+import type { Weakness } from './life.js'
 
 /** A fault with its start and duration. `host` is an index. */
 export type Fault = { readonly atMs: number; readonly forMs: number } /**
@@ -29,6 +30,8 @@ export type Fault = { readonly atMs: number; readonly forMs: number } /**
   | { readonly kind: 'reset'; readonly a: number; readonly b: number }
   /** Everything to, from and on this host takes longer. */
   | { readonly kind: 'slow'; readonly host: number; readonly byMs: number }
+  /** The host is far away, behind a narrow line, and slow at taking records. */
+  | { readonly kind: 'weak'; readonly host: number; readonly weakness: Weakness }
   /** The wall clock is set to another time. */
   | { readonly kind: 'jump'; readonly host: number; readonly byMs: number }
   /** The wall clock is set right. */
@@ -113,6 +116,8 @@ const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[]
       return plan.hosts < 2 ? [] : swizzle(span, plan, prng)
     case 'slow':
       return [{ kind, host, byMs: prng.scaled(5, 600), ...span }]
+    case 'weak':
+      return [{ kind, host, weakness: drawWeakness(prng), ...span }]
     case 'jump':
       return [
         { kind, host, byMs: (prng.chance(0.5) ? 1 : -1) * prng.scaled(10, plan.jumpMostMs), atMs: span.atMs, forMs: 0 },
@@ -163,6 +168,30 @@ export const pausesInARow = (hosts: number, untilMs: number, prng: Prng): Fault[
   const [host, forMs, everyMs] = [prng.below(hosts), prng.pick([700, 1700, 1700]), prng.between(5500, 9000)]
   const count = prng.chance(0.8) ? Math.floor(untilMs / everyMs) : 0
   return Array.from({ length: count }, (_, i) => ({ kind: 'pause', host, atMs: (i + 1) * everyMs, forMs }))
+}
+
+const drawWeakness = (prng: Prng): Weakness => ({
+  farMs: prng.scaled(1, 80),
+  bytesPerMs: prng.scaled(30, 3000),
+  recordMs: prng.chance(0.5) ? prng.scaled(0.5, 30) : 0,
+})
+
+/** One host is weak until everything heals. Now and then it dies, is restarted, or stands still. */
+export const weakLife = (host: number, untilMs: number, prng: Prng): Fault[] => {
+  const faults: Fault[] = [
+    { kind: 'weak', host, weakness: drawWeakness(prng), atMs: prng.scaled(1, 8000), forMs: untilMs },
+  ]
+  for (let atMs = prng.between(4000, 10_000); atMs < untilMs; atMs += prng.between(12_000, 25_000)) {
+    const span = { atMs, forMs: prng.scaled(200, 8000) }
+    faults.push(
+      prng.pick<Fault>([
+        crash(host, span, prng),
+        { kind: 'pause', host, ...span },
+        { kind: 'leave', host, drainMs: 100, ...span },
+      ]),
+    )
+  }
+  return faults
 }
 
 const crash = (host: number, span: Span, prng: Prng): Fault => ({

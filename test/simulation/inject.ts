@@ -53,6 +53,9 @@ export class Inject {
       case 'slow':
         this.#slow(this.#host(fault.host), fault.byMs, fault.forMs)
         break
+      case 'weak':
+        this.#weaken(this.#host(fault.host), fault)
+        break
       case 'jump':
         this.#host(fault.host).skewMs += Math.round(fault.byMs)
         break
@@ -136,6 +139,13 @@ export class Inject {
     host.slowestMs = Math.max(host.slowestMs, host.slowMs)
     this.#for(forMs, () => {
       host.slowMs -= byMs
+    })
+  }
+
+  #weaken(host: Host, { weakness, forMs }: Fault & { readonly kind: 'weak' }): void {
+    host.weakness = weakness
+    this.#for(forMs, () => {
+      host.weakness = undefined
     })
   }
 

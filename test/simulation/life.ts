@@ -12,6 +12,14 @@ export interface Pending {
 /** As true time begins: 2023. */
 const epochMs = 1_700_000_000_000
 
+/** What a weak host lacks: it is far from the others, its line is narrow, and it needs time for each record. */
+export interface Weakness {
+  /** One way. */
+  readonly farMs: number
+  readonly bytesPerMs: number
+  readonly recordMs: number
+}
+
 /** A machine: it keeps its name, address and clocks, while lives come and go. */
 export class Host {
   life: Life | undefined
@@ -21,6 +29,7 @@ export class Host {
   /** The slowest it ever was. */
   slowestMs = 0
   pausedUntilMs = 0
+  weakness: Weakness | undefined
   /** While this is not 0, the host and all others refuse each other. */
   refusals = 0
   /** True if the host stays down. */

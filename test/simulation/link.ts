@@ -11,6 +11,8 @@ interface End {
   generation: number
   /** When the last of it arrives: what is sent later arrives later. */
   arrivesMs: number
+  /** When a narrow line, or a slow node at the other end, is done with all of it. */
+  freeMs: number
   /** Stuck in a cut; goes on in order when the cut heals. */
   stuck: (() => void)[]
   /** When the first of them got stuck. */
@@ -45,6 +47,7 @@ export class Link {
       closed: false,
       generation: 0,
       arrivesMs: 0,
+      freeMs: 0,
       stuck: [],
       stuckMs: 0,
       heardMs: network.schedule.nowMs,
@@ -84,12 +87,15 @@ export class Link {
     const side = this.sideOf(from)
     const { network } = this
     const originStatus = network.originStatus()
+    const end = this.ends[side]
+    const { nowMs } = network.schedule
+    end.freeMs = Math.max(end.freeMs, nowMs) + network.busyMs(from.host, this.ends[other(side)].life.host, message)
     for (let i = 0; i < originStatus.copies; i++)
       this.#carry(
         side,
         () => {
-          const end = this.ends[other(side)]
-          if (end.open) network.input(end.life, { type: 'received', from: from.id, message })
+          const to = this.ends[other(side)]
+          if (to.open) network.input(to.life, { type: 'received', from: from.id, message })
         },
         originStatus.delayMs,
       )
@@ -107,7 +113,7 @@ export class Link {
     const { network } = this
     const { generation } = from
     const delayMs = network.delayMs(from.life.host, to.life.host)
-    let atMs = network.schedule.nowMs + delayMs + reorderMs
+    let atMs = Math.max(network.schedule.nowMs, from.freeMs) + delayMs + reorderMs
     if (reorderMs === 0) {
       atMs = Math.max(atMs, from.arrivesMs)
       from.arrivesMs = atMs
@@ -184,6 +190,15 @@ export class Link {
     if (!life.alive) return
     this.network.input(life, { type: 'unlinked', peer: peer.id })
     life.dialer?.closed(peer)
+  }
+
+  /** This end drops the connection with all that it has sent. */
+  destroy(life: Life): void {
+    const end = this.ends[this.sideOf(life)]
+    end.generation++
+    end.arrivesMs = 0
+    end.freeMs = 0
+    this.network.schedule.after(0, () => this.network.when(life, () => this.close(life, true)))
   }
 
   /** The life at this end is over. */

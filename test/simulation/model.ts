@@ -252,7 +252,7 @@ export class Truth {
 
   #hear(from: NodeId, message: PeerMessage): void {
     if (message.type === 'batch') this.#records(from, message.records)
-    else if (message.type === 'copies') this.#records(message.origin, message.records)
+    else if (message.type === 'page') for (const part of message.parts) this.#records(part.origin, part.records)
     else if (message.type === 'committed') for (const run of message.runs) this.#records(run.origin, run.records)
     else if (message.type === 'relay' && message.from === from) this.#hear(from, message.message)
   }

@@ -1,3 +1,5 @@
+import { encode } from '../../src/backend/wire/codec.js'
+import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Input } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import type { Host, Life } from './life.js'
@@ -17,6 +19,13 @@ interface Parts {
 
 /** The shortest ping timeout of an end, as a share of the scenario's. */
 export const leastPingTimeout = 0.7
+
+const countRecords = (message: PeerMessage): number => {
+  if (message.type === 'relay') return countRecords(message.message)
+  if (message.type === 'batch') return message.records.length
+  const lists = message.type === 'page' ? message.parts : message.type === 'committed' ? message.runs : []
+  return lists.reduce((sum, { records }) => sum + records.length, 0)
+}
 
 /** The wires between hosts: how long they take, which are cut, and the connections over them. */
 export class Network {
@@ -54,7 +63,24 @@ export class Network {
 
   delayMs(from: Host, to: Host): number {
     const { baseMs, jitterMs } = this.#conditions
-    return baseMs + this.#prng.wait(jitterMs) + from.slowMs + to.slowMs
+    return (
+      baseMs +
+      this.#prng.wait(jitterMs) +
+      from.slowMs +
+      to.slowMs +
+      (from.weakness?.farMs ?? 0) +
+      (to.weakness?.farMs ?? 0)
+    )
+  }
+
+  /** How long a message occupies the line of a weak host, and the processor of a weak receiver. */
+  busyMs(from: Host, to: Host, message: PeerMessage): number {
+    const bytesPerMs = Math.min(
+      from.weakness?.bytesPerMs ?? Number.POSITIVE_INFINITY,
+      to.weakness?.bytesPerMs ?? Number.POSITIVE_INFINITY,
+    )
+    if (bytesPerMs === Number.POSITIVE_INFINITY) return 0
+    return encode(message).length / bytesPerMs + countRecords(message) * (to.weakness?.recordMs ?? 0)
   }
 
   pingTimeoutMs(): number {

@@ -89,7 +89,9 @@ export class Reach {
   }
 
   #runs(host: Host): boolean {
-    return host.life?.leaving === false && host.slowMs === 0 && host.pausedUntilMs <= this.#world.nowMs
+    return (
+      host.life?.leaving === false && host.slowMs === 0 && !host.weakness && host.pausedUntilMs <= this.#world.nowMs
+    )
   }
 
   #talk(a: Host, b: Host): boolean {

@@ -19,6 +19,7 @@ import { Subscription } from './subscription.js'
 import type { Trace } from './trace.js'
 import { Views } from './views.js'
 import { Violation } from './violation.js'
+import { WeakHostRules } from './weak-host.js'
 import { World } from './world.js'
 
 export interface Kept {
@@ -59,6 +60,7 @@ export class Run {
   underWay = 0
   acknowledged = 0
   readonly #retentionMs: number
+  readonly #weakHostRules: WeakHostRules | undefined
 
   constructor(
     readonly scenario: Scenario,
@@ -107,6 +109,7 @@ export class Run {
         if (input.type === 'received') this.#forwarded(life, input.message)
         this.truth.learn(life.id, effects)
         this.views.stepped(life, effects)
+        this.#weakHostRules?.stepped(life, effects, input)
         if (scenario.observers > 0 && !life.host.isObserver) this.#state(life, effects)
       },
       changed: () => this.views.reach.changed(),
@@ -127,6 +130,7 @@ export class Run {
       hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), scenario.healMs + 5000)
     this.inject = new Inject(this.world, scenario.faults)
     watchReadiness(this)
+    if (scenario.weakHost !== undefined) this.#weakHostRules = new WeakHostRules(this, scenario.weakHost)
   }
 
   /** Returns what a subscriber of these channels asks for: their names, or patterns that match the same. */
@@ -156,8 +160,8 @@ export class Run {
       if (effect.type !== 'send' || !observers.some(({ id }) => effect.to.includes(id))) continue
       const { message } = effect
       const records =
-        message.type === 'copies'
-          ? message.records
+        message.type === 'page'
+          ? message.parts.flatMap(({ records }) => records)
           : message.type === 'committed'
             ? message.runs.flatMap(({ records }) => records)
             : []

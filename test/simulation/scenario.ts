@@ -1,6 +1,6 @@
 import type { CoreOptions } from '../../src/core/options.js'
 import { Prng } from '../../src/verify/prng.js'
-import { type Fault, type FaultKind, faultKinds, manyLives, pausesInARow, planFaults } from './faults.js'
+import { type Fault, type FaultKind, faultKinds, manyLives, pausesInARow, planFaults, weakLife } from './faults.js'
 
 /** Delays and faults of the network. */
 export interface Conditions {
@@ -63,6 +63,8 @@ export interface Scenario {
   /** Hosts that are down then and stay so. */
   readonly abandon: number
   readonly faults: readonly Fault[]
+  /** The index of the one host that has faults, if all others are healthy. See `WeakHostRules`. */
+  readonly weakHost: number | undefined
 }
 
 interface Tuning {
@@ -86,6 +88,7 @@ interface Tuning {
   readonly aheadMs?: (prng: Prng) => number
   readonly clockBack?: true
   readonly isNamed?: true
+  readonly hasWeakHost?: true
 }
 
 const usualHosts = (prng: Prng): number => prng.pick([1, 2, 2, 3, 3, 3, 3, 4, 4, 5, 5, 7])
@@ -168,6 +171,23 @@ const withPresence: Tuning = {
     ...(prng.chance(0.3) && { retentionBytes: 2000 }),
   }),
   load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 600, paddingMost: 1000, hasPresence: true }),
+}
+
+/** Publishers send 20 to 300 kB a second, so some weak hosts keep up with them and others never do. */
+const heavyLoad = (prng: Prng): Partial<Load> => ({
+  publishers: 3,
+  subscribers: 2,
+  publishEveryMs: prng.scaled(40, 200),
+  paddingMost: 3000,
+})
+
+const withWeakHost: Tuning = {
+  kinds: () => [],
+  hosts: (prng) => prng.pick([3, 3, 4]),
+  hasWeakHost: true,
+  core: (prng) => ({ suspectMs: prng.pick([2000, 3000]), proposeMs: 1000, publishTimeoutMs: 10_000 }),
+  faultyMs: (prng) => prng.between(12_000, 25_000),
+  load: heavyLoad,
 }
 
 /** Every profile draws its own mix for each seed; `swarm` may draw anything. */
@@ -311,6 +331,17 @@ export const profiles: { readonly [name: string]: Tuning } = {
     core: (prng) => ({ ...withPresence.core?.(prng), presenceTimeoutMs: 16_000, presenceGraceMs: 7000 }),
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 3000, paddingMost: 0, hasPresence: true }),
   },
+  weak: withWeakHost,
+  weakmajority: { ...withWeakHost, hasMajority: true },
+  /** Copies take long, and all other faults meet them. */
+  weakswarm: {
+    ...withObservers,
+    kinds: (prng) => ['weak', 'weak', ...swarm(prng)],
+    observers: (prng) => prng.pick([0, 0, 1]),
+    hosts: (prng) => prng.whole(2, 4),
+    longestMs: () => 12_000,
+    load: (prng) => ({ ...heavyLoad(prng), hasProducers: true }),
+  },
   dense: {
     kinds: (prng) => faultKinds.filter(() => prng.chance(0.6)),
     hosts: (prng) => prng.whole(2, 5),
@@ -342,8 +373,10 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
     fromMs: faults.chance(0.3) ? 0 : settleMs,
     untilMs: healMs,
   }
+  const weakHost = tuning.hasWeakHost && prng.fork('weak').below(hosts)
   return {
     seed,
+    weakHost,
     profile,
     hosts,
     observers,
@@ -360,6 +393,7 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
     load: { ...loadOf(prng.fork('load')), ...tuning.load?.(prng.fork('load')) },
     faults: [
       ...(tuning.faults?.(hosts, prng.fork('plan')) ?? []),
+      ...(weakHost === undefined ? [] : weakLife(weakHost, healMs, prng.fork('weak life'))),
       ...planFaults({ kinds: tuning.kinds(prng.fork('kinds')), ...plan }, prng.fork('plan')),
     ],
   }

@@ -33,6 +33,9 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['presence', 8],
   ['presencesplits', 8],
   ['ghosts', 20],
+  ['weak', 10],
+  ['weakmajority', 5],
+  ['weakswarm', 10],
 ]
 
 test('no seed breaks a promise', { timeout: 600_000 }, async (t) => {

@@ -231,6 +231,7 @@ export class World {
     if (effect.type === 'dial') this.#dial(life, effect)
     else if (effect.type === 'forget') this.#dial(life, effect)
     else if (effect.type === 'hangup') this.#hangup(life, effect)
+    else if (effect.type === 'reconnect') life.links.get(effect.peer)?.destroy(life)
     else if (effect.type === 'report')
       this.trace.tell(this.nowMs, () => `${life.host.name} !! ${textOf(effect.report)}`)
     this.#spend(life)

@@ -134,6 +134,11 @@ export class Link {
     this.#socket.close(code, reason)
   }
 
+  /** Ends the connection immediately, and discards what has not been sent. */
+  destroy(): void {
+    this.#socket.terminate()
+  }
+
   /** Closes the link, and ignores any messages that still arrive on it. */
   abort(code: number): void {
     this.#ignoresMessages = true

@@ -164,6 +164,11 @@ export class Links {
     }
   }
 
+  /** Drops the link to this peer without sending what waits in it. The peer is then dialled again. */
+  reconnect(peer: NodeId): void {
+    this.#links.get(peer)?.destroy()
+  }
+
   /** Closes the link of a peer that has violated the protocol, and refuses that peer for a while. */
   hangup(peer: NodeId, code: number, reason: string): void {
     const now = performance.now()

@@ -106,6 +106,9 @@ export class Mesh implements Backend {
       case 'forget':
         this.#links.forget(effect.peer)
         break
+      case 'reconnect':
+        this.#links.reconnect(effect.peer)
+        break
       case 'hangup':
         this.#links.hangup(effect.peer, effect.code, effect.reason)
         break

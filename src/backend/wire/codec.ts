@@ -11,8 +11,7 @@ import {
   type CommittedRun,
   type DeadEnd,
   type Direct,
-  type FetchRequest,
-  type FetchResponse,
+  type Fetch,
   type Floor,
   type Forward,
   isOfObserver,
@@ -21,6 +20,7 @@ import {
   type NamedNode,
   type NodeInfo,
   type ObserverState,
+  type PagePart,
   type PeerMessage,
   type Pulse,
   type RecordBatch,
@@ -48,7 +48,7 @@ import {
   wholeMs,
 } from './fields.js'
 import { badFrame, PeerError } from './peer-error.js'
-import { messageList, name, packCopies, packRecords, parseBorrowed, parseCopies, parseRecords } from './records.js'
+import { messageList, name, packRecords, parseConsecutive, parseRecords } from './records.js'
 import { scan } from './scan.js'
 
 // On the wire, a peer message is a MessagePack array: a numeric tag for its type, followed by its fields in the order
@@ -91,11 +91,11 @@ const namedNodes = list(struct<NamedNode>({ id: nodeId, name: text(512) }), node
 const roster = struct<Roster>({ founder: nodeId, nodes: namedNodes, hasLoss: flag })
 
 const run: Field<CommittedRun> = {
-  pack: ({ origin, first, records }) => [origin, first, packRecords(records)],
+  pack: ({ origin, first, records }) => [origin, first, packRecords(records, first - 1)],
   parse: (raw) => {
     const [origin, number, records] = array(raw, 3, 3)
     const first = count.parse(number)
-    return { origin: nodeId.parse(origin), first, records: parseRecords(records, first) }
+    return { origin: nodeId.parse(origin), first, records: parseConsecutive(records, first) }
   },
 }
 
@@ -141,20 +141,20 @@ const memberState = struct<MemberState>({
   members: ids,
   hears: ids,
   have: logEnds,
+  isLagging: flag,
+  currentWith: ids,
   roster,
   info: nodeInfo,
   observers,
   clocks: clockTimes,
 })
 
-const want = struct<FetchRequest['wants'][number]>({ origin: nodeId, after: count, to: count })
-
 /**
  * Encodes and parses a batch of log records. The field `first` is parsed before the records, because their sequence
  * numbers count up from it.
  */
 const batch: Field<FrameBody<RecordBatch>> = {
-  pack: ({ view, row, first, records }) => [viewId.pack(view), row, first, packRecords(records)],
+  pack: ({ view, row, first, records }) => [viewId.pack(view), row, first, packRecords(records, first - 1)],
   parse: (raw) => {
     const [view, row, number, records] = array(raw, 4, 4)
     const first = count.parse(number)
@@ -162,27 +162,32 @@ const batch: Field<FrameBody<RecordBatch>> = {
       view: viewId.parse(view),
       row: list(count, nodesMax).parse(row),
       first,
-      records: parseBorrowed(records, first),
+      records: parseConsecutive(records, first),
     }
   },
 }
 
-const span = struct<Omit<FrameBody<FetchResponse>, 'records'>>({
+const purpose: Field<Fetch['purpose']> = oneOf('join', 'sync', 'follow')
+
+const range = struct<Omit<PagePart, 'records'>>({
   origin: nodeId,
+  since: count,
   after: count,
   to: count,
   time: count,
-  floors,
   lost: count,
-  last: flag,
+  floors,
 })
 
-const copies: Field<FrameBody<FetchResponse>> = {
-  pack: (value) => [span.pack(value), packCopies(value.records, value.after)],
+const pagePart: Field<PagePart> = {
+  pack: (part) => [range.pack(part), packRecords(part.records, part.after)],
   parse: (raw) => {
-    const [first, records] = array(raw, 2, 2)
-    const { origin, after, to, time, ...rest } = span.parse(first)
-    return { origin, after, to, time, records: parseCopies(records, after, to), ...rest }
+    const [first, second] = array(raw, 2, 2)
+    const part = range.parse(first)
+    const records = parseRecords(second, part.after)
+    const { seq, time } = records.at(-1) ?? { seq: part.after, time: 0 }
+    if (seq > part.to || time > part.time) throw badFrame('records beyond the announced end')
+    return { ...part, records }
   },
 }
 
@@ -214,6 +219,7 @@ const shapes: { readonly [Type in PeerMessage['type']]: readonly [tag: number, b
       shape<'state'>({
         id: viewId,
         view: viewId,
+        hasSteppedOut: flag,
         have: logEnds,
         committed: list(count, originsMax),
         time: count,
@@ -256,17 +262,26 @@ const shapes: { readonly [Type in PeerMessage['type']]: readonly [tag: number, b
   ],
   synced: [7, shape<'synced'>({ id: viewId })],
   install: [8, shape<'install'>({ id: viewId })],
-  want: [9, shape<'want'>({ wants: list(want, originsMax) })],
-  copies: [10, copies],
+  fetch: [9, shape<'fetch'>({ stream: count, taken: count, purpose, have: logEnds, until: logEnds })],
+  page: [
+    10,
+    shape<'page'>({
+      stream: count,
+      number: count,
+      previous: count,
+      remaining: count,
+      isComplete: flag,
+      parts: list(pagePart, originsMax),
+    }),
+  ],
   leave: [11, shape<'leave'>({ promised: viewId })],
   relay: [12, shape<'relay'>({ from: nodeId, to: nodeId, message: direct })],
-  follow: [13, shape<'follow'>({ number: count, have: logEnds })],
   unfollow: [14, shape<'unfollow'>({})],
   following: [
     15,
     where(
       shape<'following'>({
-        number: count,
+        stream: count,
         pulse,
         committed: logEnds,
         lost: list(count, originsMax),

@@ -81,12 +81,6 @@ export const list = <T>(item: Field<T>, max: number): Field<readonly T[]> => ({
   parse: (raw) => array(raw, 0, max).map((each) => item.parse(each)),
 })
 
-/** Makes a field optional. A missing value is sent as MessagePack's nil. */
-export const optional = <T>(field: Field<T>): Field<T | undefined> => ({
-  pack: (value) => (value === undefined ? null : field.pack(value)),
-  parse: (raw) => (raw === null ? undefined : field.parse(raw)),
-})
-
 const pair = <A, B>(a: Field<A>, b: Field<B>): Field<readonly [A, B]> => ({
   pack: ([first, second]) => [a.pack(first), b.pack(second)],
   parse: (raw) => {

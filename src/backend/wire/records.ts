@@ -1,34 +1,27 @@
-// Encodes the log records in peer messages in columns, instead of as one object for each record.
+// The binary layout of log records, which every frame that carries records uses.
 //
-// `codec.ts` uses these functions for every peer message that carries records. All payloads of a frame are sent as one
-// block of bytes, which the receiver copies straight into its store. A field is left out if it is the same as in the
-// previous record, so a typical record costs only four small values. Parsing validates every length and index.
+// A list of records is two blocks of bytes. One holds all payloads, which the receiver copies straight into its store
+// without making strings. The other has a row for each record:
+//
+//   flags | increase in Lamport time | length of the payload | channel | the fields that `flags` names, in its order
+//
+// A channel is its index among the distinct channels of the list, followed by its name when it first occurs. A field is
+// left out if it follows from the previous record, so a typical row has six to ten bytes. Parsing validates every
+// length and index.
 import { copyContent } from '../../core/log/arena.js'
-import { sameIds } from '../../core/log/node-id.js'
+import { type NodeId, sameIds } from '../../core/log/node-id.js'
 import {
-  type BorrowedRecord,
   type Claim,
   type Mutable,
   type OwnedMessage,
   Piece,
-  type Position,
+  type PositionSource,
   type Record,
   type ReplicatedRecord,
 } from '../../core/log/record.js'
-import {
-  array,
-  ascends,
-  bytes,
-  count,
-  type Field,
-  list,
-  nodeId,
-  optional,
-  struct,
-  text,
-  where,
-  wholeMs,
-} from './fields.js'
+import { createRun, isRun } from '../../core/log/record-store.js'
+import { BinaryReader, BinaryWriter } from './binary.js'
+import { array, ascends, bytes, type Field, nodeId, text } from './fields.js'
 import { badFrame } from './peer-error.js'
 
 const recordsMax = 65_536
@@ -40,196 +33,246 @@ const nameBytes = 257
 const channelsMax = 1000
 const originsMax = 4096
 const attributesBytes = 4096
+/** The expected size of a row, from which the first size of the buffer follows. */
+const rowBytes = 32
 
 export const name = text(nameBytes, 1)
-const channelNames = list(text(channelsMax * nameBytes, 1), recordsMax)
-const content = bytes(0, Number.POSITIVE_INFINITY)
-const below = (limit: number): Field<number> => where(count, `an integer below ${limit}`, (value) => value < limit)
+const block = bytes(0, Number.POSITIVE_INFINITY)
 
-const claim = struct<Required<Claim>>({
-  subject: text(nameBytes),
-  key: name,
-  digest: optional(below(2 ** 31)),
-  settled: optional(count),
-  keyCheckedUpTo: optional(count),
-  holdMs: optional(count),
-}) as Field<Claim>
-
-/**
- * The rarely needed fields of a record. They are sent only if the record has them and they cannot be derived from the
- * previous record.
- */
-type Details = { readonly headLength?: number } & Partial<
-  Pick<Record, 'database' | 'claim' | 'number' | 'since' | 'run' | 'batchRemaining' | 'ttlMs' | 'attributes'>
->
-
-const details = struct({
-  database: optional(name),
-  claim: optional(claim),
-  number: optional(count),
-  batchRemaining: optional(below(2 ** 16)),
-  ttlMs: optional(below(2 ** 31)),
-  attributes: optional(text(attributesBytes)),
-  headLength: optional(count),
-  since: optional(count),
-  run: optional(count),
-}) as Field<Details>
-
-/**
- * Encodes the rarely needed fields of a record. Returns null if they can all be derived from the previous record: the
- * database is the same, and the publisher's sequence number, if any, is one higher.
- */
-const packDetails = (record: BorrowedRecord, before: BorrowedRecord | undefined): unknown => {
-  const { database, claim, number, head } = record
-  const isNext = claim === before?.claim && (claim === undefined || number === (before?.number ?? Number.NaN) + 1)
-  const isPlain =
-    head === '' && (record.batchRemaining ?? record.ttlMs ?? record.attributes ?? record.since) === undefined
-  if (database === before?.database && isNext && isPlain) return null
-  const changed = { database: database === before?.database ? undefined : database, claim: isNext ? undefined : claim }
-  return details.pack({ ...record, ...changed, headLength: head.length || undefined } as Details)
+/** The bits of a row's `flags`. The frequent ones come first, so that the flags usually fit into one byte. */
+const has = {
+  /** The record has the claim of the previous record. If that is a producer, the number is one higher. */
+  sameClaim: 1,
+  samePosition: 2,
+  ageMs: 4,
+  position: 8,
+  /** The sequence number is not one higher than the previous one, because records in between were evicted. */
+  hole: 16,
+  claim: 32,
+  batchRemaining: 64,
+  database: 128,
+  number: 256,
+  since: 512,
+  run: 1024,
+  ttlMs: 2048,
+  attributes: 4096,
+  head: 8192,
 }
 
-/**
- * Encodes consecutive records of one node's log as three parts: all payloads in one block, the distinct channel names,
- * and four values for each record. The four values are the increase in Lamport time since the previous record, the
- * payload's length, the channel's index, and the rarely needed fields.
- */
-export const packRecords = (records: readonly BorrowedRecord[]): unknown[] => {
-  if (records.length === 0) return []
-  const channels = new Map<string, number>()
-  const rows: unknown[] = []
-  const joined = Buffer.allocUnsafe(records.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0))
-  let at = 0
-  let before: BorrowedRecord | undefined
-  for (const record of records) {
-    const { time, head, tail, channel } = record
-    if (!channels.has(channel)) channels.set(channel, channels.size)
-    rows.push(time - (before?.time ?? 0), head.length + tail.length, channels.get(channel), packDetails(record, before))
-    at += copyContent(head, joined, at)
-    at += copyContent(tail, joined, at)
-    before = record
-  }
-  return [joined, channelNames.pack([...channels.keys()]), rows]
+/** The optional integers of a claim, each with its largest value. */
+const claimFields = [
+  ['digest', 2 ** 31 - 1],
+  ['settled', Number.MAX_SAFE_INTEGER],
+  ['keyCheckedUpTo', Number.MAX_SAFE_INTEGER],
+  ['holdMs', Number.MAX_SAFE_INTEGER],
+] as const
+
+/** Returns the stand-in for the record before the first one of a list, whose sequence numbers are above `seq`. */
+const startAfter = (seq: number): ReplicatedRecord => ({ database: '', channel: '', head: '', tail: '', seq, time: 0 })
+
+const flagsOf = (record: ReplicatedRecord, before: ReplicatedRecord): number => {
+  const { claim, number, position } = record
+  let flags = 0
+  if (claim) flags |= claim === before.claim ? has.sameClaim : has.claim
+  if (position) flags |= position === before.position ? has.samePosition : has.position
+  if (record.ageMs !== undefined) flags |= has.ageMs
+  if (record.seq !== before.seq + 1) flags |= has.hole
+  if (record.batchRemaining !== undefined) flags |= has.batchRemaining
+  if (record.database !== before.database) flags |= has.database
+  if (number !== undefined && (claim !== before.claim || number - 1 !== before.number)) flags |= has.number
+  if (record.since !== undefined) flags |= has.since
+  if (record.run !== undefined) flags |= has.run
+  if (record.ttlMs !== undefined) flags |= has.ttlMs
+  if (record.attributes !== undefined) flags |= has.attributes
+  if (record.head !== '') flags |= has.head
+  return flags
 }
 
-const rowLength = 4
+class RowWriter extends BinaryWriter {
+  readonly #channels = new Map<string, number>()
+  #origins: readonly NodeId[] = []
 
-const addDetails = (record: Mutable<BorrowedRecord>, raw: unknown, before: BorrowedRecord | undefined): void => {
-  const { database, claim, number, headLength = 0, ...rest } = details.parse(raw)
-  const own = claim ?? (number === undefined ? undefined : before?.claim)
-  if ((number !== undefined) !== (own !== undefined && own.digest === undefined))
-    throw badFrame('a sequence number without a producer, or a producer without one')
-  if ((rest.since ?? 0) + (rest.run ?? 0) > (number ?? 0) || headLength > record.tail.length)
-    throw badFrame('record details that contradict each other')
-  if (database !== undefined) record.database = database
-  if (own) record.claim = own
-  if (number !== undefined) record.number = number
-  if (headLength > 0) {
-    const whole = record.tail.toString()
-    record.head = whole.slice(0, headLength)
-    record.tail = whole.slice(headLength)
-  }
-  Object.assign(record, rest)
-}
-
-/**
- * Parses records whose sequence numbers count up from `first`. Their payloads are not copied, but point into the
- * frame's buffer, and so are valid only as long as that buffer is.
- */
-export const parseBorrowed = (raw: unknown, first: number): BorrowedRecord[] => {
-  if (array(raw, 0, 3).length === 0) return []
-  const [joined, names, values] = array(raw, 3, 3)
-  const { buffer, byteOffset, length } = content.parse(joined)
-  const texts = Buffer.from(buffer, byteOffset, length)
-  const channels = channelNames.parse(names)
-  const rows = array(values, rowLength, rowLength * recordsMax)
-  const records: BorrowedRecord[] = []
-  let before: BorrowedRecord | undefined
-  let at = 0
-  for (let i = 0; i < rows.length; i += rowLength) {
-    const time = count.parse((before?.time ?? 0) + count.parse(rows[i]))
-    const tail = new Piece(texts, at, count.parse(rows[i + 1]))
-    const channel = channels[count.parse(rows[i + 2])]
-    if (rows[i] === 0 || at + tail.length > length || channel === undefined)
-      throw badFrame('a record with an invalid time, length or channel')
-    const seq = count.parse(first + records.length)
-    const record: Mutable<BorrowedRecord> = { database: before?.database ?? '', channel, head: '', tail, seq, time }
-    if (rows[i + 3] !== null) addDetails(record, rows[i + 3], before)
-    else if (before?.claim && before.number !== undefined) {
-      record.claim = before.claim
-      record.number = before.number + 1
+  row(record: ReplicatedRecord, before: ReplicatedRecord): void {
+    const flags = flagsOf(record, before)
+    const known = this.#channels.get(record.channel)
+    this.integer(flags)
+    this.integer(record.time - before.time)
+    this.integer(record.head.length + record.tail.length)
+    this.integer(known ?? this.#channels.size)
+    if (known === undefined) {
+      this.#channels.set(record.channel, this.#channels.size)
+      this.text(record.channel)
     }
-    if (record.database === '') throw badFrame('a record without a database')
-    records.push(record)
-    at += tail.length
+    if (record.ageMs !== undefined) this.integer(record.ageMs)
+    if (record.position && flags & has.position) this.#position(record.position)
+    if (flags & has.hole) this.integer(record.seq - before.seq - 1)
+    if (record.claim && flags & has.claim) this.#claim(record.claim)
+    if (record.batchRemaining !== undefined) this.integer(record.batchRemaining)
+    if (flags & has.database) this.text(record.database)
+    if (record.number !== undefined && flags & has.number) this.integer(record.number)
+    if (record.since !== undefined) this.integer(record.since)
+    if (record.run !== undefined) this.integer(record.run)
+    if (record.ttlMs !== undefined) this.integer(record.ttlMs)
+    if (record.attributes !== undefined) this.text(record.attributes)
+    if (flags & has.head) this.integer(record.head.length)
+  }
+
+  /**
+   * Writes a position: two bits that say whether its origins and its time follow, and then a number for each origin.
+   * The origins are left out if the previous position had the same, and a `PositionRun` has no time of its own.
+   */
+  #position(position: PositionSource): void {
+    const [origins, ...seqs] = isRun(position) ? position : [position.origins, ...position.seqs]
+    const isNew = origins !== this.#origins && !sameIds(origins, this.#origins)
+    this.#origins = origins
+    this.integer((isNew ? 1 : 0) | (isRun(position) ? 0 : 2))
+    if (isNew) this.integer(origins.length)
+    if (isNew) for (const origin of origins) this.text(origin)
+    for (const seq of seqs) this.integer(seq)
+    if (!isRun(position)) this.integer(position.time)
+  }
+
+  #claim(claim: Claim): void {
+    this.text(claim.subject)
+    this.text(claim.key)
+    for (const [field] of claimFields) {
+      const value = claim[field]
+      this.integer(value === undefined ? 0 : 1)
+      if (value !== undefined) this.integer(value)
+    }
+  }
+}
+
+class RowReader extends BinaryReader {
+  readonly #channels: string[] = []
+  #origins: readonly NodeId[] = []
+
+  /** Reads the record after `before`. Its payload begins at the offset `at` of `content`. */
+  row(before: ReplicatedRecord, content: Buffer, at: number): ReplicatedRecord {
+    const flags = this.integer(2 * has.head - 1)
+    const time = before.time + this.integer(Number.MAX_SAFE_INTEGER - before.time)
+    const tail = new Piece(content, at, this.integer(content.length - at))
+    const channel = this.#channels[this.integer(this.#channels.length)] ?? this.#newChannel()
+    const { database } = before
+    const record: Mutable<ReplicatedRecord> = { database, channel, head: '', tail, seq: before.seq + 1, time }
+    if (flags & has.samePosition && before.position) record.position = before.position
+    if (flags & has.ageMs) record.ageMs = this.integer()
+    if (flags & has.position) record.position = this.#position()
+    if (flags & has.hole) record.seq += this.integer()
+    if (flags & has.claim) record.claim = this.#claim()
+    else if (flags & has.sameClaim && before.claim) {
+      record.claim = before.claim
+      if (before.number !== undefined) record.number = before.number + 1
+    }
+    if (flags >= has.batchRemaining) this.#rareFields(flags, record)
+    const { claim, number, since = 0, run = 0 } = record
+    if (time === before.time || record.database === '' || Math.max(record.seq, number ?? 0) > Number.MAX_SAFE_INTEGER)
+      throw badFrame('a record with an invalid time, number or database')
+    if ((number !== undefined) !== (claim !== undefined && claim.digest === undefined))
+      throw badFrame('a sequence number without a producer, or a producer without one')
+    if (since + run > (number ?? 0)) throw badFrame('record details that contradict each other')
+    return record
+  }
+
+  #newChannel(): string {
+    const channel = this.text(channelsMax * nameBytes, 1)
+    this.#channels.push(channel)
+    return channel
+  }
+
+  #rareFields(flags: number, record: Mutable<ReplicatedRecord>): void {
+    if (flags & has.batchRemaining) record.batchRemaining = this.integer(2 ** 16 - 1)
+    if (flags & has.database) record.database = this.text(nameBytes, 1)
+    if (flags & has.number) record.number = this.integer()
+    if (flags & has.since) record.since = this.integer()
+    if (flags & has.run) record.run = this.integer()
+    if (flags & has.ttlMs) record.ttlMs = this.integer(2 ** 31 - 1)
+    if (flags & has.attributes) record.attributes = this.text(attributesBytes)
+    if (!(flags & has.head)) return
+    const { bytes, at, length } = record.tail as Piece
+    const headLength = this.integer(length)
+    record.head = bytes.toString('latin1', at, at + headLength)
+    record.tail = new Piece(bytes, at + headLength, length - headLength)
+  }
+
+  #position(): PositionSource {
+    const bits = this.integer(3)
+    if (bits & 1) this.#origins = Array.from({ length: this.integer(originsMax) }, () => nodeId.parse(this.text(64)))
+    if (bits & 1 && !ascends(this.#origins)) throw badFrame('origins out of order')
+    const origins = this.#origins
+    const seqs = origins.map(() => this.integer())
+    return bits & 2 ? { time: this.integer(), origins, seqs } : createRun(origins, seqs)
+  }
+
+  #claim(): Claim {
+    const claim: Mutable<Claim> = { subject: this.text(nameBytes), key: this.text(nameBytes, 1) }
+    for (const [field, max] of claimFields) if (this.integer(1) === 1) claim[field] = this.integer(max)
+    return claim
+  }
+}
+
+/** Encodes records of one origin, which must ascend in time, and in sequence number from above `after`. */
+export const packRecords = (records: readonly ReplicatedRecord[], after: number): unknown[] => {
+  if (records.length === 0) return []
+  const rows = new RowWriter(rowBytes * (records.length + 4))
+  const content = Buffer.allocUnsafe(records.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0))
+  let before = startAfter(after)
+  let at = 0
+  for (const record of records) {
+    rows.row(record, before)
+    at += copyContent(record.head, content, at)
+    at += copyContent(record.tail, content, at)
     before = record
   }
-  if (at < length) throw badFrame('content without a record')
+  return [rows.bytes, content]
+}
+
+const parseBlock = (raw: unknown): Buffer => {
+  const { buffer, byteOffset, length } = block.parse(raw)
+  return Buffer.from(buffer, byteOffset, length)
+}
+
+/**
+ * Parses records whose sequence numbers are above `after`. Their payloads are not copied, but point into the frame's
+ * buffer, and so are valid only as long as that buffer is.
+ */
+export const parseRecords = (raw: unknown, after: number): ReplicatedRecord[] => {
+  if (array(raw, 0, 2).length === 0) return []
+  const [first, second] = array(raw, 2, 2)
+  const rows = new RowReader(parseBlock(first))
+  const content = parseBlock(second)
+  const records: ReplicatedRecord[] = []
+  let before = startAfter(after)
+  let at = 0
+  while (!rows.isAtEnd) {
+    before = rows.row(before, content, at)
+    at += before.head.length + before.tail.length
+    if (records.push(before) > recordsMax) throw badFrame('too many records')
+  }
+  if (at < content.length) throw badFrame('content without a record')
+  return records
+}
+
+/** Parses records like `parseRecords`, and checks that their sequence numbers count up from `first` without a hole. */
+export const parseConsecutive = (raw: unknown, first: number): ReplicatedRecord[] => {
+  const records = parseRecords(raw, first - 1)
+  if (records.some(({ seq }, i) => seq !== first + i)) throw badFrame('records with a hole')
   return records
 }
 
 /**
- * Parses records like `parseBorrowed`, but copies their payloads, so that a record that is kept does not keep its whole
- * frame in memory.
- */
-export const parseRecords = (raw: unknown, first: number): Record[] =>
-  parseBorrowed(raw, first).map((record) => Object.assign(record, { tail: record.tail.toString() }))
-
-/**
  * Returns a field for messages that have not been added to a log yet. They reuse the encoding of log records, with
- * their position in the list as a dummy sequence number and time.
+ * their position in the list as a dummy sequence number and time. Their payloads are copied, because a message may wait
+ * for a later step, and must not keep its whole frame in memory.
  */
 export const messageList = (max: number): Field<readonly OwnedMessage[]> => ({
-  pack: (all) => packRecords(all.map((message, i): Record => ({ ...message, seq: i + 1, time: i + 1 }))),
+  pack: (all) =>
+    packRecords(
+      all.map((message, i): Record => ({ ...message, seq: i + 1, time: i + 1 })),
+      0,
+    ),
   parse: (raw) => {
-    const records = array(parseRecords(raw, 1), 1, max) as readonly Record[]
-    return records.map(({ seq: _seq, time: _time, ...message }) => message)
+    const records = array(parseRecords(raw, 0), 1, max) as readonly ReplicatedRecord[]
+    return records.map(({ seq: _seq, time: _time, ...message }) => ({ ...message, tail: message.tail.toString() }))
   },
 })
-
-const origins = list(nodeId, originsMax)
-const seqs = list(count, originsMax)
-
-const packPosition = (position: Position | undefined, before: Position | undefined): unknown =>
-  position
-    ? [position.time, position.seqs, ...(sameIds(position.origins, before?.origins) ? [] : [position.origins])]
-    : null
-
-const parsePosition = (raw: unknown, before: Position | undefined): Position => {
-  const [time, numbers, ids] = array(raw, 2, 3)
-  const position = {
-    time: count.parse(time),
-    origins: ids === undefined ? (before?.origins ?? []) : origins.parse(ids),
-    seqs: seqs.parse(numbers),
-  }
-  if (position.origins.length !== position.seqs.length) throw badFrame('a position with a number too many or too few')
-  if (ids !== undefined && !ascends(position.origins)) throw badFrame('origins out of order')
-  return position
-}
-
-/**
- * Encodes the records that are sent to a node that is catching up. With each record go the difference from the previous
- * sequence number, the record's age, and its position in the commit order.
- */
-export const packCopies = (copies: readonly ReplicatedRecord[], after: number): unknown[] => [
-  packRecords(copies),
-  copies.map(({ seq, ageMs, position }, i) => {
-    const before = copies[i - 1]
-    return [seq - (before?.seq ?? after), wholeMs.pack(ageMs), packPosition(position, before?.position)]
-  }),
-]
-
-export const parseCopies = (raw: unknown, after: number, to: number): ReplicatedRecord[] => {
-  const [records, places] = array(raw, 2, 2)
-  const copies = parseRecords(records, 1) as Mutable<ReplicatedRecord>[]
-  array(places, copies.length, copies.length).forEach((place, i) => {
-    const [step, age, position] = array(place, 3, 3)
-    const [before, copy] = [copies[i - 1], copies[i] as Mutable<ReplicatedRecord>]
-    if (step === 0) throw badFrame('the same number twice')
-    copy.seq = count.parse((before?.seq ?? after) + count.parse(step))
-    copy.ageMs = wholeMs.parse(age)
-    if (position !== null) copy.position = parsePosition(position, before?.position)
-  })
-  if ((copies.at(-1)?.seq ?? to) > to) throw badFrame('records beyond the announced end')
-  return copies
-}

@@ -63,6 +63,8 @@ export class Channels extends ChannelMap {
   #nowhere: ChannelRef = { database: '', name: '\0' }
   #nowMs = 0
   #messageHeap = 0
+  /** Learns of each eviction mark that rises, so that it can pass the mark on to nodes that copy from this one. */
+  floorListener: { raised(channel: Channel, origin: OriginLog, seq: number): void } | undefined
   bytes = 0
   count = 0
   /** The number of channels that have messages or eviction marks. Only these count towards the limit on channels. */
@@ -387,7 +389,7 @@ export class Channels extends ChannelMap {
     channel.ring.remove(entry)
     const isReplaced = entry.isPinned || (channel.retention.isState && channel.ring.length > 0)
     if (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced))
-      channel.raise(entry.origin, entry.seq, this.#nowMs)
+      this.#raise(channel, entry.origin, entry.seq, this.#nowMs)
     this.#changed(channel, true)
     const { channelRef } = entry
     if (channelRef instanceof SharedChannels) {
@@ -425,9 +427,15 @@ export class Channels extends ChannelMap {
    */
   raise(origin: OriginLog, floor: Floor, nowMs: number): void {
     const channel = this.open(floor.database, floor.channel)
-    channel.raise(origin, floor.seq, nowMs)
+    this.#raise(channel, origin, floor.seq, nowMs)
     this.#count(channel)
     this.#changed(channel, true)
+  }
+
+  #raise(channel: Channel, origin: OriginLog, seq: number, nowMs: number): void {
+    channel.raise(origin, seq, nowMs)
+    origin.highestFloor = Math.max(origin.highestFloor, seq)
+    this.floorListener?.raised(channel, origin, seq)
   }
 
   /** Marks all channels as changed, so all subscribers are checked. */
@@ -470,23 +478,6 @@ export class Channels extends ChannelMap {
       if ((pinnedMs === undefined ? entry.expiresMs : entry.bornMs + pinnedMs) > nowMs) return
       this.#evict(entry)
     }
-  }
-
-  /**
-   * Returns, for each of these parts of a log, the sequence numbers within it up to which channels have evicted the
-   * log's messages. A joining node needs them to report gaps.
-   */
-  collectFloors(parts: readonly { origin: OriginLog; after: number; to: number }[]): Floor[][] {
-    const byOrigin = new Map(parts.map(({ origin, after, to }) => [origin, { after, to, floors: [] as Floor[] }]))
-    for (const channel of this.all()) {
-      if (channel.floors.size === 0 || channel instanceof Pattern) continue
-      for (const [origin, { seq }] of channel.floors) {
-        const part = byOrigin.get(origin)
-        if (part && seq > part.after && seq <= part.to)
-          part.floors.push({ database: channel.database, channel: channel.name, seq })
-      }
-    }
-    return parts.map(({ origin }) => byOrigin.get(origin)?.floors ?? [])
   }
 
   /**

@@ -16,6 +16,7 @@ import type { Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type {
   Direct,
+  Fetch,
   Forward,
   KnownMember,
   ObserverState,
@@ -28,10 +29,12 @@ import type {
 import type { Results } from '../results.js'
 import { noInfo } from '../status.js'
 import type { Poll, Subscriber } from '../step.js'
-import type { FailureDetector } from './failure-detector.js'
+import type { FailureDetector, PeerState } from './failure-detector.js'
 import { Followers } from './followers.js'
+import { PageReceiver } from './page-receiver.js'
+import { PageSender } from './page-sender.js'
 import type { Quorum } from './quorum.js'
-import type { Staging } from './state-transfer.js'
+import { Staging } from './staging.js'
 import { Tombstones } from './tombstones.js'
 
 /**
@@ -62,6 +65,9 @@ export abstract class ClusterLog {
   readonly orderedLog: OrderedLog
   readonly tombstones: Tombstones
   readonly followers: Followers
+  readonly sender: PageSender
+  readonly receiver: PageReceiver
+  readonly staging: Staging
   readonly #unknownOrigins: UnknownOrigins
 
   /** `silenceMs` is how long the failure of a node may go unnoticed here. */
@@ -87,6 +93,9 @@ export abstract class ClusterLog {
     this.orderedLog = this.store.orderedLog
     this.tombstones = new Tombstones(this.orderedLog, options)
     this.followers = new Followers(this)
+    this.sender = new PageSender(this)
+    this.receiver = new PageReceiver(this)
+    this.staging = new Staging(this)
   }
 
   /** The refusal that polls and publishes get while this node is still copying messages. */
@@ -142,13 +151,35 @@ export abstract class ClusterLog {
       this.#unknownOrigins.see(origin.id, Number.NEGATIVE_INFINITY)
     }
     tombstones.clear()
+    this.staging.clear()
+    this.receiver.streams.clear()
+    this.sender.end()
     orderedLog.lastTime = 0
     orderedLog.lastOrigin = ''
     orderedLog.horizon = 0
   }
 
+  send(to: readonly NodeId[], message: Direct): void {
+    this.results.emit({ type: 'send', to, message })
+  }
+
+  /** Serves a request for pages. A node that serves no clients serves no observers either. */
+  fetched(from: NodeId, fetch: Fetch): void {
+    if (fetch.purpose !== 'follow' || this.followers.admits(from)) this.sender.receive(from, fetch)
+    else this.sender.end([from])
+  }
+
+  caughtUp(observer: NodeId, stream: number): void {
+    this.followers.add(observer, stream)
+  }
+
+  lostUpTo(origin: OriginLog): number {
+    return Math.max(origin.evictedUpTo, this.staging.lostUpTo(origin))
+  }
+
   get unready(): string | undefined {
-    return this.refusal?.reason
+    const { refusal, receiver, draining } = this
+    return refusal && (draining ? refusal.reason : receiver.explain(refusal.reason))
   }
 
   get serves(): boolean {
@@ -207,15 +238,17 @@ export interface MemberContext extends ClusterLog {
   readonly origin: OriginLog
   readonly lamport: Lamport
   readonly detector: FailureDetector
-  readonly staging: Staging
   readonly viewChange: {
     readonly view: View
     readonly promised: ViewId
     readonly roster: Roster
     readonly frozen: boolean
     readonly isOut: boolean
+    readonly hasSteppedOut: boolean
+    readonly isCopying: boolean
     readonly tooFew: number | undefined
     quorumWith(members: readonly NodeId[]): Quorum
+    isBusyWithout(leader: PeerState | undefined): boolean
   }
-  send(to: readonly NodeId[], message: Direct): void
+  readonly catchUp: { readonly leader: PeerState | undefined; readonly currentWith: readonly NodeId[] }
 }

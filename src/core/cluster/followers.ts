@@ -2,17 +2,18 @@
 // forward.
 //
 // Both members and observers have a `Followers`, which the message store calls for each commit. An observer first gets
-// the committed records that it lacks, and then every later commit in order. So it never delivers a message that a node
+// the committed records that it lacks from `PageSender`, and then every later commit in order. So it never delivers a message that a node
 // failure could still undo.
 import type { CommitListener } from '../delivery/message-store.js'
 import type { Refusal } from '../errors.js'
+import type { Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { LogEnd, Record } from '../log/record.js'
+import type { BorrowedRecord, LogEnd, Record } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
+import type { CoreOptions } from '../options.js'
 import type {
   Committed,
-  Follow,
   Following,
   Forward,
   KnownMember,
@@ -23,11 +24,12 @@ import type {
   Unfollowed,
 } from '../peer-messages.js'
 import type { Results } from '../results.js'
-import { serve, type TransferContext } from './state-transfer.js'
 import type { Tombstones } from './tombstones.js'
 
 /** What `Followers` needs of the node that is being followed, which may be a member or an observer. */
-interface FollowedNode extends TransferContext {
+interface FollowedNode {
+  readonly options: CoreOptions
+  readonly now: Now
   readonly self: NodeId
   readonly results: Results
   readonly orderedLog: OrderedLog
@@ -85,8 +87,7 @@ export class Followers implements CommitListener {
   }
 
   receive(from: NodeId, message: ObserverMessage): void {
-    if (message.type === 'follow') this.#follow(from, message)
-    else if (message.type === 'unfollow') this.#unfollow(from)
+    if (message.type === 'unfollow') this.#unfollow(from)
     else if (message.type === 'observers') this.#announce(from, message.observers)
     else if (message.type === 'forward') this.#forward(from, message)
     else if (message.type === 'ping') this.#pong(from, message.sentMs)
@@ -125,34 +126,24 @@ export class Followers implements CommitListener {
     this.#announced.delete(peer)
   }
 
+  /** Returns true if this node is ready to send pages to this observer. Otherwise tells it to choose another node. */
+  admits(observer: NodeId): boolean {
+    const { refusal, results } = this.#log
+    if (refusal) results.emit({ type: 'send', to: [observer], message: { type: 'unfollowed', ready: false } })
+    return !refusal
+  }
+
   /**
-   * Sends an observer the records that it lacks. If they all fit into one response, the observer is also registered as
-   * a follower right away, so that it cannot miss a commit in between.
+   * Sends an observer every commit from now on. This must happen in the step that sends it the first complete page of
+   * its stream, so that it cannot miss a commit in between.
    */
-  #follow(from: NodeId, { have, number }: Follow): void {
-    const { orderedLog, results } = this.#log
-    const { emit } = results
-    this.#followers.delete(from)
-    if (this.#log.refusal) {
-      emit({ type: 'send', to: [from], message: { type: 'unfollowed', ready: false } })
-      return
-    }
-    const reached = new Map(have)
-    const wants = orderedLog.origins
-      .map(({ id, committed }) => ({ origin: id, after: reached.get(id) ?? 0, to: committed }))
-      .filter(({ after, to }) => after < to)
-    // Observers get only committed records, even while a view change is running.
-    const copies = serve(this.#log, wants, false, [])
-    for (const { origin, to } of copies) reached.set(origin, to)
-    const isComplete = wants.every(({ origin, to }) => (reached.get(origin) ?? 0) >= to)
-    for (const message of copies)
-      emit({ type: 'send', to: [from], message: isComplete ? { ...message, last: false } : message })
-    if (!isComplete) return
-    emit({ type: 'send', to: [from], message: this.#state(number) })
+  add(observer: NodeId, stream: number): void {
+    if (this.#log.refusal) return
+    this.#log.results.emit({ type: 'send', to: [observer], message: this.#state(stream) })
     // If this is the first follower, clear the buffer of unsent commits. Anything in it is left over from earlier
     // followers, and is out of date.
     if (this.#followers.size === 0) this.#clear()
-    this.#followers.add(from)
+    this.#followers.add(observer)
   }
 
   #clear(): void {
@@ -160,11 +151,11 @@ export class Followers implements CommitListener {
     this.#bytes = 0
   }
 
-  #state(number: number): Following {
+  #state(stream: number): Following {
     const { orderedLog, tombstones, clockTimes, viewMembers } = this.#log
     return {
       type: 'following',
-      number,
+      stream,
       pulse: this.#log.pulse(),
       committed: orderedLog.origins.map(({ id, committed }) => [id, committed]),
       lost: orderedLog.origins.map(({ evictedUpTo }) => evictedUpTo),
@@ -246,8 +237,8 @@ export class Followers implements CommitListener {
  * Returns a record without its idempotency key or producer. Observers need neither, because the members have already
  * decided which messages are duplicates.
  */
-export const withoutClaim = <R extends Record>(record: R): R => {
-  if (!record.claim && !record.batchRemaining) return record
-  const { claim: _claim, number: _number, since: _since, batchRemaining: _more, ...rest } = record
+export const withoutClaim = <R extends BorrowedRecord>(record: R): R => {
+  if (!record.claim) return record
+  const { claim: _claim, number: _number, since: _since, run: _run, ...rest } = record
   return rest as R
 }

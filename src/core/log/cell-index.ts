@@ -19,6 +19,11 @@ export class CellIndex {
   #end = 0
   #count = 0
 
+  /** The number of array slots that are allocated. */
+  get capacity(): number {
+    return this.#cells.length
+  }
+
   /**
    * Adds a record. Its sequence number must be higher than that of every record that is held or was removed since the
    * last `compact`.
@@ -41,15 +46,6 @@ export class CellIndex {
   after(seq: number): number | undefined {
     const place = this.#skipRemoved(this.#search(seq + 1))
     return place < this.#end ? this.#cells[place] : undefined
-  }
-
-  /**
-   * Returns the end of a range of sequence numbers that starts after `seq` and contains at most `count` records, or
-   * Infinity if the index ends first. Callers use it to split work into chunks without visiting the records.
-   */
-  limit(seq: number, count: number): number {
-    const place = this.#skipRemoved(this.#search(seq + 1)) + count - 1
-    return place < this.#end ? (this.#seqs[place] ?? 0) : Number.POSITIVE_INFINITY
   }
 
   /** Removes a record, which must be in the index. */

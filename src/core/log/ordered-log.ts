@@ -2,8 +2,8 @@
 // that is, merged into the single order that subscribers see.
 
 import type { NodeId } from './node-id.js'
-import type { LogEnd, Position } from './record.js'
-import { createRun, type Entry, OriginLog, type PositionRun, type PositionSource, RecordStore } from './record-store.js'
+import type { LogEnd, Position, PositionRun, PositionSource } from './record.js'
+import { createRun, type Entry, OriginLog, RecordStore } from './record-store.js'
 
 /**
  * The logs of all origins (nodes that have accepted messages) known to this node, sorted by id. The set of origins

@@ -14,6 +14,8 @@ import type {
   NewMessage,
   OwnedMessage,
   Position,
+  PositionRun,
+  PositionSource,
   Record,
   RecordMeta,
   ReplicatedRecord,
@@ -174,16 +176,6 @@ export class RecordStore {
 }
 
 /**
- * A log position that is shared by consecutively committed records of one origin node: the list of all origins,
- * followed by each origin's committed sequence number. The records' positions differ only in their own sequence number,
- * which each record stores anyway.
- *
- * This is a flat array because that takes a third less memory than an object. The saving matters when nodes publish
- * alternately, since every record then needs its own array.
- */
-export type PositionRun = readonly [origins: readonly NodeId[], ...seqs: number[]]
-
-/**
  * Packs the ids of all origins and their committed sequence numbers into one flat array, which consecutive records can
  * share. A node may keep a million such arrays, so this uses `concat`: with a spread, V8 would reserve unused slots.
  */
@@ -191,12 +183,6 @@ export const createRun = (origins: readonly NodeId[], seqs: readonly number[]): 
   ([origins] as unknown[]).concat(seqs) as unknown as PositionRun
 
 export const isRun = (source: PositionSource | undefined): source is PositionRun => Array.isArray(source)
-
-/**
- * The data from which a committed record computes its log position: either the position itself, or a `PositionRun` that
- * it shares with adjacent records.
- */
-export type PositionSource = Position | PositionRun
 
 export interface ChannelRef {
   readonly database: string
@@ -395,7 +381,7 @@ export class Entry {
     this.claim = copy.claim
     this.since = copy.since ?? this.number
     this.run = copy.run ?? 0
-    if (copy.tail === '') this.strip()
+    if (copy.tail.length === 0) this.strip()
   }
 
   /**
@@ -459,11 +445,12 @@ export class Entry {
     return record
   }
 
+  /** Returns this record as another node needs it, with its age and position. The payload is only borrowed. */
   copy(nowMs: number): ReplicatedRecord {
-    const copy = this.record() as Mutable<ReplicatedRecord>
-    copy.ageMs = Math.max(0, nowMs - this.bornMs)
-    const { position, claim, since, run, number } = this
-    if (position !== undefined) copy.position = position
+    const copy: Mutable<ReplicatedRecord> = this.borrow()
+    copy.ageMs = Math.max(0, Math.floor(nowMs - this.bornMs))
+    const { positionSource, claim, since, run, number } = this
+    if (positionSource !== undefined) copy.position = positionSource
     if (claim && since < number) Object.assign(copy, { since, run })
     return copy
   }
@@ -523,6 +510,8 @@ export class OriginLog {
    * keeping track. A subscriber whose cursor is below the mark is told that it may have missed messages.
    */
   evictedUpTo = 0
+  /** The highest sequence number that the eviction mark of any channel has reached. */
+  highestFloor = 0
   /** The sequence number of the latest record whose payload this node has lost because of a bug. */
   failedSeq = 0
   /**
@@ -570,13 +559,6 @@ export class OriginLog {
     for (let entry = this.next(seq, last); entry; entry = this.next(entry.seq, last)) yield entry
   }
 
-  /**
-   * Returns the end of a range of sequence numbers that starts after `seq` and contains at most `count` stored records.
-   */
-  limit(seq: number, count: number): number {
-    return Math.min(this.received, this.#cells.limit(seq, count))
-  }
-
   append(entry: Entry): void {
     this.#cells.push(entry.seq, entry.cell)
     this.received = entry.seq
@@ -610,6 +592,13 @@ export class OriginLog {
     for (const { seq } of this.between(this.committed)) this.drop(seq)
     this.#cells.compact()
     this.received = this.committed
+  }
+
+  /** Lets a log that holds no records continue after `seq`, which may be lower than its previous end. */
+  restart(seq: number): void {
+    if (seq < this.received) this.#cells.compact()
+    if (seq !== this.received) this.time = 0
+    this.received = seq
   }
 
   drop(seq: number): void {

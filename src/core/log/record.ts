@@ -142,15 +142,33 @@ export interface Position {
 }
 
 /**
+ * A log position that is shared by consecutively committed records of one origin node: the list of all origins,
+ * followed by each origin's committed sequence number. The records' positions differ only in their own sequence number,
+ * which each record stores anyway.
+ *
+ * This is a flat array because that takes a third less memory than an object. The saving matters when nodes publish
+ * alternately, since every record then needs its own array.
+ */
+export type PositionRun = readonly [origins: readonly NodeId[], ...seqs: number[]]
+
+/**
+ * The data from which a committed record computes its log position: either the position itself, or a `PositionRun` that
+ * it shares with adjacent records.
+ */
+export type PositionSource = Position | PositionRun
+
+/**
  * Makes the properties of a type writable, for code that adds optional properties one by one because that is faster
  * than a spread.
  */
 export type Mutable<T> = { -readonly [Name in keyof T]: T[Name] }
 
-/** A record as it is copied to a node that lacks it, with its age. It has a position if the sender has committed it. */
-export interface ReplicatedRecord extends Record {
-  readonly ageMs: number
-  readonly position?: Position
+/** A record as it is copied to a node that lacks it. */
+export interface ReplicatedRecord extends BorrowedRecord {
+  /** The integer milliseconds since some node accepted the message. A missing age counts as 0. */
+  readonly ageMs?: number
+  /** Present if the sender has committed the record. */
+  readonly position?: PositionSource
 }
 
 /** An origin, and the last sequence number of its log that a node holds or has committed. */

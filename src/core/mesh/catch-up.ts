@@ -1,16 +1,18 @@
-// Fetches the records that this node lacks from other nodes, so that it can take part in a new view (a new membership
-// of the cluster).
+// Decides what a member copies from which node, so that it can take part in a new view (a new membership of the
+// cluster) without holding up the other members.
 //
-// `MeshLog` calls `prefetch` outside of view changes, to copy the bulk of the records while the members keep working.
-// `ViewChange` calls `target` during a view change, to copy the rest. Fetched records wait in `Staging`, and enter the
-// log only when all required records have arrived (rule R6). So a log never holds a message without the ones before it.
+// Outside of view changes, a member streams the records of the nodes beyond its view. If those nodes form the cluster
+// that this node has fallen behind, it steps out of its own view, serves nobody, and commits the records as they arrive,
+// like a learner in etcd. Its heartbeats say when it is current, and only then is it proposed for a view. During the
+// view change, `ViewChange` calls `target` to copy the rest.
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
-import type { HeldFloors } from '../cluster/state-transfer.js'
+import { windowLimits } from '../cluster/page-sender.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
-import { type FetchRequest, type FetchResponse, type Sync, sameView, type View } from '../peer-messages.js'
+import { type Page, type Sync, sameView, type View } from '../peer-messages.js'
+import { isMate } from './proposal.js'
 
 /** What a view change has decided about the log of one origin, from the point of view of this node. */
 export interface Decision {
@@ -37,32 +39,24 @@ export interface Decision {
   readonly wasMember?: boolean
 }
 
-/** A request for records is sent again if no response has arrived for this long. */
-const patienceMs = 300
-
 /**
- * Fetches the records that this node lacks: in advance from nodes that it is about to join, and then during the view
- * change, until it holds everything that the new view requires.
+ * When two views meet that both serve clients, the lesser one goes on serving for this long. After a short split, they
+ * have merged by then.
  */
+const graceMs = 1000
+
+type CatchUpContext = MemberContext & {
+  /** Stops serving clients and leaves the current view, in order to copy the records of a greater one. */
+  stepOut(): void
+}
+
 export class CatchUp {
-  /**
-   * The eviction marks that came with fetched records, which say how far the sender's channels have evicted messages.
-   * They take effect here once the records are committed. Until then, they are only passed on to nodes that copy from
-   * this node.
-   */
-  readonly held: HeldFloors[] = []
-  readonly #mesh: MemberContext
-  #askedMs = Number.NEGATIVE_INFINITY
-  #asked: NodeId | undefined
-  #targetMs = Number.NEGATIVE_INFINITY
-  /**
-   * The number of unanswered fetch requests to each node. A response from a node that is not in this map is ignored.
-   */
-  readonly #expected = new Map<NodeId, number>()
-  /**
-   * The nodes that have committed everything that this joining node has copied so far. It is the intersection of the
-   * member lists of all nodes that it has copied from.
-   */
+  /** The ready node whose view this node lags behind. While it is set, this node serves nobody and proposes no view. */
+  leader: PeerState | undefined
+  readonly #mesh: CatchUpContext
+  /** Since when a greater view has been in reach. */
+  #lesserSinceMs: number | undefined
+  /** The members of the latest view that has committed everything that this node has copied so far. */
   #committedBy: readonly NodeId[] | undefined
   /**
    * True once this node has held all records that a proposed view required. The other members may have counted it as a
@@ -70,109 +64,140 @@ export class CatchUp {
    */
   #heldTarget = false
 
-  constructor(mesh: MemberContext) {
+  constructor(mesh: CatchUpContext) {
     this.#mesh = mesh
   }
 
-  /**
-   * Called when a change to a view with these members begins. From now on, responses to earlier fetch requests are
-   * ignored, because their senders may not be in the new view.
-   */
-  begin(members: readonly NodeId[]): void {
-    this.#expected.clear()
-    // Drop copied records that none of the new members has committed. Skip this if the view contains only this node,
-    // which then keeps its copies and goes on fetching.
-    if (members.length > 1) this.dropOrphans(members)
+  /** The reachable nodes that do not work together with this node in its view. */
+  get #outsiders(): PeerState[] {
+    const { detector, viewChange, self, now } = this.#mesh
+    return detector.reachable(now.ms).filter((peer) => !isMate(peer, viewChange.view, self))
   }
 
-  /**
-   * Applies the eviction marks that came with fetched records. Each mark is capped at the last committed sequence
-   * number, because records beyond that may still arrive (invariant I7).
-   */
-  applyFloors(): void {
-    for (const { origin, floors, lost } of this.held.splice(0)) {
-      const { committed } = origin
-      const reached = floors.map((floor) => ({ ...floor, seq: Math.min(floor.seq, committed) }))
-      this.#mesh.store.skip(origin, reached, Math.min(lost, committed))
+  /** See `MemberState.currentWith`. */
+  get currentWith(): NodeId[] {
+    const { receiver, now } = this.#mesh
+    const isCurrent = (peer: PeerState): boolean =>
+      (!peer.state.ready && this.#lackOf(peer).length === 0) ||
+      now.ms < (receiver.streams.get(peer.id)?.currentUntilMs ?? 0)
+    return this.#outsiders.filter(isCurrent).map(({ id }) => id)
+  }
+
+  /** Returns the ends of the logs of which this peer has more than this node. */
+  #lackOf({ state }: PeerState): LogEnd[] {
+    return state.have.filter(([id, seq]) => id !== this.#mesh.self && this.#mesh.staging.reach(id) < seq)
+  }
+
+  /** Decides whether this node lags behind another view, and opens and closes streams accordingly. */
+  check(): void {
+    const { viewChange, receiver, staging, detector } = this.#mesh
+    const outsiders = this.#outsiders
+    const leader = this.#chooseLeader(outsiders)
+    if (viewChange.isBusyWithout(leader)) return
+    const wasCopying = leader === this.leader && viewChange.isCopying
+    this.leader = leader
+    if (leader && !wasCopying) {
+      this.#mesh.stepOut()
+      staging.drop()
+      receiver.streams.clear()
     }
+    const sources = leader ? [leader] : this.#chooseSources(outsiders)
+    const isWanted = (id: NodeId): boolean => sources.some((peer) => peer.id === id)
+    const isGone = (id: NodeId): boolean => !isWanted(id) && !outsiders.includes(detector.get(id) as PeerState)
+    for (const id of staging.ids) this.#dropIf(id, (senders) => senders.some(isGone))
+    for (const id of receiver.streams.keys()) if (!isWanted(id)) receiver.streams.delete(id)
+    for (const peer of sources) this.#copyFrom(peer)
+  }
+
+  /** Returns the ready node whose view this node must join before it may serve clients, if there is one. */
+  #chooseLeader(outsiders: readonly PeerState[]): PeerState | undefined {
+    const { isCaughtUp, serves, viewChange, self, now } = this.#mesh
+    const { leader } = this
+    const ready = outsiders.filter(({ state }) => state.ready)
+    ready.sort((a, b) => this.#countSide(b) - this.#countSide(a))
+    // Keep the leader while its link is open, because its heartbeats may wait behind a large message. Change it only for
+    // a larger view on the other side of a split.
+    const isKept = leader?.state.ready && (ready.includes(leader) || (leader.linked && !this.#isInReach(leader)))
+    const isRival = ({ state }: PeerState): boolean => !state.members.includes(leader?.id ?? self)
+    if (leader && isKept)
+      return ready.find((peer) => isRival(peer) && this.#countSide(peer) > this.#countSide(leader)) ?? leader
+    if (leader || !isCaughtUp) return ready[0]
+    const greater = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
+    this.#lesserSinceMs = greater && (this.#lesserSinceMs ?? now.ms)
+    // A node that its own members have left behind can commit nothing, so it has no reason to wait.
+    const isStuck = !serves || (greater !== undefined && viewChange.view.members.includes(greater.id))
+    return isStuck || now.ms - (this.#lesserSinceMs ?? now.ms) >= graceMs ? greater : undefined
+  }
+
+  #isInReach(peer: PeerState): boolean {
+    return this.#mesh.detector.reachable(this.#mesh.now.ms).includes(peer)
+  }
+
+  /** Returns how many live nodes are ready in the same view as this peer. */
+  #countSide({ state: { view } }: PeerState): number {
+    const { detector, now } = this.#mesh
+    return detector.living(now.ms).filter(({ state }) => state.ready && sameView(state.view, view)).length
+  }
+
+  /** True if the view of this peer has more nodes than this node's view, or as many nodes and less to copy. */
+  #isGreater(peer: PeerState): boolean {
+    const { detector, viewChange, staging, self, now } = this.#mesh
+    const mates = detector.living(now.ms).filter((each) => isMate(each, viewChange.view, self))
+    const theirs = new Map(peer.state.have)
+    const lead = [...new Set([...theirs.keys(), ...this.#mesh.orderedLog.ids])].reduce(
+      (sum, id) => sum + (theirs.get(id) ?? 0) - staging.reach(id),
+      0,
+    )
+    return (this.#countSide(peer) - (mates.length + 1) || lead) > 0
+  }
+
+  /** Returns one node of each other view that is ready, and every other node that has records which this node lacks. */
+  #chooseSources(outsiders: readonly PeerState[]): PeerState[] {
+    const { streams } = this.#mesh.receiver
+    const runningFirst = outsiders.toSorted((a, b) => Number(streams.has(b.id)) - Number(streams.has(a.id)))
+    const firstOf = ({ state: { view } }: PeerState): PeerState | undefined =>
+      runningFirst.find(({ state }) => state.ready && sameView(state.view, view))
+    return outsiders.filter((peer) => (firstOf(peer) ?? (this.#lackOf(peer).length > 0 && peer)) === peer)
   }
 
   /**
-   * Drops the uncommitted records of nodes that are not in the new view. Such records can only be the first part of a
-   * batch, and no member has the rest of that batch.
+   * Opens a stream from this peer unless a fitting one is running. A ready peer is followed without end. Of any other
+   * peer, only what it has now is copied, because it may itself be copying from this node.
    */
-  dropUncommitted(members: readonly NodeId[]): void {
-    const { orderedLog, staging } = this.#mesh
-    for (const origin of orderedLog.origins) {
-      if (members.includes(origin.id) || origin.received === origin.committed) continue
-      origin.cut()
-      staging.drop(origin.id)
-    }
+  #copyFrom(peer: PeerState): void {
+    const { receiver, staging, options } = this.#mesh
+    const until = peer.state.ready ? [] : this.#lackOf(peer)
+    // Start again if the staged records exceed all that the peer can retain. That happens if two views cannot merge.
+    const isFull = peer.state.ready && staging.bytes > options.retentionBytes + windowLimits.most
+    if (isFull) for (const id of staging.ids) this.#dropIf(id, () => true)
+    if (!this.#isRunning(peer.id, 'join', until))
+      receiver.open(peer.id, 'join', staging.logEnds(this.leader !== undefined), until)
   }
 
-  #reach(id: NodeId): number {
-    return this.#mesh.staging.reach(id, this.#mesh.tombstones.held(id))
+  /** True if a stream from this peer is open that has this purpose, and goes at least as far as `until`. */
+  #isRunning(peer: NodeId, purpose: 'join' | 'sync', until: readonly LogEnd[]): boolean {
+    const request = this.#mesh.receiver.streams.get(peer)?.request
+    if (request?.purpose !== purpose || (request.until.length === 0) !== (until.length === 0)) return false
+    const ends = new Map(request.until)
+    return until.every(([id, seq]) => seq <= (ends.get(id) ?? 0))
   }
 
-  /**
-   * Copies records in advance from nodes that are outside this node's current view, asking one node at a time. The view
-   * change that merges them then has little left to copy.
-   */
-  prefetch(): void {
-    const { staging, detector, options, viewChange, isCaughtUp, now } = this.#mesh
-    if (now.ms - this.#askedMs < patienceMs || staging.bytes > options.retentionBytes) return
-    const outsiders = detector.reachable(now.ms).filter((peer) => !sameView(peer.state.view, viewChange.view.id))
-    // A joining node copies only from ready nodes, because another joining node holds only a part of the records.
-    const sources = outsiders.filter((peer) => isCaughtUp || peer.state.ready)
-    const best = sources.map((peer) => ({ peer, wants: this.#wants(peer) })).filter(({ wants }) => wants.length > 0)
-    best.sort((a, b) => Number(b.peer.state.ready) - Number(a.peer.state.ready))
-    const [first] = best
-    if (!first) return
-    this.#askedMs = now.ms
-    this.#asked = first.peer.id
-    this.#ask(first.peer.id, first.wants)
+  /** Drops staged records as `Staging.dropIf` does. All streams must then begin again, from what is left. */
+  #dropIf(id: NodeId, isUseless: (senders: readonly NodeId[], undecided: number) => boolean): void {
+    if (this.#mesh.staging.dropIf(id, isUseless)) this.#mesh.receiver.streams.clear()
   }
 
-  #wants(peer: PeerState): FetchRequest['wants'] {
-    return peer.state.have.flatMap(([origin, to]) => {
-      const after = this.#reach(origin)
-      return origin !== this.#mesh.self && after < to ? [{ origin, after, to }] : []
-    })
-  }
-
-  /**
-   * Buffers the records of a fetch response in `Staging`. Returns true if this frame is the last of the response, so
-   * that the next fetch request can be sent.
-   */
-  take(from: NodeId, copies: FetchResponse): boolean {
-    const { staging, tombstones, detector, self, now } = this.#mesh
-    if (!this.#expected.has(from)) return false
-    const view = detector.get(from)?.state.members ?? []
-    this.#committedBy = this.#committedBy?.filter((id) => view.includes(id)) ?? view
-    this.#settle(copies)
-    if (copies.origin !== self) staging.add(copies, tombstones.held(copies.origin), now.ms, from)
-    if (from === this.#asked) this.#askedMs = copies.last ? Number.NEGATIVE_INFINITY : now.ms
-    if (copies.last) this.#answered(from)
-    else this.#targetMs = now.ms
-    return copies.last
-  }
-
-  /**
-   * Handles fetched records that this node already holds but has not committed: gives them the log positions that the
-   * sender assigned, and drops those that the sender has evicted.
-   */
-  #settle({ origin: id, after, to, records, floors, lost }: FetchResponse): void {
-    const origin = this.#mesh.orderedLog.get(id)
-    if (!origin || Math.max(after, origin.committed) >= origin.received) return
-    const copies = new Map(records.map((copy) => [copy.seq, copy]))
-    const end = Math.min(to, origin.received)
-    for (const entry of origin.between(Math.max(after, origin.committed), end)) {
-      const copy = copies.get(entry.seq)
-      if (entry.positionSource) continue
-      if (!copy) origin.drop(entry.seq)
-      else if (copy.position) entry.decide(copy)
-    }
-    this.held.push({ origin, floors: floors.filter(({ seq }) => seq > origin.committed), lost: Math.min(lost, end) })
+  /** Takes a page. While this node lags and is not in a view change, it commits the records immediately. */
+  take(from: NodeId, page: Page): void {
+    const { receiver, staging, viewChange, lamport, orderedLog } = this.#mesh
+    const result = receiver.take(from, page)
+    if (result === 'broken') this.check()
+    if (result !== 'taken' || from !== this.leader?.id || !viewChange.isCopying || !staging.hasWholeBatches) return
+    staging.commit()
+    for (const { time } of orderedLog.origins) lamport.witness(time)
+    const { members } = this.leader.state
+    const isRelated = this.#committedBy?.some((id) => members.includes(id)) ?? true
+    this.#committedBy = isRelated ? members : []
   }
 
   /**
@@ -180,114 +205,106 @@ export class CatchUp {
    * requests the missing records and returns false.
    */
   target(sync: Sync, decisions: readonly Decision[]): boolean {
-    const { orderedLog, lamport, staging, tombstones, now } = this.#mesh
+    const { lamport, staging, tombstones, receiver, now } = this.#mesh
     for (const [id] of sync.target) tombstones.revive(id, now.ms)
-    const wants = this.#missing(decisions)
-    if (wants.size === 0) {
-      this.held.push(...staging.commit(orderedLog, sync.target, now.ms))
-      // Advance the Lamport clock past these records now, even though the view may never be installed. If the other
-      // nodes fail, this node is left alone with the records, and its new records must sort after them.
-      lamport.witness(sync.time)
-      this.#heldTarget ||= sync.members.length > 1 && sync.target.some(([, seq]) => seq > 0)
-      return true
-    }
-    const isLate = now.ms - this.#targetMs >= patienceMs
-    if (isLate) {
-      this.#targetMs = now.ms
-      this.#expected.clear()
-    }
-    // Send a fetch request only to nodes that have none outstanding. If every response triggered requests to all nodes,
-    // the number of requests would double in each round.
-    for (const [peer, list] of wants) if (!this.#expected.has(peer)) this.#ask(peer, list)
-    return false
-  }
-
-  /**
-   * Returns the ranges of records that this node still lacks, grouped by the node to ask. Committed records are
-   * requested from the node that committed them, since only that node has their log positions.
-   */
-  #missing(decisions: readonly Decision[]): Map<NodeId, FetchRequest['wants'][number][]> {
-    const wants = new Map<NodeId, FetchRequest['wants'][number][]>()
+    const wants = new Map<NodeId, { have: LogEnd[]; until: LogEnd[] }>()
     for (const decision of decisions) {
-      const after = this.#settled(decision)
       const { id, to, decided, decider, holder } = decision
+      const after = this.#settled(decision, sync.members)
       if (after >= to) continue
-      const [peer, end] = after < decided ? [decider, decided] : [holder, to]
-      const list = wants.get(peer) ?? []
-      list.push({ origin: id, after, to: end })
-      wants.set(peer, list)
+      // Committed records are requested from the node that committed them, since only that node has their positions.
+      const peer = after < decided ? decider : holder
+      const { have = [], until = [] } = wants.get(peer) ?? {}
+      wants.set(peer, { have: [...have, [id, after]], until: [...until, [id, to]] })
     }
-    return wants
-  }
-
-  /**
-   * Moves the prefetched records that their senders had committed into the log. Returns a `Decision` for each log that
-   * marks these records as already ordered.
-   */
-  adopt(): readonly Decision[] {
-    const { orderedLog, staging, lamport, self, now } = this.#mesh
-    const ends = staging.decided()
-    this.held.push(...staging.commit(orderedLog, ends, now.ms))
-    for (const [id] of ends) lamport.witness(orderedLog.get(id)?.time ?? 0)
-    return ends.map(([id, to]) => ({ id, to, holder: id, decided: to, decider: self, ours: false }))
-  }
-
-  /**
-   * Drops everything that this joining node has copied, unless one of `members` has committed all of it. Without such a
-   * member, the copy cannot be completed, and may hold half a batch, or a reply without the message that caused it.
-   */
-  dropOrphans(members: readonly NodeId[]): void {
-    const { staging, isCaughtUp } = this.#mesh
-    if (this.#heldTarget) return
-    const committedBy = this.#committedBy
-    if (isCaughtUp || !committedBy || members.some((id) => committedBy.includes(id))) return
-    this.#committedBy = undefined
-    this.#mesh.clear()
-    staging.clear()
-    this.held.length = 0
+    for (const [peer, { have, until }] of wants)
+      if (!this.#isRunning(peer, 'sync', until)) receiver.open(peer, 'sync', have, until)
+    // Wait for the floors, too, which follow the records.
+    const isOwed = [...receiver.streams.values()].some(
+      ({ request, isComplete }) => request.purpose === 'sync' && !isComplete,
+    )
+    if (wants.size > 0 || isOwed) return false
+    staging.move(sync.target)
+    // Advance the Lamport clock past these records now, even though the view may never be installed. If the other
+    // nodes fail, this node is left alone with the records, and its new records must sort after them.
+    lamport.witness(sync.time)
+    this.#heldTarget ||= sync.members.length > 1 && sync.target.some(([, seq]) => seq > 0)
+    return true
   }
 
   /**
    * Returns the sequence number up to which this node has what the new view needs of this log. A record that was
    * committed in a different view counts only if this node also knows the position that it was given there.
    */
-  #settled({ id, decided, ours }: Decision): number {
-    const { orderedLog, staging } = this.#mesh
+  #settled({ id, to, decided, ours }: Decision, members: readonly NodeId[]): number {
+    const { orderedLog, staging, tombstones } = this.#mesh
     const origin = orderedLog.get(id)
-    if (ours) return this.#reach(id)
-    for (const entry of origin?.between(origin.committed, decided) ?? [])
-      if (!entry.positionSource) return entry.seq - 1
-    staging.dropUndecided(id, decided)
-    return this.#reach(id)
+    let held = tombstones.held(id)
+    for (const entry of ours ? [] : (origin?.between(origin.committed, decided) ?? []))
+      if (!entry.positionSource) held = Math.min(held, entry.seq - 1)
+    // Records from outside the new view are of no use, because their positions may refer to messages that no member has.
+    const isForeign = (senders: readonly NodeId[]): boolean => senders.some((sender) => !members.includes(sender))
+    if (held < to) this.#dropIf(id, (senders, undecided) => isForeign(senders) || undecided <= decided)
+    return staging.reach(id, held)
   }
 
-  #answered(holder: NodeId): void {
-    const left = (this.#expected.get(holder) ?? 1) - 1
-    if (left > 0) this.#expected.set(holder, left)
-    else this.#expected.delete(holder)
+  /** Called when a change to a view with these members begins. */
+  begin(members: readonly NodeId[]): void {
+    const { streams } = this.#mesh.receiver
+    for (const [id, { request }] of streams) if (request.purpose === 'sync') streams.delete(id)
+    // Drop copied records that none of the new members has committed. Skip this if the view contains only this node,
+    // which then keeps its copies and goes on fetching.
+    if (members.length > 1) this.dropOrphans(members)
   }
 
-  #ask(holder: NodeId, wants: FetchRequest['wants']): void {
-    this.#expected.set(holder, (this.#expected.get(holder) ?? 0) + 1)
-    this.#mesh.send([holder], { type: 'want', wants })
+  /** Called when a view with these members is installed. Replication takes over from the streams between them. */
+  installed(members: readonly NodeId[]): void {
+    const { receiver } = this.#mesh
+    this.leader = undefined
+    for (const id of members) receiver.streams.delete(id)
+    receiver.done()
+  }
+
+  /**
+   * Drops the uncommitted records of nodes that are not in the new view. Such records can only be the first part of a
+   * batch, and no member has the rest of that batch.
+   */
+  dropUncommitted(members: readonly NodeId[]): void {
+    for (const origin of this.#mesh.orderedLog.origins) {
+      if (members.includes(origin.id) || origin.received === origin.committed) continue
+      origin.cut()
+      this.#dropIf(origin.id, () => true)
+      this.#mesh.receiver.streams.clear()
+    }
+  }
+
+  /**
+   * Drops everything that this joining node has copied, unless one of `members` has committed all of it. Without such a
+   * member, the copy cannot be completed, and would hide from subscribers that the rest is lost.
+   */
+  dropOrphans(members: readonly NodeId[]): void {
+    if (this.#heldTarget) return
+    const committedBy = this.#committedBy
+    if (this.#mesh.isCaughtUp || !committedBy || members.some((id) => committedBy.includes(id))) return
+    this.#committedBy = undefined
+    this.#mesh.clear()
   }
 }
 
 /**
- * Returns, for each origin node, the last sequence number that this node holds, including fetched records that are not
+ * Returns, for each origin node, the last sequence number that this node holds, including copied records that are not
  * in the log yet.
  */
-export const collectLogEnds = ({ orderedLog, staging }: MemberContext): LogEnd[] => {
-  const ids = new Set([...orderedLog.ids, ...staging.ids()])
-  return [...ids].map((id) => [id, staging.reach(id, orderedLog.received(id))])
-}
+export const collectLogEnds = ({ orderedLog, staging }: MemberContext): LogEnd[] =>
+  [...new Set([...orderedLog.ids, ...staging.ids])].map((id) => [id, staging.reach(id)])
 
-export const collectDecisions = (sync: Sync, view: View): Decision[] => {
+/** `self` is this node, and `view` the view that it installed last. */
+export const collectDecisions = (sync: Sync, view: View, self: NodeId): Decision[] => {
   const views = new Map(sync.members.map((id, i) => [id, sync.views[i]]))
   return sync.target.map(([id, to], i) => {
     const decider = sync.deciders[i] ?? id
     const theirs = views.get(decider)
-    const ours = theirs !== undefined && sameView(theirs, view.id)
+    const ours = theirs !== undefined && sameView(theirs, views.get(self) ?? view.id)
     const wasMember = view.members.includes(id)
     return { id, to, holder: sync.holders[i] ?? id, decided: sync.decided[i] ?? 0, decider, ours, wasMember }
   })

@@ -28,6 +28,7 @@ export class Gossip {
   #counter = 0
   #sentMs = Number.NEGATIVE_INFINITY
   #sentHears = ''
+  #sentStanding = ''
   #news = true
   #count = 0
 
@@ -42,6 +43,14 @@ export class Gossip {
   /** Requests an early heartbeat, because something has changed that the peers should know. */
   touch(): void {
     this.#news = true
+  }
+
+  /** Requests an early heartbeat if this node has begun to lag or has become current, because views depend on that. */
+  checkStanding(): void {
+    const { leader, currentWith } = this.#mesh.catchUp
+    const standing = [leader?.id, ...currentWith].join()
+    if (standing !== this.#sentStanding) this.touch()
+    this.#sentStanding = standing
   }
 
   receive(from: NodeId, heartbeat: Heartbeat): void {
@@ -75,20 +84,22 @@ export class Gossip {
 
 /** Returns the state with which this node describes itself in a heartbeat. */
 const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: number): MemberState => {
-  const { self, options, lamport, viewChange, now } = mesh
+  const { self, options, lamport, viewChange, catchUp, now } = mesh
   const { name, address, url } = options
   const { roster, isOut, promised } = viewChange
   const { members } = viewChange.view
   // A stopping node reports the last view that it has promised to join, instead of its current view, because other
   // nodes may already have installed the promised view.
   const view = isOut ? promised : viewChange.view.id
-  const ready = mesh.isCaughtUp && !mesh.draining
+  const isLagging = catchUp.leader !== undefined
+  const ready = mesh.isCaughtUp && !mesh.draining && !isLagging
   const own = { id: self, name, address, url, counter, ready, leaving: isOut, roster, info: mesh.info }
   // A joining node reports a clock that is at least as late as its newest record. It may hold records from an earlier
   // cluster whose clock was ahead, and peers would otherwise reject those records as coming from the future.
   const heldMs = mesh.isCaughtUp ? 0 : lamport.time / ticksPerMs
   const clocks = { wallMs: now.wall, clusterMs: Math.max(lamport.clockMs(now.ms), heldMs) }
-  return { ...own, view, members, hears, have: collectLogEnds(mesh), observers: mesh.otherObservers, clocks }
+  const copies = { have: collectLogEnds(mesh), isLagging, currentWith: catchUp.currentWith }
+  return { ...own, view, members, hears, ...copies, observers: mesh.otherObservers, clocks }
 }
 
 /** Returns the median. Of two middle values it takes the greater, because the cluster's clock should never go back. */

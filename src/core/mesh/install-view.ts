@@ -1,7 +1,7 @@
 // The last step of a view (membership) change: every member commits the agreed set of records, in the same order.
 import type { Repeat } from '../channels/claims.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
-import { intern, uncommitted } from '../cluster/state-transfer.js'
+import { uncommitted } from '../cluster/staging.js'
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -38,7 +38,8 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   passEnds(orderedLog, decisions)
   catchUp.dropUncommitted(members)
   own.passed(mesh.origin.committed)
-  catchUp.applyFloors()
+  mesh.staging.finish()
+  catchUp.installed(members)
   if (!mesh.isCaughtUp) tombstones.learnEnds([], ends)
   for (const [id, seq] of sync.returned) {
     const origin = tombstones.returned(id, seq)
@@ -60,15 +61,6 @@ const forget = ({ tombstones, store, now }: InstallContext, sync: Sync, except: 
     const origin = isKept ? undefined : tombstones.forget(id, seq, now.ms)
     if (origin) store.channels.forget(origin)
   }
-}
-
-/**
- * Commits the records that a joining node has fetched so far, in the order that their senders gave them. Doing this
- * early shortens the view change, which blocks all members. It is safe because no client reads from this node yet.
- */
-export const adoptFetched = (mesh: InstallContext): void => {
-  merge(mesh, mesh.catchUp.adopt())
-  mesh.catchUp.applyFloors()
 }
 
 /**
@@ -130,8 +122,6 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
   const ofMembers = decisions.filter(({ wasMember }) => wasMember)
   for (const entry of entries.filter(isOurs)) commit(entry, ofMembers)
   for (const entry of decided) {
-    const { position } = entry
-    if (position) entry.positionSource = intern(entry, position, orderedLog.ids)
     orderedLog.advance(entry)
     store.adopt(entry)
     confirm(entry, undefined)

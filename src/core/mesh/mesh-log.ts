@@ -8,7 +8,6 @@
 import { Publishing } from '../admission.js'
 import { ClusterLog, type MemberContext } from '../cluster/cluster-log.js'
 import { FailureDetector, type PeerState } from '../cluster/failure-detector.js'
-import { isInOrder, Staging, serve } from '../cluster/state-transfer.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { Lamport, type Now, ticksPerMs } from '../log/lamport-order.js'
@@ -17,7 +16,6 @@ import type { Entry, OriginLog } from '../log/record-store.js'
 import {
   compareViews,
   type Direct,
-  type FetchResponse,
   type Forward,
   isOfObserver,
   type KnownMember,
@@ -25,6 +23,8 @@ import {
   type MemberMessage,
   type MemberState,
   type ObserverState,
+  type Page,
+  type PagePart,
   type Pulse,
   type RecordBatch,
   type SourceClocks,
@@ -38,7 +38,7 @@ import { byName, flattenInfo, type MemberStatus, ownStatus } from '../status.js'
 import type { Publish } from '../step.js'
 import { CatchUp, type Decision } from './catch-up.js'
 import { Clocks, Gossip } from './gossip.js'
-import { adoptFetched, install } from './install-view.js'
+import { install } from './install-view.js'
 import { Readiness, tooFewMembers } from './readiness.js'
 import { OwnLog, Replication } from './replication.js'
 import { ViewChange } from './view-change.js'
@@ -50,11 +50,6 @@ const busyCheckMs = 20
  * If this much time passes between two steps, this process was paused, and must not blame its peers for their silence.
  */
 const pauseMs = 1000
-/**
- * Fetched records that are not in the log yet are dropped if no more have arrived for this long, because their sender
- * is probably gone.
- */
-const leaseMs = 10_000
 /**
  * If a record has waited this long to be committed, some member is not acknowledging it, and replication counts as
  * stalled.
@@ -70,7 +65,6 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   readonly detector: FailureDetector
   readonly clocks: Clocks
   readonly readiness: Readiness
-  readonly staging = new Staging()
   readonly viewChange: ViewChange
   readonly own: OwnLog
   readonly publishing: Publishing
@@ -185,7 +179,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   get nextMs(): number {
     const { gossip, publishing, followers } = this
     const { replicator } = this.replication
-    return Math.min(this.#nextCheckMs, gossip.nextMs, replicator.nextMs, publishing.nextMs, followers.nextMs)
+    return Math.min(
+      this.#nextCheckMs,
+      gossip.nextMs,
+      replicator.nextMs,
+      publishing.nextMs,
+      followers.nextMs,
+      this.sender.nextMs,
+    )
   }
 
   /**
@@ -269,6 +270,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     switch (message.type) {
       case 'heartbeat':
         this.gossip.receive(from, message)
+        catchUp.check()
+        this.gossip.checkStanding()
         viewChange.check()
         break
       case 'batch':
@@ -292,11 +295,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       case 'install':
         viewChange.onInstall(from, message.id)
         break
-      case 'want':
-        for (const copies of serve(this, message.wants, viewChange.frozen, catchUp.held)) this.send([from], copies)
+      case 'fetch':
+        this.fetched(from, message)
         break
-      case 'copies':
-        this.#takeCopies(from, message)
+      case 'page':
+        this.#takePage(from, message)
         break
       case 'leave':
         this.#takeLeave(from, message.promised)
@@ -315,19 +318,22 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     replication.receive(from, batch)
   }
 
-  #takeCopies(from: NodeId, copies: FetchResponse): void {
-    const { catchUp, viewChange, lamport, detector, now, results } = this
+  #takePage(from: NodeId, page: Page): void {
+    const { lamport, detector, origin, now } = this
     const peerClockMs = detector.get(from)?.state.clocks.clusterMs
-    if (!isInOrder(copies) || !lamport.admits(copies.time, now.ms, peerClockMs)) {
-      results.hangup(from, 'copies out of order')
-      return
-    }
-    const last = catchUp.take(from, copies)
-    if (viewChange.frozen) viewChange.fetched()
-    else if (last) {
-      if (!this.isCaughtUp && viewChange.view.members.length === 1) adoptFetched(this)
-      catchUp.prefetch()
-    }
+    const isPossible = ({ origin: id, to, time }: PagePart): boolean =>
+      lamport.admits(time, now.ms, peerClockMs) && (id !== origin.id || to <= origin.received)
+    if (page.parts.every(isPossible)) this.catchUp.take(from, page)
+    else this.results.hangup(from, 'copies of records that cannot exist')
+    this.viewChange.fetched()
+    this.gossip.checkStanding()
+  }
+
+  stepOut(): void {
+    this.viewChange.stepOut()
+    this.readiness.checkService()
+    // This node will confirm nothing for a while, so let its publishers try another node.
+    this.publishing.expire(Number.POSITIVE_INFINITY)
   }
 
   #takeLeave(from: NodeId, view: ViewId): void {
@@ -352,6 +358,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     // cluster, no acknowledgement from a peer would arrive to trigger that commit.
     if (this.publishing.expire(ms)) this.replication.commit()
     this.replication.flush()
+    this.receiver.tick()
+    this.sender.flush()
   }
 
   #check(nowMs: number): void {
@@ -363,10 +371,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.#checkDepartures(nowMs)
     this.tombstones.findLaterRecords(nowMs)
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectMs))
+    this.catchUp.check()
+    this.gossip.checkStanding()
     viewChange.tick()
-    if (!viewChange.frozen) this.catchUp.prefetch()
-    replication.resend()
-    this.staging.clear(nowMs - leaseMs)
+    if (!viewChange.hasSteppedOut) replication.resend()
     if (this.readiness.check()) this.clocks.start()
     this.clocks.check()
   }
@@ -396,7 +404,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   /**
    * Sends a message to each peer directly if the link works in both directions, and otherwise through one neighbour.
    */
-  send(to: readonly NodeId[], message: Direct): void {
+  override send(to: readonly NodeId[], message: Direct): void {
     const { detector, self, results } = this
     const direct: NodeId[] = []
     for (const id of to) {
@@ -428,6 +436,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     // Make the observers resynchronize. Installing a view changes the log in ways that they cannot learn from the
     // commits that are streamed to them.
     this.followers.restart()
+    // Reconnect to members that are left out with records on their way. A slow member would otherwise have to read all
+    // of them before the heartbeat that tells it that it has been left behind.
+    for (const peer of this.replication.replicator.unconfirmed)
+      if (!view.members.includes(peer) && !this.detector.get(peer)?.state.leaving)
+        this.results.emit({ type: 'reconnect', peer })
     install(this, sync, decisions)
     this.clocks.installed()
     this.isCaughtUp ||= sync.ready

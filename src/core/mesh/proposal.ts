@@ -12,72 +12,57 @@ import {
   type ClosedLog,
   compareViews,
   type DeadEnd,
+  type MemberState,
   type Roster,
   type State,
   type Sync,
   sameView,
   type View,
   type ViewId,
+  viewText,
 } from '../peer-messages.js'
 
 /**
- * Limits for admitting a joining node that still lacks records and has stopped making progress. If it lacks at most
- * `few` records, it is admitted after `fewMs`, and otherwise only after `manyMs`. The reason is that all members are
- * blocked while the view change copies the missing records.
+ * True if this peer works together with the node `self` in `view`. A member stops doing so when it steps out of the
+ * view, or installs a later view without that node.
  */
-const few = 2000
-const fewMs = 500
-const manyMs = 10_000
+export const isMate = ({ id, state }: PeerState, view: View, self: NodeId): boolean =>
+  view.members.includes(id) &&
+  (compareViews(state.view, view.id) < 0 || (!state.isLagging && state.members.includes(self)))
 
 /**
- * Chooses the members of the next view: the nodes that can all reach each other, including new nodes that have copied
- * most records.
+ * Chooses the members of the next view: the nodes that can all reach each other. Nodes from outside the view are chosen
+ * only when they and the members have copied nearly all of each other's records, because all members are blocked while
+ * the view change copies the rest.
  */
 export class TargetView {
-  /**
-   * For each joining node, the smallest number of records that it has lacked so far, and when it reached that number.
-   */
-  readonly #closest = new Map<NodeId, { readonly behind: number; readonly sinceMs: number }>()
-
   constructor(readonly members: FailureDetector) {}
 
   /**
-   * Returns the ids of the wanted members in ascending order, including this node. `isReady` is true if this node has
-   * all messages.
+   * Returns the ids of the wanted members in ascending order, including this node. `currentWith` is as in this node's
+   * `MemberState`. `isServing` is true if clients would have to wait for the view change.
    */
-  now(view: View, have: () => Map<NodeId, number>, nowMs: number, isReady: boolean): NodeId[] {
+  now(view: View, currentWith: readonly NodeId[], nowMs: number, isServing: boolean): NodeId[] {
+    const { self } = this.members
     const reachable = this.members.reachable(nowMs).filter((peer) => peer.mayJoin(nowMs))
+    reachable.sort((a, b) => (a.id < b.id ? -1 : 1))
+    const mates = reachable.filter((peer) => isMate(peer, view, self))
+    const ours = [{ id: self, currentWith }, ...mates.map(({ state }) => state)]
+    const near = groupSides(reachable.filter((peer) => !mates.includes(peer))).filter((side) => {
+      const theirs = side.map(({ state }) => state)
+      return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)
+    })
+    // Two sides have not copied each other's records, so admit one at a time. Nodes that have never been in a view have
+    // no records of their own.
+    const hasRecords = (side: readonly PeerState[]): boolean => side.some(({ state }) => state.view.ballot > 0)
+    const first = near.find(hasRecords)
+    const guests = near.filter((side) => !isServing || side === first || !hasRecords(side)).flat()
     const chosen: PeerState[] = []
-    let mine: Map<NodeId, number> | undefined
-    for (const peer of reachable.sort((a, b) => (a.id < b.id ? -1 : 1))) {
-      if (view.members.includes(peer.id)) this.#closest.delete(peer.id)
-      else {
-        mine ??= have()
-        if (!this.#caughtUp(peer, mine, nowMs)) continue
-      }
+    for (const peer of reachable) {
+      if (!mates.includes(peer) && !guests.includes(peer)) continue
       if (chosen.every((other) => this.members.connected(other, peer, nowMs))) chosen.push(peer)
     }
-    const ids = [this.members.self, ...chosen.map(({ id }) => id)].sort()
-    if (isReady || !reachable.some(({ state }) => state.ready)) return ids
-    // This node is still joining, so it proposes other members only if they include a ready node and that node's whole
-    // view. Leaving out part of that view would split the cluster.
-    const canJoin = ({ state }: PeerState): boolean => state.ready && state.members.every((id) => ids.includes(id))
-    return chosen.some(canJoin) ? ids : [this.members.self]
-  }
-
-  #caughtUp(peer: PeerState, mine: Map<NodeId, number>, nowMs: number): boolean {
-    const theirs = new Map(peer.state.have)
-    const behind = missing([...mine], (id) => theirs.get(id) ?? 0) + missing(peer.state.have, (id) => mine.get(id) ?? 0)
-    if (behind === 0) {
-      // Record that the peer has caught up, backdated so that it still counts as caught up when it lacks a few records
-      // again. Otherwise each new message would restart the wait for its admission.
-      this.#closest.set(peer.id, { behind, sinceMs: nowMs - fewMs })
-      return true
-    }
-    const closest = this.#closest.get(peer.id)
-    if (closest && behind >= closest.behind) return nowMs - closest.sinceMs >= (behind <= few ? fewMs : manyMs)
-    this.#closest.set(peer.id, { behind, sinceMs: nowMs })
-    return false
+    return [self, ...chosen.map(({ id }) => id)].sort()
   }
 
   /** True if a member of the current view is alive and not excluded, but is missing from the `reached` nodes. */
@@ -121,10 +106,14 @@ export class Proposal {
   sentMs: number
   /** When a member last responded to this proposal. Time limits count from here. */
   movedMs: number
+  /** When the last member's state arrived, and the members began to copy. */
+  concludedMs = Number.POSITIVE_INFINITY
 
   constructor(
     readonly id: ViewId,
     readonly members: readonly NodeId[],
+    /** The proposed members that come from outside the proposer's view. */
+    readonly guests: readonly NodeId[],
     readonly startedMs: number,
   ) {
     this.sentMs = startedMs
@@ -145,6 +134,14 @@ export class Proposal {
     const waitedMs = nowMs - this.movedMs
     if (waitedMs <= (this.sync ? 3 * proposeMs : proposeMs)) return []
     return this.silent.filter((id) => waitedMs > suspectMs || !isLivingMember(id))
+  }
+
+  /**
+   * True if copying has taken far longer than it does between nodes that are current, as after a sudden burst of
+   * messages. It normally takes up to three round trips, and collecting the states has taken one.
+   */
+  isCopySlow(nowMs: number, { proposeMs }: CoreOptions): boolean {
+    return nowMs > this.concludedMs + proposeMs / 2 + 4 * (this.concludedMs - this.startedMs)
   }
 
   /**
@@ -185,7 +182,7 @@ export class Proposal {
       holders: wanted.map(({ held }) => held.by),
       decided: wanted.map(({ committed }) => committed.seq),
       deciders: wanted.map(({ committed }) => committed.by),
-      views: this.members.map((id) => this.states.get(id)?.view ?? this.id),
+      views: this.members.map((id) => orderOf(id, this.states.get(id))),
       time,
       ready: states.some(({ ready }) => ready),
       forget: [...done, ...[...forgotten].filter((end) => !isInTarget(end))],
@@ -264,5 +261,22 @@ export class Proposal {
   }
 }
 
-const missing = (theirs: readonly LogEnd[], mine: (id: NodeId) => number): number =>
-  theirs.reduce((sum, [id, seq]) => sum + Math.max(0, seq - mine(id)), 0)
+/** Returns the view whose order the committed records of a member follow. See `Sync.views`. */
+const orderOf = (id: NodeId, state: State | undefined): ViewId =>
+  state && !state.hasSteppedOut ? state.view : { ballot: 0, proposer: id }
+
+/** Groups nodes by their view. A lagging node has stepped out of its view, and so is a side of its own. */
+const groupSides = (peers: readonly PeerState[]): PeerState[][] => {
+  const sides = new Map<string, PeerState[]>()
+  for (const peer of peers) {
+    const key = peer.state.isLagging ? peer.id : viewText(peer.state.view)
+    sides.set(key, [...(sides.get(key) ?? []), peer])
+  }
+  return [...sides.values()]
+}
+
+type Standing = Pick<MemberState, 'id' | 'currentWith'>
+
+/** True if every node of one side is current with some node of the other side. */
+const isCurrentWith = (side: readonly Standing[], other: readonly Standing[]): boolean =>
+  side.every(({ currentWith }) => other.some(({ id }) => currentWith.includes(id)))

@@ -18,6 +18,8 @@ export const tooFewMembers = (count: number, { minMembers }: CoreOptions): Refus
   reason: `this node has ${count} of the ${minMembers} members that --min-members demands`,
 })
 
+const lagging: Refusal = { code: 'not_ready', reason: 'this node has fallen behind its cluster' }
+
 const awaiting = (nodes: readonly NamedNode[]): Refusal => {
   const names = nodes.map(({ name }) => name)
   const reason =
@@ -62,14 +64,18 @@ export class Readiness {
    * because one misconfigured new node must not stop a running cluster.
    */
   checkService(): void {
-    const { viewChange, options, isCaughtUp, notCaughtUp } = this.#mesh
+    const { viewChange, options, isCaughtUp, notCaughtUp, catchUp } = this.#mesh
     const { length } = viewChange.view.members
     const members = Math.min(length, viewChange.tooFew ?? length)
     this.#hadPeer ||= length > 1
     const isRefused = isCaughtUp && !this.#hadPeer && this.dialled.refusals.length > 0
     const lack = members < options.minMembers ? this.#explainLack(members) : undefined
     if (!lack) this.awaited = []
-    this.#mesh.setUnavailable(isRefused ? notCaughtUp : lack)
+    // A node that has stepped out of its view serves nobody until it is in a new one, even if its leader has gone.
+    const outside = viewChange.hasSteppedOut ? (isCaughtUp ? lagging : notCaughtUp) : undefined
+    this.#mesh.setUnavailable(
+      isRefused ? notCaughtUp : this.awaited.length > 0 || !catchUp.leader ? (lack ?? outside) : outside,
+    )
   }
 
   #explainLack(count: number): Refusal {

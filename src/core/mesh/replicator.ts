@@ -21,6 +21,8 @@ interface ReplicationProgress {
    * from here.
    */
   stillMs: number
+  /** Delays before this time are not the member's fault, because this node was paused or had to find another route. */
+  excusedMs: number
   retryMs: number
   resentMs: number
   /**
@@ -71,6 +73,7 @@ export class Replicator {
       sent: held,
       confirmed: held,
       stillMs: nowMs,
+      excusedMs: nowMs,
       retryMs: options.retransmitMs,
       resentMs: nowMs,
       rerouted: false,
@@ -203,6 +206,7 @@ export class Replicator {
     if (member.rerouted) return
     member.rerouted = true
     member.stillMs = nowMs
+    member.excusedMs = nowMs
   }
 
   /** Sends each member the first frame of its unconfirmed records again, with exponential back-off. */
@@ -220,11 +224,28 @@ export class Replicator {
     }
   }
 
-  /** Returns the members that have unconfirmed records, and have confirmed nothing for `longMs`. */
+  /** The members that have not confirmed all records that were sent to them. */
+  get unconfirmed(): NodeId[] {
+    return this.#members.filter(({ confirmed, sent }) => confirmed < sent).map(({ peer }) => peer)
+  }
+
+  /**
+   * Returns the members that hold up this node's records: those that have confirmed nothing for `longMs`, and those that
+   * lag that far behind a majority of the view. Without the majority, the slow node might be this one.
+   */
   stalled(nowMs: number, longMs: number): NodeId[] {
-    return this.#members
-      .filter(({ confirmed, sent, stillMs }) => confirmed < sent && nowMs - stillMs >= longMs)
-      .map(({ peer }) => peer)
+    const ahead = this.#members.filter((member) => !this.#isOld(member, nowMs - longMs / 2)).length
+    const hasMajority = 2 * (ahead + 1) > this.view.members.length
+    const isStalled = (member: ReplicationProgress): boolean =>
+      member.confirmed < member.sent &&
+      (nowMs - member.stillMs >= longMs ||
+        (hasMajority && nowMs - member.excusedMs >= longMs && this.#isOld(member, nowMs - longMs)))
+    return this.#members.filter(isStalled).map(({ peer }) => peer)
+  }
+
+  /** True if the first record that this member has not confirmed was accepted before this time. */
+  #isOld({ confirmed }: ReplicationProgress, beforeMs: number): boolean {
+    return (this.origin.at(confirmed + 1)?.bornMs ?? beforeMs) < beforeMs
   }
 
   /**
@@ -232,7 +253,7 @@ export class Replicator {
    * acknowledgements during the pause.
    */
   resetTimers(nowMs: number): void {
-    for (const member of this.#members) member.stillMs = nowMs
+    for (const member of this.#members) Object.assign(member, { stillMs: nowMs, excusedMs: nowMs })
   }
 
   lag(peer: NodeId): number {

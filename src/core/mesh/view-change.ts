@@ -6,6 +6,7 @@
 // these messages in and calls `tick`. When a view is installed, all of its members hold the same records.
 
 import type { MemberContext } from '../cluster/cluster-log.js'
+import type { PeerState } from '../cluster/failure-detector.js'
 import { assessQuorum, type Quorum } from '../cluster/quorum.js'
 import type { NodeId } from '../log/node-id.js'
 import {
@@ -18,8 +19,8 @@ import {
   type View,
   type ViewId,
 } from '../peer-messages.js'
-import { type CatchUp, collectDecisions, collectLogEnds, type Decision } from './catch-up.js'
-import { Proposal, TargetView } from './proposal.js'
+import { type CatchUp, collectDecisions, type Decision } from './catch-up.js'
+import { isMate, Proposal, TargetView } from './proposal.js'
 
 /** A difference between the view and the reachable nodes must last this long before a new view is proposed. */
 const settleMs = 100
@@ -67,7 +68,12 @@ interface ViewChangeContext extends MemberContext {
 export class ViewChange {
   view: View
   promised: ViewId
+  /** True while this node appends no records: from a promise, or from stepping out, until a view is installed. */
   frozen = false
+  /** True from the moment when this node leaves its view to copy another one, until it installs a view. */
+  hasSteppedOut = false
+  /** True while this node has stepped out and takes part in no view change, so that it may commit what it copies. */
+  isCopying = false
   /** True if this node takes part in no further view, because it is stopping or another node has taken its name. */
   isOut = false
   /**
@@ -116,9 +122,44 @@ export class ViewChange {
     return this.frozen || this.#differsSinceMs !== undefined
   }
 
+  /** Leaves the view and any view change. To the other nodes, this looks as if their messages were lost. */
+  stepOut(): void {
+    this.frozen = true
+    this.hasSteppedOut = true
+    this.isCopying = true
+    this.#proposal = undefined
+    this.#sync = undefined
+    this.#synced = false
+  }
+
+  /**
+   * True if this node takes part in a view change that it must not leave yet. `leader` is the node whose view it would
+   * otherwise copy. It may leave once that node has gone on to a later view, or the proposer has been silent for long.
+   */
+  isBusyWithout(leader: PeerState | undefined): boolean {
+    const { options, catchUp } = this.#mesh
+    if (!this.frozen || this.isCopying) return false
+    if (leader && compareViews(leader.state.view, this.promised) > 0) return false
+    // A node that can propose the next view itself stays until `#rescue` does so.
+    const mayPropose = !leader && !catchUp.leader && this.tooFew === undefined
+    return mayPropose || this.#proposal !== undefined || this.#nowMs - this.#promisedMs < 2 * options.proposeMs
+  }
+
+  get #wanted(): NodeId[] {
+    const { catchUp, serves } = this.#mesh
+    return this.#targetView.now(this.view, catchUp.currentWith, this.#nowMs, serves)
+  }
+
+  /** Returns how many of these nodes should propose a view before this one does. A lagging node proposes none. */
+  #rankAmong(ids: readonly NodeId[]): number {
+    const { detector, self } = this.#mesh
+    return ids.filter((id) => id < self && !detector.get(id)?.state.isLagging).length
+  }
+
   tick(): void {
     if (this.isOut) return
     if (this.#proposal) this.#drive(this.#proposal)
+    else if (this.#mesh.catchUp.leader) this.fetched()
     else if (this.frozen) this.#rescue()
     else this.#watch()
   }
@@ -130,7 +171,7 @@ export class ViewChange {
 
   #watch(): void {
     const mesh = this.#mesh
-    const want = this.#targetView.now(this.view, () => new Map(collectLogEnds(mesh)), this.#nowMs, mesh.isCaughtUp)
+    const want = this.#wanted
     const differs = want.length !== this.view.members.length || want.some((id, i) => id !== this.view.members[i])
     const divided = this.#targetView.divided(this.view, this.#nowMs)
     // A node that was cut off or paused needs a new view even if the list of members is unchanged. It may have missed
@@ -145,7 +186,7 @@ export class ViewChange {
     const settle = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : settleMs
     // The rank delays this node's proposal, so that older members propose first. Use no delay if this node was away and
     // the members are unchanged, because then no other node knows that a new view is needed.
-    const rank = wasAway && !differs ? 0 : want.indexOf(mesh.self)
+    const rank = wasAway && !differs ? 0 : this.#rankAmong(want)
     const patience = (differs ? settle : dividedMs) + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
     if (mayPropose && this.#nowMs - this.#differsSinceMs >= patience) this.#propose(want)
@@ -174,8 +215,8 @@ export class ViewChange {
     const mesh = this.#mesh
     const mine = this.promised.proposer === mesh.self
     if (mine && this.#nowMs < this.#retryMs) return
-    const want = this.#targetView.now(this.view, () => new Map(collectLogEnds(mesh)), this.#nowMs, mesh.isCaughtUp)
-    const patience = mine ? 0 : 2 * mesh.options.proposeMs + want.indexOf(mesh.self) * rankMs
+    const want = this.#wanted
+    const patience = mine ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(want) * rankMs
     if (this.#nowMs - this.#promisedMs < patience) this.fetched()
     else this.#propose(want)
   }
@@ -189,7 +230,15 @@ export class ViewChange {
     this.#attempts++
     this.#ballot = Math.max(this.#ballot, this.promised.ballot, this.view.id.ballot) + 1
     const id = { ballot: this.#ballot, proposer: mesh.self }
-    const proposal = new Proposal(id, members, this.#nowMs)
+    const guests = [...mesh.detector.all()].filter(
+      (peer) => members.includes(peer.id) && !isMate(peer, this.view, mesh.self),
+    )
+    const proposal = new Proposal(
+      id,
+      members,
+      guests.map((peer) => peer.id),
+      this.#nowMs,
+    )
     mesh.results.report('view_proposed', { view: id.ballot, members })
     this.#promise(id, members)
     this.#proposal = proposal
@@ -222,9 +271,9 @@ export class ViewChange {
 
   #promise(id: ViewId, members: readonly NodeId[]): void {
     this.#mesh.catchUp.begin(members)
-    this.#mesh.staging.begin(members)
     this.promised = id
     this.frozen = true
+    this.isCopying = false
     this.#promisedMs = this.#nowMs
     this.#proposal = undefined
     this.#sync = undefined
@@ -242,24 +291,27 @@ export class ViewChange {
     if (this.#mesh.detector.get(from)?.superseded) return
     // Reject the proposal if this node has announced that it is leaving, or if `#rejects` objects to it. A leaving node
     // must never accept, because other nodes rely on that when they compute a quorum.
-    if (this.isOut || (!this.frozen && this.#rejects(from, members))) {
+    if (this.isOut || ((!this.frozen || this.isCopying) && this.#rejects(from, members))) {
       this.#mesh.send([from], { type: 'nack', id, ballot: 0 })
       return
     }
     const order = compareViews(id, this.promised)
     if (order < 0) this.#mesh.send([from], { type: 'nack', id, ballot: this.promised.ballot })
-    if (order < 0 || (order === 0 && !this.frozen)) return
+    if (order < 0 || (order === 0 && (!this.frozen || this.isCopying))) return
     if (order > 0) this.#promise(id, members)
     if (!this.#sync) this.#mesh.send([from], this.#describe(id, members))
   }
 
   /**
    * True if this node rejects a proposal from the node `from`. It does so if:
+   * - this node lags, and the proposal omits its leader or it is no longer current with that leader; or
    * - the proposer is temporarily excluded from views; or
    * - the proposal omits a reachable member that is older than the proposer; or
    * - the proposer is still joining, and omits a reachable member that is ready.
    */
   #rejects(from: NodeId, members: readonly NodeId[]): boolean {
+    const { leader, currentWith } = this.#mesh.catchUp
+    if (leader) return !members.includes(leader.id) || !currentWith.includes(leader.id)
     const peer = this.#mesh.detector.get(from)
     if (peer && this.#nowMs < peer.excludedUntilMs && this.tooFew === undefined) return true
     const isJoining = !peer?.state.ready && !this.view.members.includes(from)
@@ -269,6 +321,7 @@ export class ViewChange {
         (id < from || (isJoining && member?.state.ready)) &&
         !members.includes(id) &&
         member?.mayJoin(this.#nowMs) &&
+        isMate(member, this.view, this.#mesh.self) &&
         this.#mesh.detector.direct(member, this.#nowMs)
       )
     })
@@ -299,16 +352,17 @@ export class ViewChange {
     }
     const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], roster)
     proposal.sentMs = this.#nowMs
+    proposal.concludedMs = this.#nowMs
     this.#broadcast(sync, proposal)
     this.onSync(self, sync)
   }
 
   onSync(from: NodeId, sync: Sync): void {
-    if (!this.frozen || from !== sync.id.proposer || !sameView(sync.id, this.promised)) return
+    if (!this.frozen || this.isCopying || from !== sync.id.proposer || !sameView(sync.id, this.promised)) return
     if (!sync.members.includes(this.#mesh.self) || !sync.members.includes(from)) return
     if (!this.#sync) {
       this.#sync = sync
-      this.#decisions = collectDecisions(sync, this.view)
+      this.#decisions = collectDecisions(sync, this.view, this.#mesh.self)
     }
     this.#progress()
   }
@@ -350,6 +404,7 @@ export class ViewChange {
     if (!sync || !this.#synced || !sameView(id, sync.id) || !sync.members.includes(from)) return
     this.view = { id: sync.id, members: sync.members }
     this.frozen = false
+    this.hasSteppedOut = false
     this.pausedTooLong = false
     this.tooFew = undefined
     const closed = sync.closed.filter(({ origin }) => !sync.members.includes(origin))
@@ -365,12 +420,19 @@ export class ViewChange {
   }
 
   #drive(proposal: Proposal): void {
-    const { options, detector } = this.#mesh
+    const { options, detector, serves } = this.#mesh
     const isLivingMember = (id: NodeId): boolean =>
       this.view.members.includes(id) && detector.isAlive(detector.get(id), this.#nowMs)
-    const overdue = proposal.overdue(this.#nowMs, options, isLivingMember)
+    const { guests } = proposal
+    // If clients are waiting and the copy takes long, go on without the guests. Whichever node is still copying, the
+    // members had nearly the same records before the guests came.
+    const isSlow = serves && guests.length > 0 && proposal.isCopySlow(this.#nowMs, options)
+    const overdue = isSlow ? guests : proposal.overdue(this.#nowMs, options, isLivingMember)
     if (overdue.length > 0) {
-      for (const id of overdue) detector.get(id)?.exclude(this.#nowMs, excludeLeastMs, excludeLeastMs)
+      for (const id of overdue)
+        detector
+          .get(id)
+          ?.exclude(this.#nowMs, excludeLeastMs, serves && guests.includes(id) ? excludeMostMs : excludeLeastMs)
       this.#mesh.results.report('view_abandoned', { view: proposal.id.ballot, silent: overdue })
       this.#abandon(20)
       return
@@ -412,6 +474,7 @@ export class ViewChange {
       type: 'state',
       id,
       view: this.view.id,
+      hasSteppedOut: this.hasSteppedOut,
       have: orderedLog.logEnds(),
       committed: orderedLog.committed.slice(),
       // A joining node reports the time of its newest record instead of the current time, because its clock is not

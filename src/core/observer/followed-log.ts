@@ -2,12 +2,10 @@
 // store.
 
 import type { ClusterLog } from '../cluster/cluster-log.js'
-import { withoutClaim } from '../cluster/followers.js'
-import { type HeldFloors, intern, isInOrder, Staging, uncommitted } from '../cluster/state-transfer.js'
 import type { NodeId } from '../log/node-id.js'
-import type { LogEnd, Record } from '../log/record.js'
-import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
-import type { Committed, FetchResponse, Following } from '../peer-messages.js'
+import type { BorrowedRecord, LogEnd } from '../log/record.js'
+import { createRun, type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
+import type { Committed, Following } from '../peer-messages.js'
 
 /**
  * An observer's copy of the log. It holds only committed records, and never moves backwards, except when it drops
@@ -15,43 +13,9 @@ import type { Committed, FetchResponse, Following } from '../peer-messages.js'
  */
 export class FollowedLog {
   readonly #log: ClusterLog
-  readonly #staging = new Staging()
 
   constructor(log: ClusterLog) {
     this.#log = log
-  }
-
-  get stagedBytes(): number {
-    return this.#staging.bytes
-  }
-
-  /**
-   * Returns, for each node's log, the sequence number up to which this observer needs no records, because it has
-   * stored, buffered or deliberately discarded them.
-   */
-  logEnds(): LogEnd[] {
-    const { orderedLog, tombstones } = this.#log
-    const ids = new Set([...orderedLog.ids, ...tombstones.forgotten.map(([id]) => id), ...this.#staging.ids()])
-    return [...ids].map((id) => [id, this.#staging.reach(id, tombstones.held(id))])
-  }
-
-  /** Drops the buffered records, because they came from a node that this observer no longer follows. */
-  restart(): void {
-    this.#staging.clear()
-  }
-
-  /**
-   * Buffers fetched records until the followed node has sent its whole response. Returns false if the records are out
-   * of order.
-   */
-  stage(copies: FetchResponse, nowMs: number): boolean {
-    if (!isInOrder(copies)) return false
-    this.#staging.add(
-      { ...copies, records: copies.records.map(withoutClaim) },
-      this.#log.tombstones.held(copies.origin),
-      nowMs,
-    )
-    return true
   }
 
   /**
@@ -67,20 +31,17 @@ export class FollowedLog {
   }
 
   /**
-   * Commits all buffered records at once, after the followed node has sent everything that this observer lacked.
+   * Commits all staged records together, after the followed node has sent everything that this observer lacked.
    * Returns false if records are still missing.
    */
   begin(following: Following, nowMs: number): boolean {
-    const { orderedLog, tombstones, store } = this.#log
+    const { orderedLog, tombstones, store, staging } = this.#log
     const { committed, lost, forgotten, horizon, time, deadEnds } = following
-    if (committed.some(([id, seq]) => this.#staging.reach(id, tombstones.held(id)) < seq)) return false
+    if (committed.some(([id, seq]) => staging.reach(id) < seq)) return false
     const before = orderedLog.position()
-    for (const [id] of committed) {
-      tombstones.revive(id, nowMs)
-      orderedLog.add(id)
-    }
-    this.#commit(this.#staging.commit(orderedLog, committed, nowMs))
-    this.#staging.clear()
+    staging.move(committed.map(([id]) => [id, 0]))
+    staging.commit()
+    staging.finish()
     committed.forEach(([id], i) => {
       const origin = orderedLog.add(id)
       store.skip(origin, [], Math.min(lost[i] ?? 0, origin.committed))
@@ -92,19 +53,6 @@ export class FollowedLog {
     orderedLog.passTime(time)
     store.subscribers.wake(before)
     return true
-  }
-
-  /** Commits the fetched records in Lamport order, and then applies the evictions that came with them. */
-  #commit(held: readonly HeldFloors[]): void {
-    const { orderedLog, store } = this.#log
-    for (const entry of uncommitted(orderedLog.origins)) {
-      const { position } = entry
-      orderedLog.advance(entry)
-      entry.positionSource = position ? intern(entry, position, orderedLog.ids) : orderedLog.cut(entry)
-      store.adopt(entry)
-    }
-    for (const origin of orderedLog.origins) orderedLog.advanceTo(origin, origin.received)
-    for (const { origin, floors, lost } of held) store.skip(origin, floors, lost)
   }
 
   /**
@@ -135,6 +83,7 @@ export class FollowedLog {
     for (const { origin: id, records } of runs) {
       const origin = orderedLog.add(id)
       const slot = ids.indexOf(id)
+      const run = isSame ? undefined : createRun(ids, seqs)
       for (const record of records) {
         seqs[slot] = record.seq
         if (record.seq <= origin.received) continue
@@ -142,9 +91,7 @@ export class FollowedLog {
         const entry = storeRecord(origin, record.seq, record.time, record, nowMs, channel)
         origin.append(entry)
         orderedLog.advance(entry)
-        entry.positionSource = isSame
-          ? orderedLog.positionSourceOf(entry)
-          : intern(entry, { time: record.time, origins: ids, seqs: seqs.slice() }, orderedLog.ids)
+        entry.positionSource = run ?? orderedLog.positionSourceOf(entry)
         this.#keep(entry, record)
       }
     }
@@ -166,9 +113,9 @@ export class FollowedLog {
    * Stores a committed record. A record without a payload is one that the members have found to be a duplicate, and it
    * only advances the log position.
    */
-  #keep(entry: Entry, { tail }: Record): void {
+  #keep(entry: Entry, { tail }: BorrowedRecord): void {
     const { store } = this.#log
-    if (tail === '') store.adopt(entry)
+    if (tail.length === 0) store.adopt(entry)
     else store.commit(entry)
   }
 }

@@ -30,7 +30,7 @@ const splitForward = (forward: Forward, frameBytes: number): Forward[] => {
 interface ForwardsContext extends ClusterLog {
   /** The node that this observer follows. Its id is undefined while there is none. */
   readonly source: { readonly id: NodeId | undefined }
-  send(message: ObserverMessage): void
+  sendToSource(message: ObserverMessage): void
 }
 
 interface Pending {
@@ -125,7 +125,7 @@ export class Forwards {
     const { options, results, source } = this.#observer
     const forward = { ...pending.forward, ageMs: Math.max(0, results.nowMs - pending.sinceMs) }
     pending.sentTo = source.id
-    for (const part of splitForward(forward, options.frameBytes)) this.#observer.send(part)
+    for (const part of splitForward(forward, options.frameBytes)) this.#observer.sendToSource(part)
   }
 
   /** Sends the publishes that no node has accepted yet to the node that this observer has just started following. */

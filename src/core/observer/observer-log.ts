@@ -6,6 +6,7 @@
 // than `--observer-lag`.
 
 import { ClusterLog } from '../cluster/cluster-log.js'
+import { withoutClaim } from '../cluster/followers.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { type Now, ticksPerMs } from '../log/lamport-order.js'
@@ -20,6 +21,7 @@ import {
   knownMember,
   type ObserverMessage,
   type ObserverState,
+  type Page,
   type PeerMessage,
   type Pong,
   type Pulse,
@@ -126,7 +128,13 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   get nextMs(): number {
-    return Math.min(this.source.nextMs, this.forwards.nextMs, this.#nextPingMs)
+    return Math.min(
+      this.source.nextMs,
+      this.forwards.nextMs,
+      this.receiver.nextMs,
+      this.sender.nextMs,
+      this.#nextPingMs,
+    )
   }
 
   /**
@@ -209,7 +217,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       case 'received':
         if (input.message.type === 'pong') this.#ponged(input.from, input.message)
         else if (input.message.type === 'forwarded') this.forwards.decided(input.from, input.message)
-        else if (input.from === this.source.id) this.#hear(input.message)
+        else if (input.from === this.source.id) this.#hear(input.from, input.message)
+        if (input.message.type === 'fetch' && input.message.purpose === 'follow')
+          this.fetched(input.from, input.message)
         if (isOfObserver(input.message)) this.followers.receive(input.from, input.message)
         break
       case 'linked':
@@ -233,17 +243,14 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /** Handles a message from the node that this observer follows. */
-  #hear(message: PeerMessage): void {
-    const { isComplete, number } = this.source
+  #hear(from: NodeId, message: PeerMessage): void {
+    const { isComplete } = this.source
     switch (message.type) {
-      case 'copies':
-        if (isComplete) break
-        this.source.sends(this.now.ms)
-        if (!this.log.stage(message, this.now.ms)) this.#hangup()
-        else if (message.last) this.#follow()
+      case 'page':
+        this.#takePage(from, message)
         break
       case 'following':
-        if (message.number === number) this.#begin(message)
+        if (message.stream === this.receiver.streams.get(from)?.request.stream) this.#begin(message)
         break
       case 'committed':
         if (isComplete) this.#commit(message)
@@ -261,9 +268,14 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     }
   }
 
-  #hangup(): void {
-    const { id } = this.source
-    if (id) this.results.hangup(id, 'copies out of order')
+  /** Stages the records of a page. An observer that serves nobody commits them immediately. */
+  #takePage(from: NodeId, page: Page): void {
+    const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutClaim) }))
+    const result = this.receiver.take(from, { ...page, parts })
+    if (result === 'ignored') return
+    this.source.sends(this.now.ms)
+    if (result === 'broken') this.#follow()
+    else if (!this.serves && !this.draining) this.staging.commit()
   }
 
   tick(): void {
@@ -274,13 +286,15 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     }
     this.#choose()
     this.forwards.expire(ms)
+    this.receiver.tick()
+    this.sender.flush()
     if (ms >= this.#presentMs + pingOthersMs) this.#present()
     else if (ms >= this.#nextPingMs) this.#ping(this.source.id ? [this.source.id] : [])
   }
 
   #present(): void {
     this.#presentMs = this.now.ms
-    this.send({ type: 'observers', observers: [this.#ownState, ...this.otherObservers] })
+    this.sendToSource({ type: 'observers', observers: [this.#ownState, ...this.otherObservers] })
     this.#ping([...this.source.candidates.keys()])
   }
 
@@ -297,7 +311,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   #follow(): void {
     this.source.isComplete = false
     this.#askedMs = this.now.ms
-    this.send({ type: 'follow', number: ++this.source.number, have: this.log.logEnds() })
+    if (this.source.id) this.receiver.open(this.source.id, 'follow', this.staging.logEnds())
   }
 
   #begin(following: Following): void {
@@ -308,6 +322,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       this.#follow()
       return
     }
+    this.receiver.streams.clear()
+    this.receiver.done()
     const isNews = this.source.hear(following.pulse, ms)
     this.source.isComplete = true
     this.#clocks = following.clocks
@@ -332,7 +348,6 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     })
     this.isCaughtUp = false
     this.#completeMs = Number.NEGATIVE_INFINITY
-    this.log.restart()
     this.clear()
   }
 
@@ -350,19 +365,20 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   #choose(): void {
     const { ms } = this.now
     if (this.source.id || !this.source.choose(ms)) return
-    this.log.restart()
+    this.staging.drop()
     this.#follow()
     this.#present()
     this.forwards.sendWaiting()
   }
 
   #leaveSource(): void {
-    this.send({ type: 'unfollow' })
+    this.sendToSource({ type: 'unfollow' })
+    this.receiver.streams.clear()
     this.source.leave(this.now.ms)
     this.#choose()
   }
 
-  send(message: ObserverMessage): void {
+  sendToSource(message: ObserverMessage): void {
     const { id } = this.source
     if (id) this.results.emit({ type: 'send', to: [id], message })
   }
@@ -377,7 +393,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   status(now: Now): LogState {
-    const { self, options, store, forwards, viewMembers, source, log, serves: ready, refusals } = this
+    const { self, options, store, forwards, viewMembers, source, staging, serves: ready, refusals } = this
     const own = { ...knownMember(self, options), ...ownStatus, ready, inView: false, ...this.info }
     const behindMs = Math.round(now.ms - this.#completeMs)
     const state = behindMs > options.suspectMs ? 'suspect' : 'alive'
@@ -400,7 +416,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         subscribers: store.subscribers.waiting,
         publishing: forwards.waiting,
         unacknowledged_bytes: forwards.bytes,
-        staged_bytes: log.stagedBytes,
+        staged_bytes: staging.bytes,
         observers: this.otherObservers.length,
       },
     }
@@ -419,8 +435,6 @@ class FollowedSource {
   /** For each member, the highest counter seen in its pulses (numbered signs of life). */
   readonly #pulses = new Map<NodeId, number>()
   id: NodeId | undefined
-  /** The number of the latest `Follow` request. Answers to earlier requests are ignored. */
-  number = 0
   /** True once the source has sent everything that this observer lacked at its last request. */
   isComplete = false
   pulse: Pulse | undefined

@@ -1,7 +1,15 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
 import type { LogEnd } from '../../../src/core/log/record.js'
-import { type Claim, Piece, type Position, type Record, type ReplicatedRecord } from '../../../src/core/log/record.js'
+import {
+  type Claim,
+  Piece,
+  type Position,
+  type PositionSource,
+  type Record,
+  type ReplicatedRecord,
+} from '../../../src/core/log/record.js'
+import { createRun } from '../../../src/core/log/record-store.js'
 import type { Direct, Floor, MemberState, PeerMessage, ViewId } from '../../../src/core/peer-messages.js'
 
 import { observerMessages } from './observer-messages.js'
@@ -57,6 +65,8 @@ const state: Arbitrary<MemberState> = fc.record({
   members: ids,
   hears: ids,
   have: reaches,
+  isLagging: fc.boolean(),
+  currentWith: ids,
   roster,
   info,
   observers,
@@ -107,19 +117,42 @@ const position: Arbitrary<Position> = fc
   .tuple(count, ascending, fc.array(count, { minLength: 6, maxLength: 6 }))
   .map(([time, origins, seqs]) => ({ time, origins, seqs: seqs.slice(0, origins.length) }))
 
+const run = position.map(({ origins, seqs }) => createRun(origins, seqs))
+
 const copies = (after: number): Arbitrary<ReplicatedRecord[]> =>
   fc
-    .tuple(records(0), fc.array(fc.tuple(fc.nat(5), small, fc.option(position)), { minLength: 8, maxLength: 8 }))
+    .tuple(
+      records(0),
+      fc.array(fc.tuple(fc.nat(5), small, fc.option(fc.oneof(position, run, fc.constant('same' as const)))), {
+        minLength: 8,
+        maxLength: 8,
+      }),
+    )
     .map(([list, more]) => {
       let seq = after
+      let at: PositionSource | null | undefined
       return list.map((record, i) => {
-        const [holes = 0, ageMs = 0, at] = more[i] ?? []
+        const [holes = 0, ageMs = 0, drawn] = more[i] ?? []
+        if (drawn !== 'same') at = drawn
         seq += 1 + holes
         return { ...record, seq, ageMs, ...(at && { position: at }) }
       })
     })
 
 const floor: Arbitrary<Floor> = fc.record({ database: name, channel: name, seq: count })
+
+const part = small.chain((after) =>
+  fc.record({
+    origin: id,
+    since: count,
+    after: fc.constant(after),
+    to: fc.constant(after + 1000),
+    time: fc.constant(2 ** 50),
+    lost: count,
+    floors: fc.array(floor, { maxLength: 3 }),
+    records: copies(after),
+  }),
+)
 
 const direct: readonly Arbitrary<Direct>[] = [
   fc.record({ type: fc.constant('heartbeat'), states: fc.array(state, { maxLength: 4 }) }),
@@ -139,6 +172,7 @@ const direct: readonly Arbitrary<Direct>[] = [
       type: fc.constant('state'),
       id: viewId,
       view: viewId,
+      hasSteppedOut: fc.boolean(),
       have: fc.constant(have),
       committed: fc.constant(have.map(([, seq]) => seq)),
       time: count,
@@ -173,20 +207,23 @@ const direct: readonly Arbitrary<Direct>[] = [
   ),
   fc.record({ type: fc.constant('synced'), id: viewId }),
   fc.record({ type: fc.constant('install'), id: viewId }),
-  fc.record({ type: fc.constant('want'), wants: fc.array(fc.record({ origin: id, after: count, to: count })) }),
-  small.chain((after) =>
-    fc.record({
-      type: fc.constant('copies'),
-      origin: id,
-      after: fc.constant(after),
-      to: fc.constant(after + 1000),
-      time: count,
-      records: copies(after),
-      floors: fc.array(floor, { maxLength: 3 }),
-      lost: count,
-      last: fc.boolean(),
-    }),
-  ),
+  fc.record({
+    type: fc.constant('fetch'),
+    stream: count,
+    taken: count,
+    purpose: fc.constantFrom('join', 'sync', 'follow'),
+    have: reaches,
+    until: reaches,
+  }),
+  fc.record({
+    type: fc.constant('page'),
+    stream: count,
+    number: count,
+    previous: count,
+    remaining: count,
+    isComplete: fc.boolean(),
+    parts: fc.array(part, { maxLength: 3 }),
+  }),
   fc.record({ type: fc.constant('leave'), promised: viewId }),
 ]
 

@@ -37,7 +37,6 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
     limit: fc.constantFrom(...refusalLimits),
   })
   return fc.oneof(
-    fc.record({ type: fc.constant('follow' as const), number: count, have: ends }),
     fc.record({ type: fc.constant('unfollow' as const) }),
     fc.record({ type: fc.constant('ping' as const), sentMs: count }),
     fc.record({
@@ -52,7 +51,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
     ends.chain((committed) =>
       fc.record({
         type: fc.constant('following' as const),
-        number: count,
+        stream: count,
         pulse,
         committed: fc.constant(committed),
         lost: fc.constant(committed.map(([, seq]) => seq)),

@@ -31,8 +31,6 @@ test('the index agrees with a plain list, whatever is added and removed', (t) =>
           const later = held.filter((each) => each.seq > probe)
           deepStrictEqual(index.get(probe), held.find((each) => each.seq === probe)?.cell)
           deepStrictEqual(index.after(probe), later[0]?.cell)
-          const counted = later.filter((each) => each.seq <= index.limit(probe, 5)).length
-          deepStrictEqual([counted <= 5, counted > 0], [true, later.length > 0])
         }
       }
     }),
@@ -50,6 +48,6 @@ test('one old record does not make the index grow with the records that follow i
     index.delete(seq)
   }
   t.equal(index.get(1), 7)
-  t.equal(index.limit(0, 100), Number.POSITIVE_INFINITY, 'it has fewer than 100 places')
+  t.ok(index.capacity < 100, `it has ${index.capacity} places`)
   t.end()
 })

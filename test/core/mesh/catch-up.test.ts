@@ -14,8 +14,8 @@ test('a new node commits what it copies before it joins, so members wait for it 
   }
   const copied = { ahead: 0, frozen: 0 }
   net.lose = (_, to, message) => {
-    if (to === c && message.type === 'copies')
-      copied[a?.state === 'ready' ? 'ahead' : 'frozen'] += message.records.length
+    if (to === c && message.type === 'page')
+      for (const { records } of message.parts) copied[a?.state === 'ready' ? 'ahead' : 'frozen'] += records.length
     return false
   }
   const c = net.add('c', { founder: false })
@@ -52,7 +52,7 @@ test('a new node whose copies come slowly joins when it has them, and members do
 
 test('a part of the messages does not outlive the nodes that had all of them', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { frameBytes: 1 }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 'question'))
   net.pass(20)
   a.publish(message('a', 'answer'))
@@ -61,8 +61,8 @@ test('a part of the messages does not outlive the nodes that had all of them', (
   net.pass(20)
   net.kill(b)
   net.until(() => a.view === 'a')
-  // The new node gets the log of one node only.
-  net.lose = (_, __, message) => message.type === 'copies' && message.origin === b.id
+  // The new node gets only the first two messages.
+  net.lose = (_, __, message) => message.type === 'page' && message.remaining === 0
   const c = net.add('c', { founder: false })
   net.link(c, a)
   net.pass(250)

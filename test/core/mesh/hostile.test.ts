@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
 import type { Record } from '../../../src/core/log/record.js'
-import type { FetchResponse, PeerMessage, RecordBatch, Sync } from '../../../src/core/peer-messages.js'
+import type { Page, PeerMessage, RecordBatch, Sync } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, nodeId } from '../../support/single-node.js'
 
@@ -79,33 +79,17 @@ test('a stranger to the view is not listened to', (t) => {
   t.end()
 })
 
-test('unrequested copies are ignored, and impossible ones are a fault', (t) => {
+test('unrequested pages are ignored, and impossible ones are a fault', (t) => {
   const { net, a, b, say } = pair()
-  const copy = { ...record(net, 1), ageMs: 0 }
-  const copies: FetchResponse = {
-    type: 'copies',
-    origin: nodeId(5),
-    after: 0,
-    to: 1,
-    time: copy.time,
-    records: [copy],
-    floors: [],
-    lost: 0,
-    last: true,
-  }
-  say(copies)
+  const copy = record(net, 1)
+  const part = { origin: nodeId(5), since: 0, after: 0, to: 1, time: copy.time, lost: 0, floors: [], records: [copy] }
+  const page: Page = { type: 'page', stream: 9, number: 1, previous: 0, remaining: 0, isComplete: true, parts: [part] }
+  say(page)
   t.equal(a.gauge('staged_bytes'), 0)
-  t.same(a.hangups, [])
-  const wrong: FetchResponse[] = [
-    { ...copies, to: 0 },
-    { ...copies, records: [copy, copy] },
-    { ...copies, records: [{ ...copy, seq: 9 }] },
-    { ...copies, time: copy.time - 1 },
-    { ...copies, time: copy.time + 7_200_000 * ticksPerMs },
-  ]
-  for (const each of wrong) {
+  t.strictSame(a.hangups, [])
+  for (const wrong of [{ time: copy.time + 7_200_000 * ticksPerMs }, { origin: a.id, to: 2 }]) {
     a.hangups.length = 0
-    say(each)
+    say({ ...page, parts: [{ ...part, ...wrong }] })
     t.match(a.hangups, [{ peer: b.id, code: 4400 }])
   }
   t.end()
@@ -142,6 +126,7 @@ test('view changes that are not the sender’s to make', (t) => {
     type: 'state',
     id,
     view: id,
+    hasSteppedOut: false,
     have: [[nodeId(9), 1e9]],
     committed: [0],
     time: 0,

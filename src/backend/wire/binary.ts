@@ -1,0 +1,79 @@
+// Writes and reads the two values of which the layout in `records.ts` is made: integers and strings.
+//
+// An integer from 0 to 2^53 - 1 takes seven bits in each byte, lowest first, and the top bit says that another byte
+// follows (unsigned LEB128, as in Protocol Buffers). A string is its length in bytes, followed by UTF-8.
+import { isUtf8 } from 'node:buffer'
+import { badFrame } from './peer-error.js'
+
+/** The most bytes that one integer takes. */
+const integerBytes = 8
+
+export class BinaryWriter {
+  #bytes: Buffer
+  #at = 0
+
+  /** `room` is the expected size in bytes. The buffer grows if more is written. */
+  constructor(room: number) {
+    this.#bytes = Buffer.allocUnsafe(room)
+  }
+
+  get bytes(): Buffer {
+    return this.#bytes.subarray(0, this.#at)
+  }
+
+  integer(value: number): void {
+    const bytes = this.#reserve(integerBytes)
+    let rest = value
+    for (; rest >= 128; rest = Math.floor(rest / 128)) bytes[this.#at++] = 128 | (rest & 127)
+    bytes[this.#at++] = rest
+  }
+
+  text(value: string): void {
+    const length = Buffer.byteLength(value)
+    this.integer(length)
+    this.#at += this.#reserve(length).write(value, this.#at)
+  }
+
+  #reserve(length: number): Buffer {
+    if (this.#at + length > this.#bytes.length) this.#bytes = Buffer.concat([this.bytes], 2 * (this.#at + length))
+    return this.#bytes
+  }
+}
+
+/** Reads bytes from a peer. Each method throws `PeerError` if the bytes end early, or if a value is out of range. */
+export class BinaryReader {
+  readonly #bytes: Buffer
+  #at = 0
+
+  constructor(bytes: Buffer) {
+    this.#bytes = bytes
+  }
+
+  get isAtEnd(): boolean {
+    return this.#at === this.#bytes.length
+  }
+
+  integer(max = Number.MAX_SAFE_INTEGER): number {
+    let value = 0
+    for (let i = 0, weight = 1; i < integerBytes; i++, weight *= 128) {
+      const byte = this.#bytes[this.#at++]
+      if (byte === undefined) throw badFrame('cut off')
+      value += (byte & 127) * weight
+      if (byte < 128 && value <= max) return value
+      if (byte < 128) break
+    }
+    throw badFrame(`expected an integer up to ${max}`)
+  }
+
+  text(maxBytes: number, minBytes = 0): string {
+    const length = this.integer(maxBytes)
+    const from = this.#at
+    this.#at += length
+    if (length < minBytes || this.#at > this.#bytes.length) throw badFrame('a string that is empty or cut off')
+    const value = this.#bytes.toString('utf8', from, this.#at)
+    // Decoding replaces invalid bytes by U+FFFD, so only a string with that character needs the full check.
+    if (value.includes('\ufffd') && !isUtf8(this.#bytes.subarray(from, this.#at)))
+      throw badFrame('text that is not UTF-8')
+    return value
+  }
+}

@@ -1,0 +1,116 @@
+// Requests streams of pages from other nodes, acknowledges them, and knows how far this node is behind.
+//
+// Members (`mesh/catch-up.ts`) and observers (`observer/observer-log.ts`) decide whom to copy from, and when the copied
+// records leave `Staging` and enter the log. `page-sender.ts` is the other end of a stream.
+import type { Now } from '../log/lamport-order.js'
+import type { NodeId } from '../log/node-id.js'
+import type { LogEnd } from '../log/record.js'
+import type { CoreOptions } from '../options.js'
+import type { Fetch, Page } from '../peer-messages.js'
+import { queueMs } from './page-sender.js'
+import type { Staging } from './staging.js'
+
+/** A node counts as losing ground if it has not come closer to the end of its stream for this long. */
+export const losingMs = 10_000
+
+interface ReceiverContext {
+  readonly options: CoreOptions
+  readonly now: Now
+  readonly staging: Staging
+  send(to: readonly NodeId[], fetch: Fetch): void
+}
+
+export interface IncomingStream {
+  readonly request: Fetch
+  /** The `number` of the last page that was taken. */
+  taken: number
+  /** When the last request or acknowledgement was sent. */
+  askedMs: number
+  isComplete: boolean
+  /** Until this time, the stream has so little left to carry that a view change could copy it. */
+  currentUntilMs: number
+}
+
+/** The streams that this node receives, at most one from each peer. */
+export class PageReceiver {
+  readonly streams = new Map<NodeId, IncomingStream>()
+  readonly #log: ReceiverContext
+  #opened = 0
+  /** How many records the last page has left to copy, the least that any page has left, and when that was. */
+  #progress: { remaining: number; least: number; leastMs: number } | undefined
+
+  constructor(log: ReceiverContext) {
+    this.#log = log
+  }
+
+  /** The time at which `tick` must repeat a request. */
+  get nextMs(): number {
+    let askedMs = Number.POSITIVE_INFINITY
+    for (const stream of this.streams.values()) askedMs = Math.min(askedMs, stream.askedMs)
+    return askedMs + this.#log.options.retransmitMs
+  }
+
+  /** Opens a stream from this peer, in place of any earlier one. `Fetch` describes the arguments. */
+  open(peer: NodeId, purpose: Fetch['purpose'], have: readonly LogEnd[], until: readonly LogEnd[] = []): void {
+    const request: Fetch = { type: 'fetch', stream: ++this.#opened, taken: 0, purpose, have, until }
+    const stream = { request, taken: 0, askedMs: 0, isComplete: false, currentUntilMs: 0 }
+    this.streams.set(peer, stream)
+    this.#ask(peer, stream)
+  }
+
+  /** Repeats the requests that no page has answered for a while, because the request or a page may have been lost. */
+  tick(): void {
+    const { now, options } = this.#log
+    for (const [peer, stream] of this.streams)
+      if (now.ms >= stream.askedMs + options.retransmitMs) this.#ask(peer, stream)
+  }
+
+  #ask(peer: NodeId, stream: IncomingStream): void {
+    const { request, taken } = stream
+    stream.askedMs = this.#log.now.ms
+    this.#log.send([peer], taken === 0 ? request : { ...request, taken, have: [], until: [] })
+  }
+
+  /**
+   * Stages the records of a page, and acknowledges it. Returns `broken` if an earlier page is missing; the stream is
+   * then closed, and the caller must open a new one.
+   */
+  take(from: NodeId, page: Page): 'taken' | 'ignored' | 'broken' {
+    const { staging, options, now } = this.#log
+    const stream = this.streams.get(from)
+    if (stream?.request.stream !== page.stream || page.number <= stream.taken) return 'ignored'
+    if (page.previous !== stream.taken || !staging.add(page, from)) {
+      this.streams.delete(from)
+      return 'broken'
+    }
+    stream.taken = page.number
+    stream.isComplete = page.isComplete
+    stream.currentUntilMs = page.isComplete
+      ? now.ms + options.suspectMs / 2
+      : Math.min(stream.currentUntilMs, now.ms + queueMs)
+    const { remaining } = page
+    this.#progress =
+      this.#progress && remaining >= this.#progress.least && remaining > 0
+        ? { ...this.#progress, remaining }
+        : { remaining, least: remaining, leastMs: now.ms }
+    this.#ask(from, stream)
+    return 'taken'
+  }
+
+  /** Forgets how far this node was behind, because it has caught up. */
+  done(): void {
+    this.#progress = undefined
+  }
+
+  /** Completes the reason why this node is not ready with how far it is behind, and what to do if it loses ground. */
+  explain(reason: string): string {
+    if (!this.#progress || this.#progress.remaining === 0) return reason
+    const { remaining, leastMs } = this.#progress
+    const behind = `${reason}: it is ${remaining} messages behind`
+    if (this.#log.now.ms - leastMs < losingMs) return `${behind}, and is catching up`
+    return (
+      `${behind}, and copies more slowly than the cluster publishes. ` +
+      'Give it a faster network or more processor time, or publish less'
+    )
+  }
+}

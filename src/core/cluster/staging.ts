@@ -1,0 +1,260 @@
+// Keeps copied records aside until they may enter the log.
+//
+// A node that serves clients must take over all copied records in one step (rule R6), because a part of them could hold
+// a message without the messages that preceded it. A node that serves nobody commits them as they arrive. Staged records
+// lie in a record store of their own, so they take no more heap than retained ones.
+import type { MessageStore } from '../delivery/message-store.js'
+import { byOrder, type Now } from '../log/lamport-order.js'
+import type { NodeId } from '../log/node-id.js'
+import type { LogEnd, ReplicatedRecord } from '../log/record.js'
+import { type Entry, OriginLog, RecordStore, storeRecord } from '../log/record-store.js'
+import type { Floor, Page, PagePart } from '../peer-messages.js'
+import type { Tombstones } from './tombstones.js'
+
+interface StagingContext {
+  readonly store: MessageStore
+  readonly tombstones: Tombstones
+  readonly now: Now
+}
+
+/** What has been copied of one origin's log, and has not taken effect yet. */
+interface Staged {
+  /** The records with sequence numbers above `from`. It is empty if `log.received` equals `from`. */
+  readonly log: OriginLog
+  from: number
+  /** The nodes from which these records came. */
+  readonly senders: Set<NodeId>
+  /** The sequence number at which the last batch that has begun will end. */
+  batchEnd: number
+  /** The first record that its sender had not committed, and that therefore has no position. */
+  undecided: number
+  /** `floors`, `lost` and `owed` describe the evictions after this sequence number. */
+  since: number
+  floors: Floor[]
+  lost: number
+  /** The `lost` of the latest page of the stream `stream`. It drops when the floors that it stands for have arrived. */
+  owed: number
+  stream: number
+}
+
+export class Staging {
+  /** The total size of all staged records, in bytes. */
+  bytes = 0
+  readonly #context: StagingContext
+  readonly #records = new RecordStore()
+  readonly #staged = new Map<NodeId, Staged>()
+
+  constructor(context: StagingContext) {
+    this.#context = context
+    this.#records.onFailure = (error) => context.store.orderedLog.records.onFailure(error)
+  }
+
+  /** Returns how far this node has the log `id`, if it has it up to `seq` without the staged records. */
+  reach(id: NodeId, seq = this.#context.tombstones.held(id)): number {
+    const staged = this.#staged.get(id)
+    return staged && staged.from <= seq ? Math.max(seq, staged.log.received) : seq
+  }
+
+  /**
+   * Returns, for each log, the sequence number up to which this node needs no records, because it has stored, staged or
+   * deliberately discarded them. With `isCommitted`, stored records count only if they are committed.
+   */
+  logEnds(isCommitted = false): LogEnd[] {
+    const { store, tombstones } = this.#context
+    const ids = new Set([...store.orderedLog.ids, ...tombstones.forgotten.map(([id]) => id), ...this.#staged.keys()])
+    return [...ids].map((id) => [id, this.reach(id, isCommitted ? store.orderedLog.get(id)?.committed : undefined)])
+  }
+
+  get ids(): NodeId[] {
+    return [...this.#staged.keys()]
+  }
+
+  /** True if no batch is staged only in part. */
+  get hasWholeBatches(): boolean {
+    return [...this.#staged.values()].every(({ log, batchEnd }) => batchEnd <= log.received)
+  }
+
+  /** Stages the content of a page. Returns false if it would leave a hole, because staged records have been dropped. */
+  add({ parts, stream }: Page, sender: NodeId): boolean {
+    if (parts.some(({ origin, after }) => after > this.reach(origin))) return false
+    for (const part of parts) {
+      const staged = this.#open(part)
+      staged.senders.add(sender)
+      for (const record of part.records) if (record.seq > staged.log.received) this.#append(staged, record)
+      if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
+      // Another stream will not bring the floors that the previous one still owed.
+      if (stream !== staged.stream) staged.lost = Math.max(staged.lost, staged.owed)
+      staged.stream = stream
+      staged.owed = part.lost > part.since ? part.lost : 0
+      staged.since = Math.min(staged.since, part.since)
+      for (const floor of part.floors) staged.floors.push(floor)
+    }
+    return true
+  }
+
+  /** Returns the staged records that this part continues, after dropping them if it does not. */
+  #open({ origin: id, after, since }: PagePart): Staged {
+    const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: 0, stream: 0 }
+    const staged = this.#staged.get(id) ?? { log: new OriginLog(id, this.#records), senders: new Set(), ...none }
+    const isContinued = this.#staged.has(id) && staged.from <= after && after <= staged.log.received
+    if (!isContinued) this.#empty(staged, after)
+    this.#staged.set(id, staged)
+    return staged
+  }
+
+  #append(staged: Staged, record: ReplicatedRecord): void {
+    const { seq, time, database, channel, position, ageMs = 0, batchRemaining = 0 } = record
+    const { store, now } = this.#context
+    const entry = storeRecord(staged.log, seq, time, record, now.ms - ageMs, store.channels.find(database, channel))
+    entry.positionSource = position
+    staged.log.append(entry)
+    staged.batchEnd = Math.max(staged.batchEnd, seq + batchRemaining)
+    if (!position) staged.undecided = Math.min(staged.undecided, seq)
+    this.bytes += entry.size
+  }
+
+  /** Frees the staged records of a log up to `to`. */
+  #release({ log }: Staged, to?: number): void {
+    for (const entry of log.between(0, to)) {
+      this.bytes -= entry.size
+      log.drop(entry.seq)
+    }
+    this.#records.endStep()
+  }
+
+  /** Frees all staged records of a log, which then continues after `seq`. */
+  #empty(staged: Staged, seq: number): void {
+    this.#release(staged)
+    staged.log.restart(seq)
+    staged.senders.clear()
+    Object.assign(staged, { from: seq, batchEnd: 0, undecided: Number.POSITIVE_INFINITY })
+  }
+
+  /**
+   * Drops the staged records of a log if `isUseless` says so, and then returns true. The function gets the nodes that
+   * sent them, and the first sequence number whose record has no position.
+   */
+  dropIf(id: NodeId, isUseless: (senders: readonly NodeId[], undecided: number) => boolean): boolean {
+    const staged = this.#staged.get(id)
+    if (!staged || staged.log.received === staged.from || !isUseless([...staged.senders], staged.undecided))
+      return false
+    // The floors stay as far as they may concern records that have entered the log.
+    const seq = this.#context.tombstones.held(id)
+    this.#empty(staged, Math.min(seq, staged.from))
+    staged.floors = staged.floors.map((floor) => ({ ...floor, seq: Math.min(floor.seq, staged.from) }))
+    staged.lost = Math.min(staged.from, Math.max(staged.lost, staged.owed))
+    staged.owed = 0
+    if (staged.from <= staged.since) this.#staged.delete(id)
+    return true
+  }
+
+  /** Drops all staged records. */
+  drop(): void {
+    for (const id of this.ids) this.dropIf(id, () => true)
+  }
+
+  /** Drops all staged records and all floors, because the log is being emptied. */
+  clear(): void {
+    this.drop()
+    this.#staged.clear()
+  }
+
+  /** Moves the staged records up to `target` into the log, without committing them. */
+  move(target: readonly LogEnd[]): void {
+    const { store, tombstones, now } = this.#context
+    for (const [id, seq] of target) {
+      tombstones.revive(id, now.ms)
+      const origin = store.orderedLog.add(id)
+      const staged = this.#staged.get(id)
+      const to = Math.min(seq, staged?.log.received ?? 0)
+      if (!staged || to <= staged.from || staged.from > origin.received) continue
+      this.#moveRecords(staged, origin, to)
+      staged.lost = Math.max(staged.lost, staged.log.failedSeq)
+      this.#release(staged, to)
+      staged.from = to
+      if (to === staged.log.received) this.#empty(staged, to)
+    }
+  }
+
+  #moveRecords({ log, from }: Staged, origin: OriginLog, to: number): void {
+    const { ms } = this.#context.now
+    // Records that this node holds, but has not committed, take over what the sender has decided about them.
+    for (const held of origin.between(Math.max(from, origin.committed), to)) {
+      const copy = log.at(held.seq)?.copy(ms)
+      if (held.positionSource) continue
+      if (!copy) origin.drop(held.seq)
+      else if (copy.position) held.decide(copy)
+    }
+    if (to <= origin.received) return
+    for (const staged of log.between(origin.received, to)) {
+      const entry = storeRecord(origin, staged.seq, staged.time, staged.copy(ms), staged.bornMs, staged.channelRef)
+      entry.positionSource = staged.positionSource
+      origin.append(entry)
+    }
+    origin.skip(to, log.timeAt(to), ms)
+  }
+
+  /**
+   * Commits all staged records with the positions that their sender gave them, and applies their floors. The sender must
+   * have committed them all.
+   */
+  commit(): void {
+    const { store } = this.#context
+    const { orderedLog } = store
+    const ends = [...this.#staged].flatMap(([id, { log, from }]): LogEnd[] =>
+      log.received > from ? [[id, log.received]] : [],
+    )
+    this.move(ends)
+    for (const entry of uncommitted(orderedLog.origins, new Map(ends.map(([id, to]) => [id, { to }])))) {
+      orderedLog.advance(entry)
+      entry.positionSource ??= orderedLog.cut(entry)
+      store.adopt(entry)
+    }
+    for (const [id, to] of ends) orderedLog.advanceTo(orderedLog.add(id), Math.min(to, orderedLog.received(id)))
+    for (const staged of this.#staged.values()) this.#applyFloors(staged, 0)
+  }
+
+  /**
+   * Applies all that is known of evictions in the committed records, because this node is about to serve them. If floors
+   * are still missing, all channels count as evicted that far. That may cause false gaps, but never hides a loss.
+   */
+  finish(): void {
+    for (const [id, staged] of this.#staged) {
+      this.#applyFloors(staged, Math.max(staged.lost, staged.owed))
+      if (staged.log.received <= (this.#context.store.orderedLog.get(id)?.committed ?? 0)) {
+        this.#release(staged)
+        this.#staged.delete(id)
+      }
+    }
+  }
+
+  /** Each floor is capped at the last committed record, because later records may still arrive (invariant I7). */
+  #applyFloors(staged: Staged, lost: number): void {
+    const { store } = this.#context
+    const origin = store.orderedLog.get(staged.log.id)
+    const end = Math.min(staged.from, origin?.committed ?? 0)
+    if (!origin || end <= staged.since) return
+    const floors = staged.floors.map((floor) => (floor.seq > end ? { ...floor, seq: end } : floor))
+    store.skip(origin, floors, Math.min(lost, end))
+    staged.floors = staged.floors.filter(({ seq }) => seq > end)
+  }
+
+  /** Returns how far records that have entered this log may be missing without a floor that says so. */
+  lostUpTo({ id }: OriginLog): number {
+    const staged = this.#staged.get(id)
+    if (!staged || staged.from <= staged.since) return 0
+    const highest = staged.floors.reduce((most, { seq }) => Math.max(most, seq), Math.max(staged.lost, staged.owed))
+    return Math.min(highest, staged.from)
+  }
+}
+
+/** Returns the records of these logs that are held but not committed, up to `ends`, in Lamport order. */
+export const uncommitted = (
+  origins: readonly OriginLog[],
+  ends: ReadonlyMap<NodeId, { readonly to: number }>,
+): Entry[] => {
+  const entries: Entry[] = []
+  for (const origin of origins)
+    for (const entry of origin.between(origin.committed, ends.get(origin.id)?.to ?? 0)) entries.push(entry)
+  return entries.sort(byOrder)
+}

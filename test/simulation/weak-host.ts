@@ -1,0 +1,73 @@
+// The two rules of promise 5 for a cluster in which one host is weak, and nothing else goes wrong: a ready node is
+// current, and the healthy members wait for the weak one only for a bounded time.
+import { coreDefaults } from '../../src/core/options.js'
+import type { Effect, Input } from '../../src/core/step.js'
+import type { Life } from './life.js'
+import { vectorOf } from './model.js'
+import type { Run } from './run.js'
+import { Violation } from './violation.js'
+
+const everyMs = 50
+/** In any `windowMs`, a healthy member is frozen for at most `frozenMs` while the weak host is outside its view. */
+const windowMs = 10_000
+const frozenMs = 2500
+/** What a node may need, besides the suspicion time, to notice a fault and to change its view. */
+const noticeMs = 4000
+
+export class WeakHostRules {
+  readonly #run: Run
+  readonly #weakIndex: number
+  readonly #suspectMs: number
+  /** For each healthy member, the recent checks at which it was frozen for the weak host. */
+  readonly #frozenAt = new Map<Life, number[]>()
+  /** When each unanswered publish reached a healthy member. */
+  readonly #publishes = new Map<object, number>()
+  #checks = 0
+
+  constructor(run: Run, weakIndex: number) {
+    this.#run = run
+    this.#weakIndex = weakIndex
+    this.#suspectMs = run.scenario.core.suspectMs ?? coreDefaults.suspectMs
+    this.#check()
+  }
+
+  stepped(life: Life, effects: readonly Effect[], input: Input): void {
+    if (life.host.index === this.#weakIndex) return
+    if (input.type === 'publish') this.#publishes.set(input.publisher, this.#run.world.nowMs)
+    for (const effect of effects) if (effect.type === 'published') this.#publishes.delete(effect.publisher)
+  }
+
+  #check(): void {
+    const { world } = this.#run
+    world.schedule.after(everyMs, () => this.#check())
+    const weak = world.hosts[this.#weakIndex]?.life
+    for (const life of world.members) if (life !== weak) this.#checkFrozen(life, weak)
+    const [sentMs = world.nowMs] = this.#publishes.values()
+    if (world.nowMs - sentMs > this.#suspectMs + noticeMs)
+      throw new Violation('held up', `a publish at a healthy member has waited since ${Math.round(sentMs)} ms`)
+    if (weak && ++this.#checks % 10 === 0) this.#checkCurrent(weak)
+  }
+
+  #checkFrozen(life: Life, weak: Life | undefined): void {
+    const { world, views } = this.#run
+    const times = (this.#frozenAt.get(life) ?? []).filter((ms) => ms > world.nowMs - windowMs)
+    const isFrozen = life.engine.status(life.now(world.nowMs)).state === 'frozen'
+    if (isFrozen && weak && !views.of(life).members.includes(weak.id)) times.push(world.nowMs)
+    this.#frozenAt.set(life, times)
+    if (times.length * everyMs > frozenMs)
+      throw new Violation('frozen', `${life.host.name} was frozen for ${times.length * everyMs} of ${windowMs} ms`)
+  }
+
+  /** Unlike the rule `deaf`, this one also holds while the weak host is in a view of its own. */
+  #checkCurrent(weak: Life): void {
+    const { world, truth } = this.#run
+    const dueMs = world.nowMs - this.#suspectMs - noticeMs
+    if (!weak.engine.ready || weak.host.pausedUntilMs > world.nowMs || weak.resumedMs > world.nowMs - noticeMs) return
+    const healthy = world.members.filter((life) => life !== weak).map(({ id }) => id)
+    const last = truth.payloads
+      .flatMap(({ attempts }) => attempts)
+      .findLast(({ origin, acknowledgedMs }) => acknowledgedMs < dueMs && origin && healthy.includes(origin))
+    if (last?.origin && (vectorOf(this.#run.tip(weak)).vector.get(last.origin) ?? 0) < last.seq)
+      throw new Violation('current', `${weak.host.name} is ready without ${last}`)
+  }
+}
