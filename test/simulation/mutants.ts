@@ -92,11 +92,7 @@ export const mutants = {
   /** R6: fetched records stay out of the log until the whole target is here. */
   staging: {
     edits: [
-      [
-        'if (from === this.#asked)',
-        `this.held.push(...staging.commit(this.#mesh.orderedLog, [[copies.origin, copies.to]], now.ms))
-        if (from === this.#asked)`,
-      ],
+      ["if (result === 'broken') this.check()", 'staging.move(page.parts.map(({ origin, to }) => [origin, to]))'],
     ],
     caughtBy: ['batches', 17],
   },
@@ -110,6 +106,25 @@ export const mutants = {
     edits: [['if (this.#heldTarget) return', '']],
     caughtBy: 'memberDiesAtInstall',
   },
+  /** Promise 5: a node is proposed for a view only when it is current. */
+  admitCurrent: {
+    edits: [
+      ['return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)', 'return true'],
+      [' || !currentWith.includes(leader.id)', ''],
+      ['const isSlow = serves', 'const isSlow = false'],
+    ],
+    caughtBy: ['weak', 1],
+  },
+  /** Promise 5: a member that lags behind a greater view is not ready. */
+  laggingIsUnready: {
+    edits: [['>= graceMs ? greater : undefined', '>= graceMs ? undefined : undefined']],
+    caughtBy: ['weak', 1],
+  },
+  /** Promise 5: a member that confirms records, but ever later, is excluded. */
+  excludeStragglers: {
+    edits: [['const hasMajority = ', 'const hasMajority = false && ']],
+    caughtBy: ['weak', 1],
+  },
   /** R9: a member that returns to the view is not excluded again for its former silence. */
   cleanReturn: {
     edits: [['this.busyUntilMs = 0\n    this.excludedUntilMs = 0', '']],
@@ -118,7 +133,7 @@ export const mutants = {
   /** R9: a joining node takes no member away from the others, even if its clock makes it look the oldest. */
   joinWhole: {
     edits: [
-      ['.members.every((id) => ids.includes(id))', ''],
+      ['else if (this.#mesh.catchUp.leader) this.fetched()', ''],
       ['const isJoining = ', 'const isJoining = false && '],
     ],
     caughtBy: 'oldestNodeJoins',
@@ -186,10 +201,7 @@ export const mutants = {
   },
   /** R8: each channel remembers what it evicted of each origin. */
   floors: {
-    edits: [
-      ['channel.raise(entry.origin, entry.seq, this.#nowMs)', ''],
-      ['channel.raise(origin, floor.seq, nowMs)\n    this.#count(channel)', ''],
-    ],
+    edits: [['channel.raise(origin, seq, nowMs)', '']],
     caughtBy: ['tiny', 4],
   },
   /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
@@ -385,23 +397,7 @@ export const mutants = {
 
   /** An observer delivers copied records only when all of them have arrived. */
   wholeAnswers: {
-    edits: [
-      [
-        'else if (message.last) this.#follow()',
-        'else if (message.last) this.#follow(); else this.log.commitEarly(message, this.now.ms)',
-      ],
-      [
-        'export class FollowedLog {',
-        `export class FollowedLog {
-          commitEarly({ origin, to }, nowMs) {
-            const { orderedLog, tombstones, store } = this.#log
-            const before = orderedLog.position()
-            tombstones.revive(origin, nowMs)
-            this.#commit(this.#staging.commit(orderedLog, [[origin, to]], nowMs))
-            store.subscribers.wake(before)
-          };`,
-      ],
-    ],
+    edits: [['else if (!this.serves && !this.draining) this.staging.commit()', 'else this.staging.commit()']],
     caughtBy: ['observers', 4],
   },
   /** An observer answers a publish once it has committed the message itself. */
@@ -458,7 +454,7 @@ export const mutants = {
   noExclusionWithoutMajority: {
     edits: [
       ['this.frozen || this.tooFew !== undefined', 'this.frozen'],
-      [' && this.tooFew === undefined', ''],
+      ['excludedUntilMs && this.tooFew === undefined', 'excludedUntilMs'],
       ['wasAway && !differs ? 0 : ', ''],
     ],
     caughtBy: ['majority', 10754],

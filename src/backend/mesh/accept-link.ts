@@ -1,6 +1,5 @@
 // Runs the handshake on incoming and outgoing connections, and decides which of two connections to the same peer stays.
 import { randomBytes } from 'node:crypto'
-import type { WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
@@ -10,7 +9,7 @@ import { type DialFailure, dial } from './dial.js'
 import type { DialOutcome } from './dialer.js'
 import { HandshakeSession, type Hello, nonceBytes, PeerHandshake, type Role } from './handshake.js'
 import type { PeerOptions } from './limits.js'
-import type { Link, PeerInfo } from './link.js'
+import type { Link, LinkSockets, PeerInfo } from './link.js'
 import type { UnauthenticatedPeer } from './listener.js'
 
 /** How a link came about: which side dialled, and on which protocol version the nodes agreed. */
@@ -28,7 +27,7 @@ export interface LinkAcceptorDependencies extends Pick<BackendOptions, 'self' | 
    * Called when both nodes are authenticated and have decided to keep this link. `sinceMs` is the time when the
    * connection was opened.
    */
-  met(hello: Hello, socket: WebSocket, how: LinkOrigin, sinceMs: number): void
+  met(hello: Hello, wire: LinkSockets, how: LinkOrigin, sinceMs: number): void
   refused(from: string, reason: string, code: number | string): void
 }
 
@@ -76,7 +75,7 @@ export class LinkAcceptor {
         admit: (hello, decide) => this.#admit(hello.id, decide),
         greeted: (hello) => {
           release()
-          met(hello, socket, { dialled: false, protocol }, sinceMs)
+          met(hello, { socket, raw }, { dialled: false, protocol }, sinceMs)
         },
         refused: ({ code, reason }) => {
           if (!unreported.has(code)) refused(from, reason, code)
@@ -109,7 +108,7 @@ export class LinkAcceptor {
         if (greeting && old?.isOutdated) old.abort(closeCodes.doubled)
         return refusal
       },
-      greeted: (hello, socket, protocol) => this.#accepted(hello, socket, protocol, sinceMs),
+      greeted: (hello, wire, protocol) => this.#accepted(hello, wire, protocol, sinceMs),
     })
     if (greeting && reached) this.#inProgress.delete(reached.id)
     return this.#outcome(address, reached, failure)
@@ -151,11 +150,11 @@ export class LinkAcceptor {
    * Decides whether to keep a link that this node has dialled. If both nodes have dialled each other at once, the link
    * dialled by the node with the lower id is kept.
    */
-  #accepted(hello: Hello, socket: WebSocket, protocol: number, sinceMs: number): void {
+  #accepted(hello: Hello, wire: LinkSockets, protocol: number, sinceMs: number): void {
     const { links, self, met } = this.#dependencies
     const old = links.get(hello.id)
-    if (old?.open && !old.isQuiet && hello.id < self.id) socket.close(closeCodes.doubled)
-    else met(hello, socket, { dialled: true, protocol }, sinceMs)
+    if (old?.open && !old.isQuiet && hello.id < self.id) wire.socket.close(closeCodes.doubled)
+    else met(hello, wire, { dialled: true, protocol }, sinceMs)
   }
 
   #outcome(address: string, reached: Hello | undefined, failure: DialFailure | undefined): DialOutcome {

@@ -13,6 +13,7 @@ import { isAnswer, PeerError, tooSlow } from '../wire/peer-error.js'
 import { agree, announce, type Protocols, protocolHeader } from '../wire/versions.js'
 import { HandshakeSession, type Hello, type PeerHandshake } from './handshake.js'
 import { type PeerOptions, socketOptions } from './limits.js'
+import type { LinkSockets } from './link.js'
 
 interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'> {
   readonly protocols: Protocols
@@ -23,7 +24,7 @@ interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'> {
   readonly ip: string | undefined
   handshake(protocol: number): PeerHandshake
   met(hello: Hello): PeerError | undefined
-  greeted(hello: Hello, socket: WebSocket, protocol: number): void
+  greeted(hello: Hello, wire: LinkSockets, protocol: number): void
 }
 
 /** Why an attempt has produced no link: the close code of the WebSocket, or an error code of the operating system. */
@@ -152,7 +153,8 @@ class Dial {
 
   #greet(done: () => void): void {
     const { protocols, handshake, options, met, greeted } = this.#dependencies
-    if (!this.#raw) return
+    const raw = this.#raw
+    if (!raw) return
     const protocol = agree(protocols, this.#announced)
     if (protocol instanceof PeerError) {
       this.#fail(protocol)
@@ -161,13 +163,13 @@ class Dial {
     }
     this.#greeting = new HandshakeSession({
       socket: this.#socket,
-      raw: this.#raw,
+      raw,
       handshake: handshake(protocol),
       options,
       on: {
         met,
         greeted: (hello) => {
-          greeted(hello, this.#socket, protocol)
+          greeted(hello, { socket: this.#socket, raw }, protocol)
           done()
         },
         refused: (refusal) => this.#fail(refusal),

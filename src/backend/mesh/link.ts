@@ -1,4 +1,5 @@
 // One authenticated WebSocket to a peer: it sends and decodes frames, and notices when the connection has gone silent.
+import type { Duplex } from 'node:stream'
 import type { RawData, WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { PeerMessage } from '../../core/peer-messages.js'
@@ -17,8 +18,13 @@ export interface PeerInfo {
   readonly protocol: number
 }
 
-interface LinkDependencies {
+/** A WebSocket, and the connection below it. */
+export interface LinkSockets {
   readonly socket: WebSocket
+  readonly raw: Duplex
+}
+
+interface LinkDependencies extends LinkSockets {
   readonly peer: PeerInfo
   readonly options: PeerOptions
   readonly on: LinkEvents
@@ -41,13 +47,13 @@ const headerBytes = (bytes: number, isMasked: boolean): number =>
   (bytes < 126 ? 2 : bytes < 65_536 ? 4 : 10) + (isMasked ? 4 : 0)
 
 /**
- * A link is dropped after this many periodic checks without a received frame. The checks are spread over `silentMs`,
+ * A link is dropped after this many periodic checks without received bytes. The checks are spread over `silentMs`,
  * which gives one every 250 ms by default.
  */
 export const checksUntilSilent = 32
-/** A link is pinged after this many checks without a received frame. */
+/** A link is pinged after this many checks without received bytes. */
 const pingAfter = 2
-/** A link counts as quiet after this many checks without a received frame, which is one second by default. */
+/** A link counts as quiet after this many checks without received bytes, which is one second by default. */
 const quietAfter = 4
 /**
  * While a link is quiet, each periodic check tries to open a replacement, until this many checks have passed without a
@@ -77,13 +83,14 @@ export class Link {
    */
   endMs = Number.POSITIVE_INFINITY
 
-  constructor({ socket, peer, options, on }: LinkDependencies) {
+  constructor({ socket, raw, peer, options, on }: LinkDependencies) {
     this.#socket = socket
     this.peer = peer
     this.#options = options
     this.#on = on
     this.#socket.on('message', (data, isBinary) => this.#receive(readFrame(data, isBinary)))
-    this.#socket.on('pong', () => {
+    // Any bytes are a sign of life, because one large frame may take seconds on a narrow line.
+    raw.on('data', () => {
       this.#silentChecks = 0
     })
     this.#socket.on('close', (code) => this.#on.closed(this, code))
@@ -180,7 +187,6 @@ export class Link {
   }
 
   #receive(frame: Uint8Array | PeerError): void {
-    this.#silentChecks = 0
     if (this.#ignoresMessages) return
     const message = frame instanceof PeerError ? frame : decode(frame)
     if (message instanceof PeerError) this.#on.broken(this, message)

@@ -4,7 +4,6 @@
 // handshake, and reports each new link, lost link and received message to the core. A link may lose messages when it is
 // replaced, so the core retransmits whatever matters.
 import { setMaxListeners } from 'node:events'
-import type { WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { PeerMessage } from '../../core/peer-messages.js'
 import type { Report } from '../../core/step.js'
@@ -17,7 +16,7 @@ import { LinkAcceptor, type LinkOrigin } from './accept-link.js'
 import { Dialer, type Resolve, resolveHost } from './dialer.js'
 import type { Hello } from './handshake.js'
 import type { PeerOptions } from './limits.js'
-import { checksUntilSilent, Link, type LinkEvents } from './link.js'
+import { checksUntilSilent, Link, type LinkEvents, type LinkSockets } from './link.js'
 import { PeerListener } from './listener.js'
 
 export interface LinksOptions extends BackendOptions {
@@ -74,7 +73,7 @@ export class Links {
       links: this.#links,
       blockedMs: (peer) => this.#blockedMs(peer),
       signal: this.#abort.signal,
-      met: (hello, socket, how, sinceMs) => this.#addLink(hello, socket, how, sinceMs),
+      met: (hello, wire, how, sinceMs) => this.#addLink(hello, wire, how, sinceMs),
       refused,
     })
     this.#acceptor = acceptor
@@ -211,7 +210,7 @@ export class Links {
     return Math.max(0, (this.#blockedUntil.get(peer) ?? 0) - performance.now())
   }
 
-  #addLink(hello: Hello, socket: WebSocket, how: LinkOrigin, sinceMs: number): void {
+  #addLink(hello: Hello, { socket, raw }: LinkSockets, how: LinkOrigin, sinceMs: number): void {
     if (this.#abort.signal.aborted) {
       socket.terminate()
       return
@@ -225,6 +224,7 @@ export class Links {
     const old = this.#links.get(id)
     const link = new Link({
       socket,
+      raw,
       peer: { id, name, address, observes, ...how },
       options: this.#dependencies.options,
       on: this.#events,

@@ -44,12 +44,15 @@ export interface Decision {
  * have merged by then.
  */
 const graceMs = 1000
+/** A lagging node waits this many times `suspectMs` for a silent leader, if no other node is ready. */
+const leaderSilences = 10
 
 type CatchUpContext = MemberContext & {
   /** Stops serving clients and leaves the current view, in order to copy the records of a greater one. */
   stepOut(): void
 }
 
+/** Decides whether this node lags behind another view, and copies the records that it lacks. */
 export class CatchUp {
   /** The ready node whose view this node lags behind. While it is set, this node serves nobody and proposes no view. */
   leader: PeerState | undefined
@@ -111,26 +114,23 @@ export class CatchUp {
 
   /** Returns the ready node whose view this node must join before it may serve clients, if there is one. */
   #chooseLeader(outsiders: readonly PeerState[]): PeerState | undefined {
-    const { isCaughtUp, serves, viewChange, self, now } = this.#mesh
+    const { isCaughtUp, serves, viewChange, detector, options, self, now } = this.#mesh
     const { leader } = this
     const ready = outsiders.filter(({ state }) => state.ready)
     ready.sort((a, b) => this.#countSide(b) - this.#countSide(a))
-    // Keep the leader while its link is open, because its heartbeats may wait behind a large message. Change it only for
-    // a larger view on the other side of a split.
-    const isKept = leader?.state.ready && (ready.includes(leader) || (leader.linked && !this.#isInReach(leader)))
     const isRival = ({ state }: PeerState): boolean => !state.members.includes(leader?.id ?? self)
-    if (leader && isKept)
+    // Change the leader only for a larger view on the other side of a split.
+    if (leader && ready.includes(leader))
       return ready.find((peer) => isRival(peer) && this.#countSide(peer) > this.#countSide(leader)) ?? leader
-    if (leader || !isCaughtUp) return ready[0]
+    // Wait for a silent leader while its link is open, because its heartbeats may be queued behind a large message.
+    const mayReturn =
+      leader?.linked && leader.state.ready && detector.showsLife(leader, now.ms, leaderSilences * options.suspectMs)
+    if (leader || !isCaughtUp) return ready[0] ?? (mayReturn && !detector.isAlive(leader, now.ms) ? leader : undefined)
     const greater = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
     this.#lesserSinceMs = greater && (this.#lesserSinceMs ?? now.ms)
     // A node that its own members have left behind can commit nothing, so it has no reason to wait.
     const isStuck = !serves || (greater !== undefined && viewChange.view.members.includes(greater.id))
     return isStuck || now.ms - (this.#lesserSinceMs ?? now.ms) >= graceMs ? greater : undefined
-  }
-
-  #isInReach(peer: PeerState): boolean {
-    return this.#mesh.detector.reachable(this.#mesh.now.ms).includes(peer)
   }
 
   /** Returns how many live nodes are ready in the same view as this peer. */
