@@ -84,10 +84,10 @@ const aboutLoad = ({ counts }: Verdict): readonly string[] => {
   const count = (name: string): string => whole(counts[name] ?? 0)
   return [
     `published: ${count('messages')} messages in ${count('tries')} tries; ${count('acknowledged')} acknowledged, ${count('refused')} refused; ` +
-      `${count('unknown')} tries with unknown outcome, ${count('duplicates')} recognised by their key`,
+      `${count('unknown')} tries with unknown outcome, ${count('duplicates')} recognised as repeats`,
     `delivered: ${count('deliveries')} to ${count('subscribers')} subscribers, which changed nodes ${count('hops')} times; ` +
       `${count('late')} late, ${count('gaps')} gaps reported`,
-    `${count('byPattern')} subscribers had a pattern, and ${count('shared')} messages had two channels`,
+    `${count('byPattern')} subscribers had a pattern; ${count('shared')} messages had two channels, and ${count('numbered')} a sequence number`,
     counts['lists']
       ? `presence: ${count('lists')} lists; members connected ${count('memberConnections')} times, and ${count('leaves')} left`
       : 'presence: not checked, because that needs nodes with known options',
@@ -102,7 +102,7 @@ const meanings: { readonly [kind in ViolationKind]: string } = {
   phantom: 'delivered although refused or never published',
   altered: 'content differs from the published message',
   'another id': 'ids differ between subscribers',
-  'wrong outcome': 'a repeated key was not recognised, or too few copies',
+  'wrong outcome': 'a repeat was not recognised, or too few copies',
   'ready and deaf': 'a node served polls, but lacked an old message',
   ghost: 'a room member was listed long after it had left',
   'false leave': 'a room member was present, but missing from a list',
@@ -132,11 +132,13 @@ const waits = (verdict: Verdict): readonly string[] =>
 
 /** Formats the verdict, including the recorded events that prove each violation. */
 export const verdictLines = (verdict: Verdict): readonly string[] => {
-  const { seed, seconds, faults, excused, complete } = verdict
+  const { seed, seconds, faults, excused, excusedShares, complete } = verdict
+  const [split, disturbed] = [excusedShares.split, excusedShares.disturbed].map((share) => Math.ceil(share * 100))
   const done = Object.keys(faults).length > 0 ? listed(faults) : 'none'
   const head = [
     `seed ${seed}, ${seconds.toFixed(1)} s, faults: ${done}${complete ? '' : '; interrupted, so only events until then were checked'}`,
     ...aboutLoad(verdict),
+    `excused: ${split}% of the run as a possible split; in ${disturbed}%, a fault or view change gave presence more time`,
     ...(Object.keys(excused).length > 0 ? [`not promised, and so not counted: ${listed(excused)}`] : []),
   ]
   return [...head.map(wrapped), '', ...checks(verdict), '', ...waits(verdict), ...evidence(verdict)]

@@ -42,7 +42,7 @@ export class Workload {
 
   constructor(options: LoadOptions) {
     this.#options = options
-    this.#publishers = Array.from({ length: options.publishers }, (_, i) => this.#publisher(`p${i + 1}`))
+    this.#publishers = Array.from({ length: options.publishers }, (_, i) => this.#publisher(`p${i + 1}`, i % 2 === 0))
   }
 
   /** A signal that aborts once the requested number of messages has been published. */
@@ -106,13 +106,14 @@ export class Workload {
     for (const subscriber of this.#subscribers) subscriber.stop()
   }
 
-  #publisher(name: string): CheckedPublisher {
+  #publisher(name: string, isProducer = false): CheckedPublisher {
     const { context, random, rate, publishers, messages } = this.#options
     const onMessage = (): void => {
       if (++this.published === messages) this.#allPublished.abort()
     }
     const everyMs = (1000 * publishers) / rate
-    return new CheckedPublisher({ name, context, random: random.fork(`publisher ${name}`), everyMs, onMessage })
+    const own = random.fork(`publisher ${name}`)
+    return new CheckedPublisher({ name, context, random: own, everyMs, isProducer, onMessage })
   }
 
   #read(name: string, channels: readonly string[], random: Prng, onlyNode?: VerifiedNode): void {

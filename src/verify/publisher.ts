@@ -1,6 +1,7 @@
 // The publishers of `carillon verify`, which `Workload` creates. They publish over HTTP and WebSockets to random nodes,
 // and record every attempt before it is sent, so that the checker knows of each message that a subscriber could
 // receive.
+import { randomUUID } from 'node:crypto'
 import { AttemptFailed, askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
@@ -30,6 +31,8 @@ interface PublisherOptions {
   readonly random: Prng
   /** Average interval between two messages. */
   readonly everyMs: number
+  /** True to number the messages as the client libraries do, instead of giving them idempotency keys. */
+  readonly isProducer: boolean
   readonly onMessage: () => void
 }
 
@@ -54,6 +57,8 @@ export class CheckedPublisher {
   readonly #options: PublisherOptions
   #count = 0
   #tries = 0
+  /** The producer id and sequence number of the current message, if this publisher is a producer. */
+  #numbering = { producer: randomUUID(), sequence: 0 }
   #stopped = false
   #halted = false
 
@@ -71,7 +76,10 @@ export class CheckedPublisher {
       await sleep(Math.max(0, dueMs - performance.now()))
       const [channel, also] = [random.pick(context.channels), random.pick(context.channels)]
       const isShared = also !== channel && random.chance(0.2)
-      await this.publish(`${name}-${++this.#count}`, channel, { ...this.#randomMode(), ...(isShared && { also }) })
+      const mode = { ...this.#randomMode(), ...(isShared && { also }) }
+      // Like the client libraries, continue as a new producer after giving up on a message.
+      if (await this.publish(`${name}-${++this.#count}`, channel, mode)) this.#numbering.sequence++
+      else this.#numbering = { producer: randomUUID(), sequence: 0 }
       onMessage()
     }
   }
@@ -118,12 +126,13 @@ export class CheckedPublisher {
     text: string,
     { minCopies, retry, also }: PublishMode,
   ): Promise<AttemptOutcome> {
-    const { name, context, random } = this.#options
+    const { name, context, random, isProducer } = this.#options
     const node: VerifiedNode = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
     const place = this.#tries++
     // Put the channel into the idempotency key, because other runs on the same nodes use the same message names.
     const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
+    const claim = isProducer ? this.#numbering : keyed
     const least = minCopies > 1 ? { minCopies } : {}
     const sent = {
       message,
@@ -134,11 +143,11 @@ export class CheckedPublisher {
       channel,
       sum: computeChecksum(text),
     } as const
-    context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...keyed, ...least })
+    context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...claim, ...least })
     const terms = minCopies > 1 ? `,"min_copies":${minCopies}` : ''
     // Shuffle the channels, to test that a retry is recognized whatever their order.
     const target = also ? { channels: random.shuffled([channel, also]) } : { channel }
-    const body = `${JSON.stringify({ ...target, ...keyed }).slice(0, -1)},"message":${text}${terms}}`
+    const body = `${JSON.stringify({ ...target, ...claim }).slice(0, -1)},"message":${text}${terms}}`
     const outcome = await (by === 'ws' ? bySocket : byHttp)(context, node, body)
     const { isFinal: _, ...result } = outcome
     context.recorder.add({ type: 'result', message, try: place, ...result })

@@ -1,5 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
+import { verdictLines } from '../../src/cli/verify.js'
 import { formatPosition } from '../../src/core/log/cursor.js'
 import { makeNodeId } from '../../src/core/log/node-id.js'
 import { readHistory } from '../../src/verify/checker/history.js'
@@ -211,6 +212,32 @@ test('out of order: messages that one publisher sent in turn', (t) => {
   const late = (of: Story): Story => of.whole().give('r', 'n').give('r', 'm', { late: true }).end('r')
   t.same(late(split('node-2')).found, {}, 'not across a split')
   t.same(late(split('node-1')).found, { 'out of order': 1 }, 'but through one node also then')
+  t.end()
+})
+
+test('a cluster that splits without a fault at a member gets no excuse', (t) => {
+  const foundAfter = (story: Story) =>
+    story.view('alone', 'node-1').publish('m').whole().give('r', 'm', { late: true }).give('s', 'm').end('r', 's').found
+  const fault = { type: 'fault', fault: 'cut', node: 'node-2', phase: 'begin' } as const
+  const unexcused = { 'out of order': 1 }
+  t.strictSame(foundAfter(two()), unexcused)
+  t.strictSame(foundAfter(two().add({ ...fault, mild: true })), unexcused, 'a slow network')
+  t.strictSame(foundAfter(two().add({ ...fault, fault: 'kill', node: 'observer' })), unexcused, 'a killed observer')
+  const earlier = two().fault('kill', 'node-2', 'begin').fault('kill', 'node-2', 'end').whole().wait(5000)
+  t.strictSame(foundAfter(earlier), unexcused, 'a fault from which the cluster has recovered')
+  t.strictSame(foundAfter(two().fault('kill', 'node-2', 'begin')), {}, 'a kill that also separates node-3')
+  t.end()
+})
+
+test('the verdict says which share of the run was excused', (t) => {
+  const percentOf = (story: Story): readonly number[] =>
+    Object.values(story.publish('last').end().judge().excusedShares).map((share) => Math.round(share * 100))
+  const begun = (): Story => two().publish('first').wait(60_000)
+  t.strictSame(percentOf(begun()), [0, 0])
+  const paused = begun().fault('pause', 'node-1', 'begin').view('less', 'node-2', 'node-3').wait(20_000)
+  paused.fault('pause', 'node-1', 'end').whole().view('election', 'node-1').wait(10_000).whole().wait(10_000)
+  t.strictSame(percentOf(paused), [20, 30], 'periods that overlap count once')
+  t.match(verdictLines(paused.judge()).join(' '), /excused: 2[01]% of the run as a possible split; in 3[01]%/)
   t.end()
 })
 

@@ -10,9 +10,27 @@ interface FaultPeriod extends Span {
   readonly begin: Fault
 }
 
-const always: Span = { from: Number.NEGATIVE_INFINITY, to: Number.POSITIVE_INFINITY }
+/** The parts of a period in which the checker is lenient, each from 0 to 1. */
+export interface ExcusedShares {
+  /** The cluster may have been split, which excuses late messages, duplicates and false leaves. */
+  readonly split: number
+  /** A fault, a view change or an election in NATS was under way, which gives member lists more time. */
+  readonly disturbed: number
+}
 
 const meets = (span: Span, from: number, to: number): boolean => span.from <= to && span.to >= from
+
+/** Returns the part of `period` that at least one of the spans covers. */
+const measureShare = (spans: readonly Span[], period: Span): number => {
+  let covered = 0
+  let reached = period.from
+  for (const { from, to } of spans.toSorted((a, b) => a.from - b.from)) {
+    const end = Math.min(to, period.to)
+    covered += Math.max(0, end - Math.max(from, reached))
+    reached = Math.max(reached, end)
+  }
+  return covered && covered / (period.to - period.from)
+}
 
 /**
  * Returns the periods in which all nodes were ready and reported the same view (list of cluster members), with every
@@ -41,7 +59,7 @@ const connectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): 
 /**
  * Tells the periods in which the cluster was certainly connected from those in which it may have been split. During a
  * network split, both sides may accept the same idempotency key, and messages may arrive out of order. The checker
- * tolerates these anomalies only while the cluster may have been split.
+ * tolerates these anomalies only while an injected fault may have split the cluster.
  */
 export class ConnectedPeriods {
   readonly faults: readonly FaultPeriod[]
@@ -64,13 +82,16 @@ export class ConnectedPeriods {
     const views = lines.filter((line) => line.type === 'view')
     this.#whole = connectedSpans(nodes, views)
     this.faults = this.#buildPeriods(lines.filter((line) => line.type === 'fault'))
-    const changes = this.#whole.map(({ to }, i) => ({ from: to, to: this.#whole[i + 1]?.from ?? always.to }))
+    const changes = this.#whole.map(({ to }, i) => ({
+      from: to,
+      to: this.#whole[i + 1]?.from ?? Number.POSITIVE_INFINITY,
+    }))
     this.wipes = changes
       .filter(({ from, to }) => nodes.every((node) => this.dead(from, to).has(node)))
       .map(({ from, to }) => ({ from: this.deaths(from, to)[0]?.from ?? from, to }))
     const faults = this.faults.map(({ from, to }) => ({ from, to: this.connectedAfter(to) }))
     this.disturbances = [...changes, ...faults].sort((a, b) => a.from - b.from)
-    this.#splits = views.length === 0 ? [always] : [...this.#cuts(), ...this.#apart(nodes, views)]
+    this.#splits = [...this.#cuts(), ...this.#apart(nodes, views)]
     this.#hasMajority = hasMajority === true
     this.#views = views
   }
@@ -97,6 +118,10 @@ export class ConnectedPeriods {
 
   mayBeSplit(from: number, to: number): boolean {
     return this.#splits.some((span) => meets(span, from, to))
+  }
+
+  measureExcused(period: Span): ExcusedShares {
+    return { split: measureShare(this.#splits, period), disturbed: measureShare(this.disturbances, period) }
   }
 
   /** Returns the first time, at or after `at`, at which all nodes were in the cluster and agreed on its membership. */
@@ -143,7 +168,8 @@ export class ConnectedPeriods {
 
   /**
    * Returns the periods in which some node had excluded another node from its list of members, although that other node
-   * was still running.
+   * was still running. Only a fault at a member excuses that: a cluster that splits by itself is checked as if it were
+   * connected.
    */
   #apart(nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] {
     const deaths = this.#deaths.map(({ begin, to }) => ({
@@ -153,7 +179,11 @@ export class ConnectedPeriods {
     }))
     const isDead = (node: string, at: number): boolean =>
       deaths.some((death) => death.node === node && meets(death, at, at))
+    const causes = this.faults
+      .filter(({ begin }) => !begin.mild && nodes.includes(begin.node))
+      .map(({ from, to }) => ({ from, to: this.connectedAfter(to) }))
     return views
+      .filter(({ at }) => causes.some((cause) => meets(cause, at, at)))
       .filter(({ ready, members, at }) => ready && nodes.some((node) => !members.includes(node) && !isDead(node, at)))
       .map(({ since, at }) => ({ from: since, to: this.connectedAfter(at) }))
   }

@@ -49,7 +49,7 @@ export interface Start extends Timed {
   readonly channels: readonly string[]
 }
 
-/** One attempt to publish a message. All attempts of a message have the same key and content. */
+/** One attempt to publish a message. All attempts of a message have the same content, and key or number. */
 export interface PublishEvent extends Timed {
   readonly type: 'publish'
   readonly message: string
@@ -60,8 +60,10 @@ export interface PublishEvent extends Timed {
   readonly channel: string
   /** A second channel of the same message. */
   readonly also?: string
-  /** The idempotency key. A message without a key is attempted only once. */
+  /** The idempotency key. A message with neither a key nor a producer is attempted only once. */
   readonly key?: string
+  readonly producer?: string
+  readonly sequence?: number
   /** Digest of the content. */
   readonly sum: string
   readonly minCopies?: number

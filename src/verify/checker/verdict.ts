@@ -1,5 +1,5 @@
 // Runs all rules of the checker on a history, and summarizes the violations and delays.
-import type { Span } from './connected-periods.js'
+import type { ExcusedShares, Span } from './connected-periods.js'
 import { alterations, doubles, identities, phantoms } from './delivery.js'
 import type { FaultName, HistoryRecord } from './history.js'
 import { type CheckedMessage, HistoryIndex } from './history-index.js'
@@ -100,6 +100,8 @@ export interface Verdict {
   readonly counts: { readonly [name: string]: number }
   /** How often each kind of permitted anomaly occurred, such as a duplicate caused by a network split. */
   readonly excused: { readonly [name: string]: number }
+  /** For how much of the time from the first publish to the last one the checker was lenient. */
+  readonly excusedShares: ExcusedShares
   readonly faults: { readonly [name: string]: number }
   readonly waits: readonly Wait[]
 }
@@ -136,6 +138,7 @@ const countEvents = ({ messages, subscribers, deliveries, presenceLines }: Histo
   return {
     messages: all.length,
     shared: all.filter(({ channels }) => channels.length > 1).length,
+    numbered: all.filter(({ attempts }) => attempts[0]?.sent.producer !== undefined).length,
     acknowledged: all.filter(({ acknowledged }) => acknowledged.length > 0).length,
     refused: all.filter(({ isRefused }) => isRefused).length,
     tries: sum(all.map(({ attempts }) => attempts.length)),
@@ -167,6 +170,7 @@ export const judge = (lines: readonly HistoryRecord[]): Verdict => {
   const excused: { [name: string]: number } = {}
   for (const finding of findings)
     for (const [name, count] of Object.entries(finding.excused ?? {})) if (count > 0) excused[name] = count
+  const publishes = lines.filter(({ type }) => type === 'publish')
   return {
     ok: violations.length === 0,
     complete: index.end?.complete === true,
@@ -175,6 +179,7 @@ export const judge = (lines: readonly HistoryRecord[]): Verdict => {
     rows: kinds.map((kind) => createRow(index, kind, violations)),
     counts: { ...countEvents(index), checks: sum(findings.map(({ checked }) => checked)) },
     excused,
+    excusedShares: index.periods.measureExcused({ from: publishes[0]?.at ?? 0, to: publishes.at(-1)?.at ?? 0 }),
     faults: tally(index.periods.faults.map(({ begin }) => begin.fault)),
     waits: stalls(index),
   }

@@ -47,6 +47,8 @@ test('nothing is found where nothing is wrong', async (t) => {
   const verdict = await run(t, 'nothing')
   t.same(foundIn(verdict), {})
   t.ok((verdict.counts['deliveries'] ?? 0) > 300, 'and much was looked at')
+  const { numbered = 0, messages = 0 } = verdict.counts
+  t.ok(numbered > 0 && numbered < messages, `${numbered} of ${messages} messages have a sequence number`)
 })
 
 test('evictions with a reported gap are no fault', async (t) => {
