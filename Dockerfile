@@ -1,4 +1,4 @@
-# docker build -t carillon .
+# docker build -t carillon --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) .
 # compose.yaml runs three nodes. A node in a container listens for other machines, so it needs --auth and a secret for its
 # peers. It refuses to start without them.
 
@@ -10,6 +10,7 @@ COPY build.mjs tsconfig.json tsconfig.build.json ./
 COPY src src
 COPY bin bin
 COPY bench bench
+ARG SOURCE_COMMIT
 RUN npm run build
 # The optional packages stay, for --jetstream and --tryton-listen.
 RUN npm pkg delete devDependencies peerDependenciesMeta && npm prune --ignore-scripts

@@ -27,8 +27,19 @@ const replace = (path, text) => {
   renameSync(draft, path)
 }
 
+/** Returns the package's version with the commit, which comes from git or, as in an image, from `SOURCE_COMMIT`. */
+const readVersion = () => {
+  const { version } = JSON.parse(readFileSync('package.json', 'utf8'))
+  const describe = ['describe', '--always', '--dirty', '--abbrev=7', '--exclude=*']
+  const { stdout } = existsSync('.git') ? spawnSync('git', describe, { encoding: 'utf8' }) : {}
+  const commit = stdout?.trim() || process.env.SOURCE_COMMIT?.slice(0, 7)
+  return commit ? `${version}+${commit}` : version
+}
+
+const define = { BUILD_VERSION: JSON.stringify(readVersion()) }
+
 const emit = async (options) => {
-  const { outputFiles } = await build({ ...options, write: false, logLevel: 'warning' })
+  const { outputFiles } = await build({ ...options, define, write: false, logLevel: 'warning' })
   for (const { path, text } of outputFiles) replace(path, text)
   return outputFiles.map(({ path }) => path)
 }

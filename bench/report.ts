@@ -45,8 +45,8 @@ const formatMedian = (steps: readonly Step[], figure: Figure): string => {
   return formatFigure(values.length > 0 ? median(values) : undefined)
 }
 
-export const describeMachine = ({ cpu, cores, memoryGiB, node, commit, date }: MachineInfo): string =>
-  `${cores} × ${cpu}, ${memoryGiB} GiB, Node.js ${node}, commit ${commit}, ${date}`
+export const describeMachine = ({ cpu, cores, memoryGiB, node, version, date }: MachineInfo): string =>
+  `${cores} × ${cpu}, ${memoryGiB} GiB, Node.js ${node}, Carillon ${version}, ${date}`
 
 export const describeTitle = ({ workload, nodes }: Settings): string => `${workload} on ${formatCount(nodes, 'node')}`
 
@@ -87,11 +87,12 @@ export const tabulateResult = (result: BenchResult): Table => {
 /** Shows how the load spread over the nodes. Empty if no node has shown its metrics. */
 export const tabulateNodes = (result: BenchResult): Table => {
   const nodes = findHeadline(result)?.nodes ?? []
-  const rows = nodes.map(({ url, subscribers, published, delivered, cores, memoryMiB }) => [
+  const rows = nodes.map(({ url, version, subscribers, published, delivered, cores, memoryMiB }) => [
     new URL(url).host,
+    version,
     ...[subscribers, published, delivered, cores * 100, memoryMiB].map((value) => formatFigure(Math.round(value))),
   ])
-  const titles = ['node', 'subscribers', 'published/s', 'delivered/s', 'CPU %', 'MiB']
+  const titles = ['node', 'version', 'subscribers', 'in/s', 'out/s', 'CPU %', 'MiB']
   return nodes.some(({ memoryMiB }) => memoryMiB > 0) ? [titles, ...rows] : []
 }
 

@@ -1,7 +1,7 @@
 // The report of a benchmark as `--json` prints it and `--save` keeps it, and the figures that are derived from it.
 
-import { execFileSync } from 'node:child_process'
 import { availableParallelism, cpus, totalmem } from 'node:os'
+import { version } from '../src/runtime/version.js'
 import type { Settings } from './plan.js'
 import type { Run, Step } from './run.js'
 
@@ -28,17 +28,8 @@ export interface MachineInfo {
   readonly cores: number
   readonly memoryGiB: number
   readonly node: string
-  readonly commit: string
+  readonly version: string
   readonly date: string
-}
-
-const readCommit = (): string => {
-  try {
-    const options = { cwd: import.meta.dirname, stdio: 'pipe', encoding: 'utf8' } as const
-    return execFileSync('git', ['describe', '--always', '--dirty'], options).trim()
-  } catch {
-    return 'unknown'
-  }
 }
 
 export const readMachine = (): MachineInfo => ({
@@ -46,7 +37,7 @@ export const readMachine = (): MachineInfo => ({
   cores: availableParallelism(),
   memoryGiB: Math.round(totalmem() / 2 ** 30),
   node: process.version,
-  commit: readCommit(),
+  version,
   date: `${new Date().toISOString().slice(0, 16).replace('T', ' ')} UTC`,
 })
 

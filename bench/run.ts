@@ -52,7 +52,7 @@ export interface Step {
 }
 
 /** What one node did during a step: messages per second, and CPU time in cores. */
-export interface NodeLoad extends Pick<NodeUsage, 'published' | 'delivered' | 'subscribers' | 'memoryMiB'> {
+export interface NodeLoad extends Pick<NodeUsage, 'version' | 'published' | 'delivered' | 'subscribers' | 'memoryMiB'> {
   readonly url: string
   readonly cores: number
 }
@@ -199,11 +199,11 @@ export class Runner {
 export const isFaulty = ({ lost, repeated, reordered }: DeliveryFaults): boolean => lost + repeated + reordered > 0
 
 const compareUsages = (url: string, before: NodeUsage, after: NodeUsage, elapsedMs: number): NodeLoad => {
-  const perMs = (name: keyof NodeUsage): number =>
+  const perMs = (name: 'published' | 'delivered' | 'cpuMs'): number =>
     Object.is(before.startedAt, after.startedAt) ? (after[name] - before[name]) / elapsedMs : Number.NaN
-  const { subscribers, memoryMiB } = after
+  const { version, subscribers, memoryMiB } = after
   const rates = { published: perMs('published') * 1000, delivered: perMs('delivered') * 1000 }
-  return { url, subscribers, ...rates, cores: perMs('cpuMs'), memoryMiB }
+  return { url, version, subscribers, ...rates, cores: perMs('cpuMs'), memoryMiB }
 }
 
 /** Returns the idle and the total time of all cores, which includes what other programs use. */

@@ -12,6 +12,7 @@ export interface NodeUsage extends ProcessUsage {
    * another node.
    */
   readonly startedAt: number
+  readonly version: string
   readonly published: number
   readonly delivered: number
   readonly subscribers: number
@@ -68,6 +69,7 @@ export const readUsage = async (url: string, pid: number | undefined, seconds: n
   const isStale = seconds <= workerMetricsSeconds && text.includes('process="')
   return {
     startedAt: read('process_start_time_seconds'),
+    version: /^carillon_build_info\{version="(.*?)"/m.exec(text)?.[1] ?? '',
     published: read('carillon_messages_published_total'),
     delivered: read('carillon_messages_delivered_total'),
     subscribers: read('carillon_subscribers'),

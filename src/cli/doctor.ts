@@ -9,6 +9,7 @@ import type { NodeStatus, Status } from '../index.js'
 import { check, type DoctorFinding, examine, NoAnswerError, ok } from '../protocols/tryton/doctor.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
+import { majorityLines } from './status.js'
 import { CommandError, print } from './terminal.js'
 
 /** A node's answer to `/cluster`. Clients without admin rights get only a few of these fields. */
@@ -160,7 +161,8 @@ const checkLinks = ({ members }: Status): readonly DoctorFinding[] => {
 
 const checkVersions = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
   const versions = new Set(reports.flatMap(({ version }) => version ?? []))
-  if (versions.size < 2) return []
+  const names = reports.map(({ name }) => name).sort()
+  if (versions.size < 2) return [...versions].map((version) => ok(`Version ${version} runs on ${names.join(', ')}.`))
   const list = reports.map(({ name, version = 'unknown' }) => `${name} ${version}`).join(', ')
   return [wrong(`The nodes run different versions (${list}). Finish the upgrade.`)]
 }
@@ -179,15 +181,6 @@ const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[
   ]
   return [wrong(`The nodes use different secrets (${list}). ${advice.join(' ')}`)]
 }
-
-const checkMajority = ({ minMembers = 1, view }: DoctorReport): readonly DoctorFinding[] =>
-  minMembers > 1 && 2 * minMembers <= view.members.length
-    ? [
-        check(
-          `--min-members ${minMembers} is not a majority of ${view.members.length} nodes: a split can give two orders.`,
-        ),
-      ]
-    : []
 
 /**
  * Warns if the cluster has only one node. The warning is skipped if the node has reported errors or warnings of its
@@ -288,7 +281,7 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
     ...separate,
     ...checkNodes(reports, answers),
     ...reports.flatMap(checkLinks),
-    ...reports.flatMap(checkMajority),
+    ...reports.flatMap(majorityLines).map(check),
     ...checkVersions(reports),
     ...checkSecrets(reports),
     ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkCopies(each))),

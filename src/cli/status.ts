@@ -90,6 +90,12 @@ const clockLines = ({ clockAheadSeconds: ahead }: Status): readonly string[] =>
     ? []
     : [`its clock is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead of' : 'behind'} most other nodes: set all clocks by NTP`]
 
+/** Warns if the cluster has grown so much that `--min-members` is no longer a majority. */
+export const majorityLines = ({ minMembers = 1, view: { members } }: NodeStatus): readonly string[] =>
+  minMembers > 1 && 2 * minMembers <= members.length
+    ? [`--min-members ${minMembers} is not a majority of ${members.length} nodes: a split can give two orders.`]
+    : []
+
 const describePlace = ({ view, observer }: Status): string => {
   if (!observer) return count(view.members.length, 'node')
   return observer.source === '' ? 'an observer without a node to follow' : `an observer that follows ${observer.source}`
@@ -103,6 +109,7 @@ export const statusLines = (status: NodeStatus, server: string): readonly string
     ...(skew ? [skew] : []),
     ...(status.refusals ?? []).map(({ address, reason }) => `not linked with ${address}: ${reason}`),
     ...clockLines(status),
+    ...majorityLines(status),
     ...(status.warnings ?? []),
     ...(status.secretFingerprint ? [`fingerprint of the cluster secret: ${status.secretFingerprint}`] : []),
     '',

@@ -1,5 +1,7 @@
-import { createRequire } from 'node:module'
+// The version of this build, such as `0.1.0+6dfb614`. The commit after the plus sign tells apart the builds between two
+// releases. It is missing if the sources were built outside a git checkout.
 
-const manifest: { readonly version: string } = createRequire(import.meta.url)('carillon/package.json')
+/** `build.mjs` replaces this name by a string. */
+declare const BUILD_VERSION: string
 
-export const { version } = manifest
+export const version = BUILD_VERSION

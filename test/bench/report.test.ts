@@ -20,7 +20,15 @@ const createStep = (rate: number, more: Partial<Step> = {}): Step => ({
   ...{ rate, published: rate, throughput: rate, latency, acknowledgement: latency, course: [10, 45, 0, 12] },
   ...{ cpuPerMessage: 50, memoryMiB: 400, generatorShare: 0.3, overload: undefined, bottleneck: undefined },
   nodes: [
-    { url: 'http://127.0.0.1:7400', subscribers: 1000, published: rate, delivered: rate, cores: 1, memoryMiB: 9 },
+    {
+      version: '1.2.3+abcdef0',
+      url: 'http://127.0.0.1:7400',
+      subscribers: 1000,
+      published: rate,
+      delivered: rate,
+      cores: 1,
+      memoryMiB: 9,
+    },
   ],
   otherCores: 0,
   hasKill: false,
@@ -101,6 +109,7 @@ test('terminal and page name every setting, the spread and the baseline', (t) =>
     for (const part of [
       '3 started for this benchmark',
       'transport=ws',
+      '1.2.3+abcdef0',
       'max-p99=50',
       'workers=0',
       '±3%',

@@ -44,6 +44,9 @@ test('the status lists each node with its subscribers, and what is wrong', (t) =
   t.match(textOf({ skew: 'uneven' }), /^uneven$/m)
   t.match(textOf({ refusals: [{ address: '10.0.0.2:7500', reason: 'why' }] }), /10.0.0.2:7500.*why/)
   t.match(textOf({ clockAheadSeconds: -7200 }), '7200 s behind')
+  const viewOf = (names: string) => ({ minMembers: 2, view: { id: '7', members: [...names] } })
+  t.match(textOf(viewOf('abcd')), /^--min-members 2 is not a majority of 4 nodes/m)
+  t.notMatch(textOf(viewOf('abc')), 'majority')
   t.end()
 })
 

@@ -3,6 +3,7 @@ import tap, { type Test, test } from 'tap'
 import { noFaults } from '../../../bench/message.js'
 import type { BenchReport } from '../../../bench/result.js'
 import { signToken } from '../../../src/index.js'
+import { version } from '../../../src/runtime/version.js'
 import { brief, runBench, startDropper } from '../../support/bench.js'
 import { Cli, run } from '../../support/cli.js'
 import { TestProcesses } from '../../support/node-processes.js'
@@ -20,6 +21,7 @@ test('CARILLON_SERVER names the nodes, whose users keep their database to themse
   t.match(results, [{ settings: { server: [url], nodes: 1, tokens: false }, runs: [{ checked: 50 }] }])
   const [node] = results[0]?.runs[0]?.steps[0]?.nodes ?? []
   t.ok(node && node.subscribers === 6 && node.published > 0 && node.cores > 0 && node.memoryMiB > 0, 'from /metrics')
+  t.equal(node?.version, version)
   const channels = (await ask(url, 'GET', '/channels')).text
   t.match(channels, /"bench"/)
   t.notMatch(channels, /"main"/)

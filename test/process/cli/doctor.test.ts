@@ -37,7 +37,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   const node = await startNode(t, { name: 'a', secret })
   const healthy = await run(['doctor', '--server', node.url])
   t.match(healthy, { code: 0, stderr: '' })
-  t.match(healthy.stdout, /^ok .*\ncheck .*only one.*\nok .*Events/)
+  t.match(healthy.stdout, /^ok .*\nok +Version \d\S+ runs on a\.\ncheck .*only one.*\nok .*Events/)
 
   const report: DoctorReport = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
   const [member] = report.members
