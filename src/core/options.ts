@@ -20,6 +20,8 @@ export const coreDefaults = {
    * up to `bootstrapMs` to find an existing cluster.
    */
   founder: true,
+  /** True for a worker process. It follows its main process like an observer, but is not listed as a node. */
+  isWorker: false,
   /** The minimum size of the cluster. A node that can reach fewer members than this serves no clients. */
   minMembers: 1,
   bootstrapMs: 2000,

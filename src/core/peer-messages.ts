@@ -39,6 +39,14 @@ export interface ClockTimes {
 /** The id and name of one run of a node. A restart keeps the name and changes the id. */
 export type NamedNode = Pick<KnownMember, 'id' | 'name'>
 
+export interface RosterNode extends NamedNode {
+  /**
+   * How long the node had been silent when the roster was made. Members that start later continue this count, so that
+   * restarts do not postpone `--gone-timeout`.
+   */
+  readonly silentMs: number
+}
+
 /**
  * The nodes that may vote on membership changes when `--min-members` is set: the latest run of every node that was
  * admitted to the cluster, and has neither left nor been removed. Each view has a roster, which a node adopts as soon
@@ -48,7 +56,7 @@ export interface Roster {
   /** The node that proposed the cluster's first membership. It tells apart clusters that were started separately. */
   readonly founder: NodeId
   /** The voting nodes. The list is empty at a node that has just started, and if `--min-members` is not set. */
-  readonly nodes: readonly NamedNode[]
+  readonly nodes: readonly RosterNode[]
   /**
    * True if acknowledged messages may have been lost, and subscribers have not been told yet. They are told with a gap
    * event when the next view is installed.

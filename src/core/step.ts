@@ -107,6 +107,8 @@ export interface Poll {
 export interface DialRefusal {
   readonly address: string
   readonly reason: string
+  /** The id of the node at that address, if the handshake has succeeded but a protocol error has closed the link. */
+  readonly incompatible?: NodeId
 }
 
 export interface Dialled {

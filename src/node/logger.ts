@@ -11,6 +11,7 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['member_stalled', 'warn'],
   ['member_lost', 'warn'],
   ['majority_lost', 'error'],
+  ['handover_incomplete', 'warn'],
   ['settings_differ', 'warn'],
   ['keys_evicted', 'warn'],
   ['producers_evicted', 'warn'],

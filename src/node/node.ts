@@ -86,6 +86,9 @@ const releaseMs = 2000
  */
 const noticeMs = 1500
 
+const incompleteHandover =
+  'the last member stops before a joining node has copied its messages, so they are lost: wait until the new node is ready, or raise --drain-timeout'
+
 export interface NodeParts {
   readonly options: Options
   readonly limits: Limits
@@ -384,6 +387,13 @@ export class NodeRuntime implements NodeHandle {
     return this.#closing
   }
 
+  /** True if another node is joining, and no other member could give it the messages. */
+  get #isOnlySource(): boolean {
+    const others = this.ready ? this.status().members.filter(({ self }) => !self) : []
+    const hasSuccessor = others.some(({ state, ready }) => state === 'apart' && !ready)
+    return hasSuccessor && !others.some(({ state, ready }) => state === 'alive' && ready)
+  }
+
   #setIdentity(client: Address | undefined, peer: Address | undefined): void {
     const { name, address, url } = advertisedAddressOf(this.#options, client, peer)
     Object.assign(this.#self, { name, address })
@@ -393,7 +403,13 @@ export class NodeRuntime implements NodeHandle {
 
   #startEngine(): void {
     const { name, address } = this.#self
-    const own = { name, address, url: this.#url, founder: this.#backend.founds }
+    const own = {
+      name,
+      address,
+      url: this.#url,
+      founder: this.#backend.founds,
+      isWorker: this.#role?.part === 'worker',
+    }
     const { limits, report } = this.#budget
     const engine = this.#backend.engine({ ...limits.core, ...own })
     this.#engine = engine
@@ -404,7 +420,7 @@ export class NodeRuntime implements NodeHandle {
     this.#backend.begin()
     this.#run(engine, { type: 'tick' })
     // Workers run no monitor, because the main process reports and balances for the whole node.
-    if (this.#role?.part !== 'worker') this.monitor.start()
+    if (!own.isWorker) this.monitor.start()
     for (const bridge of this.#bridges) bridge.start()
   }
 
@@ -519,6 +535,9 @@ export class NodeRuntime implements NodeHandle {
     const leftMs = (): number => (this.hasFailed ? 0 : Math.max(0, end - performance.now()))
     const waitMs = this.announceStop()
     if (waitMs > 0) await sleep(waitMs)
+    // The only ready member lets a joining node finish its copy, because all messages would otherwise be lost.
+    if (this.#isOnlySource) await waitUntil(() => !this.#isOnlySource, leftMs() - releaseMs)
+    if (this.#isOnlySource) this.report({ event: 'handover_incomplete', detail: { reason: incompleteHandover } })
     this.#isDraining = true
     this.monitor.stop()
     for (const bridge of this.#bridges) bridge.close()

@@ -11,26 +11,26 @@ import { until } from '../support/until.js'
 
 tap.setTimeout(600_000)
 
-/** Returns the command line of a copy of this build that announces other protocols. */
-const buildWith = ({ min, max }: Protocols): string => {
+/** Returns the command line of a copy of this build in which a text is replaced. */
+const buildEdited = (from: string, to: string): string => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
   tap.teardown(() => rmSync(folder, { recursive: true, force: true }))
   symlinkSync(fromRoot('node_modules'), join(folder, 'node_modules'))
   for (const path of ['package.json', 'dist/bin', 'dist/bench', 'dist/src'])
     cpSync(fromRoot(path), join(folder, path), { recursive: true })
-  const range = `{ min: ${protocols.min}, max: ${protocols.max} }`
   // The executable has its own copy of the module.
   const files = readdirSync(join(folder, 'dist'), { recursive: true, encoding: 'utf8' })
     .map((name) => join(folder, 'dist', name))
-    .filter((file) => file.endsWith('.js') && readFileSync(file, 'utf8').includes(`protocols = ${range}`))
-  if (files.length === 0) throw new Error('the range of protocols is no longer in the build')
-  for (const file of files)
-    writeFileSync(
-      file,
-      readFileSync(file, 'utf8').replace(`protocols = ${range}`, `protocols = { min: ${min}, max: ${max} }`),
-    )
+    .filter((file) => file.endsWith('.js') && readFileSync(file, 'utf8').includes(from))
+  if (files.length === 0) throw new Error(`${from} is no longer in the build`)
+  for (const file of files) writeFileSync(file, readFileSync(file, 'utf8').replace(from, to))
   return join(folder, 'dist/bin/carillon.js')
 }
+
+const declare = ({ min, max }: Protocols): string => `protocols = { min: ${min}, max: ${max} }`
+
+/** Returns the command line of a copy of this build that announces other protocols. */
+const buildWith = (range: Protocols): string => buildEdited(declare(protocols), declare(range))
 
 /** The upgrade goes from this build to a later one, or from the last release to this build. See CONTRIBUTING.md. */
 const lastRelease = process.env['CARILLON_LAST_RELEASE']
@@ -137,4 +137,23 @@ test('a node without a common protocol reports it and does not serve alone', asy
   three.start()
   await cluster.joined()
   t.pass('the build of the others gets in')
+})
+
+test('a node whose frames have changed without a new protocol number does not serve alone', async (t) => {
+  const cluster = await launch(t, [carillon, carillon, carillon])
+  const [one, two, three] = cluster.nodes
+  if (!one || !two || !three) return
+  await three.stop()
+  three.program = buildEdited('  uptimeSeconds: count,\n', '')
+  three.start()
+  // By now, a node that had found nobody would have founded a cluster.
+  const uptimeOf = async () => (await three.status())?.members.find(({ self }) => self)?.uptimeSeconds ?? 0
+  await until('it has run for a while', async () => (await uptimeOf()) > 3)
+  const readiness = await ask(three.url, 'GET', '/readyz')
+  t.equal(readiness.status, 503)
+  t.match(readiness.text, /protocol error.*versions/)
+  t.equal((await ask(three.url, 'POST', '/main/bus/publish', { channel: 'a', message: {} })).status, 503)
+  await two.stop()
+  await until('the oldest node goes on alone', () => one.joined(1))
+  t.equal((await ask(one.url, 'GET', '/readyz')).status, 200)
 })

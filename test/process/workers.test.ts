@@ -96,6 +96,7 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
     patienceMs,
   )
   t.match(status.members, [{ inView: true }])
+  t.equal(status.observers, undefined, 'workers are not listed as observers')
   const wanted = [
     `\ncarillon_messages_published_total ${messageCount}\n`,
     ...[name, `${name} worker 1`, `${name} worker 2`].map(

@@ -143,7 +143,7 @@ export const mutants = {
   },
   /** A node that has always been alone stops serving when others start and refuse it. */
   refusedLater: {
-    edits: [['const isRefused = ', 'const isRefused = false && ']],
+    edits: [[' : !this.#hadPeer))', ' : false))']],
     caughtBy: 'firstNodeIsRefused',
   },
   /** A restarted node replaces its former life, even if its clock was set back. */
@@ -275,6 +275,56 @@ export const mutants = {
   foreignRoster: {
     edits: [['|| voters.some(isForeign)', '']],
     caughtBy: 'separateFoundersMeet',
+  },
+  /** R11: joining nodes form no view among themselves, which would count as another cluster. */
+  noViewOfJoiners: {
+    edits: [['this.members.options.minMembers === 1 && !reachable', '!reachable']],
+    caughtBy: 'startTogether',
+  },
+  /** R11: a frozen node may propose the first view of a cluster. */
+  frozenFounder: {
+    edits: [['mesh.isCaughtUp || mesh.readiness.mayFound', 'mesh.isCaughtUp']],
+    caughtBy: 'frozenNodeFounds',
+  },
+  /** R11: `--gone-timeout` also ends for a node that is known only from the roster. */
+  goneFromRoster: {
+    edits: [[' || this.silentMs(id, nowMs) >= this.options.goneMs', '']],
+    caughtBy: 'forgetAcrossRestarts',
+  },
+  /** R11: a restarted node continues the count of `--gone-timeout`. */
+  silenceInRoster: {
+    edits: [['this.#silentSinceMs.set(id, nowMs - silentMs)', 'this.#silentSinceMs.set(id, nowMs)']],
+    caughtBy: 'forgetAcrossRestarts',
+  },
+  /** A node that has just started reports no gap before its former cluster can have found it. */
+  expectWhileNew: {
+    edits: [['this.#isNew || detector.living', 'detector.living']],
+    caughtBy: 'firstNodeRestarts',
+  },
+  /** Nor does it while it waits for its first view with a ready node. */
+  expectUntilAdmitted: {
+    edits: [['this.#isNew || detector.living(now.ms).some(({ state }) => state.ready)', 'this.#isNew']],
+    caughtBy: 'firstNodeRestarts',
+  },
+  /** It reports the gap once it has joined a cluster that does not know the cursor either. */
+  expectNoMore: {
+    edits: [['if (this.#hadPeer || options.address', 'if (options.address']],
+    caughtBy: 'onlyNodeRestarts',
+  },
+  /** A node that cannot read the frames of an older one does not serve alone. */
+  incompatibleYields: {
+    edits: [['incompatible ? incompatible < self :', 'incompatible ? false :']],
+    caughtBy: 'incompatibleNodeYields',
+  },
+  /** The older node goes on. */
+  olderServes: {
+    edits: [['incompatible ? incompatible < self :', 'incompatible ? true :']],
+    caughtBy: 'incompatibleNodeYields',
+  },
+  /** A node that works with other members serves in spite of a protocol error. */
+  linkedServes: {
+    edits: [['if (viewChange.view.members.some((id) => detector.get(id)?.linked)) return false', '']],
+    caughtBy: 'incompatibleNodeYields',
   },
   /** R11: a goodbye hands the vote over, so a planned restart needs no third node. */
   handOver: {

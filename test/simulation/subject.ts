@@ -2,6 +2,7 @@
 import * as channels from '../core/channels/scenarios.js'
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
 import { retrySkippedNumber, useKeyAgain, wakeOldAttempt } from '../core/mesh/key-scenarios.js'
+import * as membership from '../core/mesh/membership-scenarios.js'
 import * as quorum from '../core/mesh/quorum-scenarios.js'
 import * as viewScenarios from '../core/mesh/scenarios.js'
 import * as observerScenarios from '../core/observer/scenarios.js'
@@ -18,6 +19,7 @@ export const scenarios = {
   ...channels,
   ...presence,
   ...quorum,
+  ...membership,
   killInBatch,
   useKeyAgain,
   retrySkippedNumber,

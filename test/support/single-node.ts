@@ -49,7 +49,7 @@ export const textsOf = ({ messages }: Answer): unknown[] =>
 
 let made = 0
 
-/** One engine alone. The test moves its clock and collects its effects. */
+/** One engine alone, without a peer port. The test moves its clock and collects its effects. */
 export class SingleNode {
   readonly engine: Engine
   effects: Effect[] = []
@@ -64,7 +64,7 @@ export class SingleNode {
   ) {
     const chance = ++made / 1000
     this.engine = new Engine({
-      options: { ...coreDefaults, ...options },
+      options: { ...coreDefaults, address: '', ...options },
       random: () => chance,
       now: this.now,
       Log: MeshLog,

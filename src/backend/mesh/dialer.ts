@@ -7,6 +7,7 @@
 import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
 import type { NodeId } from '../../core/log/node-id.js'
+import type { DialRefusal } from '../../core/step.js'
 import { parseAddress } from '../../runtime/address.js'
 import type { BackendOptions } from '../backend.js'
 import type { PeerOptions } from './limits.js'
@@ -73,6 +74,8 @@ interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
 export class Dialer {
   readonly #dependencies: DialerDependencies
   readonly #targets = new Map<string, DialTarget>()
+  /** The peers whose links were recently closed by a protocol error, each with the timer that ends its entry. */
+  readonly #incompatible = new Map<NodeId, { readonly reason: string; readonly timer: NodeJS.Timeout }>()
   #closed = false
   /** True if one of the addresses has led to this node itself. */
   #hasFoundSelf = false
@@ -176,6 +179,22 @@ export class Dialer {
     this.#report()
   }
 
+  /**
+   * Reports a peer as refusing this node, because a protocol error has closed their link. A new link does not end the
+   * refusal, since the handshake succeeds even between nodes that cannot read each other's frames.
+   */
+  markIncompatible(peer: NodeId, error: string): void {
+    clearTimeout(this.#incompatible.get(peer)?.timer)
+    const timer = setTimeout(() => this.#clearIncompatible(peer), this.#dependencies.options.incompatibleMs).unref()
+    const reason = `a protocol error closed the link (${error}): compare the versions of the two nodes`
+    this.#incompatible.set(peer, { reason, timer })
+    this.#report()
+  }
+
+  #clearIncompatible(peer: NodeId): void {
+    if (this.#incompatible.delete(peer)) this.#report()
+  }
+
   unlinked(peer: NodeId): void {
     for (const target of this.#targetsOf(peer)) if (!target.dialling) this.#retry(target)
   }
@@ -230,7 +249,9 @@ export class Dialer {
     // observer is an error only in that case, because one DNS name may cover members and observers alike.
     const hasNoMember =
       !this.#hasFoundSelf && seeds.every(({ peer, isTried }) => (peer ? this.#dependencies.cannotJoin(peer) : isTried))
-    const refusals = targets.flatMap(({ address, seed, peer, refusal }) => {
+    const refusals = targets.flatMap(({ address, seed, peer, refusal }): DialRefusal[] => {
+      const error = peer && this.#incompatible.get(peer)
+      if (error) return [{ address, reason: error.reason, incompatible: peer }]
       const reason = seed && peer && hasNoMember ? observerOnly : refusal
       return reason ? [{ address, reason }] : []
     })
@@ -299,8 +320,9 @@ export class Dialer {
       return
     }
     this.#retry(target)
-    if (outcome.type === 'nobody' && peer !== undefined && target.own)
-      this.#dependencies.step({ type: 'refused', peer })
+    if (outcome.type !== 'nobody' || peer === undefined || !target.own) return
+    this.#clearIncompatible(peer)
+    this.#dependencies.step({ type: 'refused', peer })
   }
 }
 

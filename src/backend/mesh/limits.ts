@@ -36,7 +36,11 @@ export const peerDefaults = {
   redialAgainMs: 80,
   /** The delay before the third attempt to restore a link. It doubles with each further attempt, up to `dialMaxMs`. */
   dialMinMs: 150,
-  dialMaxMs: 3000,
+  /**
+   * The longest delay between two attempts. It is well below `bootstrapMs` of the core, so that a cluster finds a
+   * restarted node before that node concludes that it is alone.
+   */
+  dialMaxMs: 1000,
   /** The interval between DNS lookups of the host names in `--join`. */
   resolveMs: 5000,
   /**
@@ -53,6 +57,11 @@ export const peerDefaults = {
   proveAgainMs: 3000,
   /** How long new connections are refused from a peer that has violated the protocol. */
   blockedMs: 10_000,
+  /**
+   * How long a peer counts as incompatible after a protocol error has closed its link. It is longer than `blockedMs`, so
+   * that a lasting incompatibility shows again on the next link before this time is over.
+   */
+  incompatibleMs: 30_000,
   /** How long a closing link may take before its socket is destroyed. */
   closeMs: 1000,
   /**

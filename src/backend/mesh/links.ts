@@ -172,6 +172,7 @@ export class Links {
     const link = this.#links.get(peer)
     if (!link) return
     this.#refusals.add(link.peer.address, reason, code)
+    this.#dialer.markIncompatible(peer, reason)
     link.abort(code)
     this.#unlink(link, code)
   }
@@ -257,6 +258,8 @@ export class Links {
   #closed(link: Link, code: number): void {
     const { id } = link.peer
     this.#open.delete(link)
+    if (this.#links.get(id) === link && code === closeCodes.badFrame)
+      this.#dialer.markIncompatible(id, 'it cannot read a frame of this node')
     if (this.#links.get(id) === link) this.#unlink(link, code)
     if (!this.#links.has(id)) this.#dialer.unlinked(id)
     if (this.#open.size > 0) return

@@ -18,13 +18,13 @@ import {
   isOfObserver,
   type KnownMember,
   type MemberState,
-  type NamedNode,
   type NodeInfo,
   type ObserverState,
   type PeerMessage,
   type Pulse,
   type RecordBatch,
   type Roster,
+  type RosterNode,
   type SourceClocks,
   type ViewId,
 } from '../../core/peer-messages.js'
@@ -87,8 +87,8 @@ const observers = list(
   nodesMax,
 )
 
-const namedNodes = list(struct<NamedNode>({ id: nodeId, name: text(512) }), nodesMax)
-const roster = struct<Roster>({ founder: nodeId, nodes: namedNodes, hasLoss: flag })
+const rosterNodes = list(struct<RosterNode>({ id: nodeId, name: text(512), silentMs: count }), nodesMax)
+const roster = struct<Roster>({ founder: nodeId, nodes: rosterNodes, hasLoss: flag })
 
 const run: Field<CommittedRun> = {
   pack: ({ origin, first, records }) => [origin, first, packRecords(records)],

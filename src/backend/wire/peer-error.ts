@@ -32,7 +32,10 @@ const meanings = new Map<number | string, string>([
   [closeCodes.tryLater, 'it takes no more connections at present'],
   [closeCodes.tooSlow, 'it does not answer in time'],
   ['Unexpected server response: 503', 'too many connections wait at its peer port'],
-  ['Unexpected server response: 404', 'this is a client port; --join needs the peer port, usually 7500'],
+  [
+    'Unexpected server response: 404',
+    'a client port or a web server answers there; --join needs the peer port, usually 7500',
+  ],
   ['TLS_MISSING', 'it speaks TLS and this node does not: start this node with --tls-cert and --tls-key'],
 ])
 

@@ -77,6 +77,7 @@ export abstract class ClusterLog {
       latestMs: () => this.latestMs,
       graceMs: silenceMs + newsMs,
       currentMs: () => this.currentMs,
+      expectsCluster: () => this.expectsCluster,
       originsMax: options.cursorOriginsMax,
       isOver: (id, reached) => this.tombstones.isOver(id, reached),
     })
@@ -112,6 +113,11 @@ export abstract class ClusterLog {
   abstract ageMs(entry: Entry): number
   /** Handles a publish that an observer has forwarded on behalf of its client. */
   abstract forwarded(from: NodeId, forward: Forward): void
+
+  /** True while a cluster that this node does not know yet may be about to admit it. */
+  protected get expectsCluster(): boolean {
+    return false
+  }
 
   /** Why this node refuses requests, or undefined if it serves them. */
   get refusal(): Refusal | undefined {
@@ -187,9 +193,9 @@ export abstract class ClusterLog {
     return auditOrigins(this.orderedLog)
   }
 
-  /** The observers that follow this node, except for its own workers, which are observers with this node's URL. */
+  /** The observers that follow this node, directly or through others. Workers do not announce themselves. */
   get otherObservers(): readonly ObserverState[] {
-    return this.followers.known.filter(({ url }) => url !== this.options.url)
+    return this.followers.known
   }
 
   /**

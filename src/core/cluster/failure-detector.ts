@@ -6,7 +6,7 @@
 // agreed view excludes a member (rules R6 and R9).
 import type { NodeId } from '../log/node-id.js'
 import { type CoreOptions, shownMs } from '../options.js'
-import type { Heartbeat, MemberState } from '../peer-messages.js'
+import type { Heartbeat, MemberState, Roster } from '../peer-messages.js'
 
 /**
  * What this node knows about one run (incarnation) of another node. A restart creates a new incarnation, with the same
@@ -144,6 +144,8 @@ export class FailureDetector {
    * list them.
    */
   readonly #removedUnknown = new Set<NodeId>()
+  /** For each node that this node knows only from the roster, the time since which it has been silent. */
+  readonly #silentSinceMs = new Map<NodeId, number>()
 
   constructor(
     readonly self: NodeId,
@@ -165,8 +167,20 @@ export class FailureDetector {
    */
   isGone(id: NodeId, nowMs: number): boolean {
     const peer = this.#peers.get(id)
-    if (!peer) return this.#removedUnknown.has(id)
+    if (!peer) return this.#removedUnknown.has(id) || this.silentMs(id, nowMs) >= this.options.goneMs
     return peer.state.leaving || this.isForgotten(peer, nowMs)
+  }
+
+  /** Returns for how many whole milliseconds this node has been silent, or 0 if nothing is known about it. */
+  silentMs(id: NodeId, nowMs: number): number {
+    return Math.floor(nowMs - (this.#peers.get(id)?.aliveMs ?? this.#silentSinceMs.get(id) ?? nowMs))
+  }
+
+  /** Starts `--gone-timeout` for the nodes of the roster that this node has never heard from. */
+  noteRoster({ nodes }: Roster, nowMs: number): void {
+    for (const { id, silentMs } of nodes)
+      if (id !== this.self && !this.#peers.has(id) && !this.#silentSinceMs.has(id))
+        this.#silentSinceMs.set(id, nowMs - silentMs)
   }
 
   /**
@@ -268,6 +282,7 @@ export class FailureDetector {
     peer.linked = this.#links.has(peer.id)
     if (peer.linked) peer.heardMs = nowMs
     this.#peers.set(peer.id, peer)
+    this.#silentSinceMs.delete(peer.id)
   }
 
   /**

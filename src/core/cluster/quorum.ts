@@ -23,6 +23,7 @@ export interface QuorumRules {
   readonly isHandedOver: boolean
   /** True if the node with this id has left, was removed, or has been silent for `--gone-timeout`. */
   isGone(id: NodeId): boolean
+  silentMs(id: NodeId): number
 }
 
 export interface Quorum {
@@ -47,7 +48,7 @@ const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): numbe
  * first of `voters` must be the proposer, which is recorded as the cluster's founder if no voter has a roster yet.
  */
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
-  const { minMembers, isHandedOver, isGone } = rules
+  const { minMembers, isHandedOver, isGone, silentMs } = rules
   if (minMembers === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: false } }
   const rosters = voters.map(({ roster }) => roster)
   const best = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
@@ -66,6 +67,6 @@ export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: Quorum
   const isForeign = ({ view, roster }: Voter): boolean =>
     view.ballot > 0 && roster.nodes.length > 0 && roster.founder !== best.founder
   const hasLoss = !isSafe || voters.some(isForeign) || rosters.some((roster) => roster.hasLoss)
-  const nodes = [...absent, ...voters].map(({ id, name }) => ({ id, name }))
+  const nodes = [...absent, ...voters].map(({ id, name }) => ({ id, name, silentMs: silentMs(id) }))
   return { awaited: isSafe || isComplete ? [] : absent, roster: { founder: best.founder, nodes, hasLoss } }
 }

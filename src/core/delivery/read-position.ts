@@ -303,6 +303,8 @@ interface UnknownOriginsOptions {
   readonly graceMs: number
   /** Returns the latest time, by the monotonic clock, at which this node is sure to have known all members. */
   readonly currentMs?: () => number
+  /** True while this node may be about to join an older cluster, whose members are all unknown to it. */
+  readonly expectsCluster?: () => boolean
   readonly originsMax: number
   /**
    * True if the subscriber has read all messages of the dead node `id`. `reached` returns the subscriber's sequence
@@ -328,6 +330,10 @@ export class UnknownOrigins {
   }
 
   inGracePeriod(id: NodeId): boolean {
+    return this.#mayHaveJustJoined(id) || this.options.expectsCluster?.() === true
+  }
+
+  #mayHaveJustJoined(id: NodeId): boolean {
     const { viewSince, latestMs, graceMs, currentMs } = this.options
     const bornMs = bornAt(id)
     // Give no grace period to a node that started before the current view, or whose id has a start time in the future.

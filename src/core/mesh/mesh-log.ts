@@ -115,6 +115,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return this.clocks.viewSinceMs
   }
 
+  protected override get expectsCluster(): boolean {
+    return this.readiness.expectsCluster
+  }
+
   get latestMs(): number {
     return this.clocks.latestMs
   }
@@ -374,6 +378,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
   #checkDepartures(nowMs: number): void {
     const { detector, results } = this
+    detector.noteRoster(this.viewChange.roster, nowMs)
     for (const { info } of [this, ...detector.living(nowMs).map(({ state }) => state)])
       detector.remove(info.removed, nowMs)
     for (const peer of detector.all()) {

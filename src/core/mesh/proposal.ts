@@ -58,7 +58,9 @@ export class TargetView {
       if (chosen.every((other) => this.members.connected(other, peer, nowMs))) chosen.push(peer)
     }
     const ids = [this.members.self, ...chosen.map(({ id }) => id)].sort()
-    if (isReady || !reachable.some(({ state }) => state.ready)) return ids
+    // With `--min-members`, the first view creates a roster, and so founds a cluster. Joining nodes therefore form no
+    // view among themselves: when they reached their real cluster, it would take them for another one and report a gap.
+    if (isReady || (this.members.options.minMembers === 1 && !reachable.some(({ state }) => state.ready))) return ids
     // This node is still joining, so it proposes other members only if they include a ready node and that node's whole
     // view. Leaving out part of that view would split the cluster.
     const canJoin = ({ state }: PeerState): boolean => state.ready && state.members.every((id) => ids.includes(id))

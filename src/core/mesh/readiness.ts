@@ -58,18 +58,27 @@ export class Readiness {
 
   /**
    * Stops or resumes serving clients. The node stops while its view has fewer members than `--min-members`, or while
-   * the nodes that it should join reject its connections. Rejections count only until this node first has a peer,
-   * because one misconfigured new node must not stop a running cluster.
+   * it is refused by the nodes that it should work with.
    */
   checkService(): void {
     const { viewChange, options, isCaughtUp, notCaughtUp } = this.#mesh
     const { length } = viewChange.view.members
     const members = Math.min(length, viewChange.tooFew ?? length)
     this.#hadPeer ||= length > 1
-    const isRefused = isCaughtUp && !this.#hadPeer && this.dialled.refusals.length > 0
     const lack = members < options.minMembers ? this.#explainLack(members) : undefined
     if (!lack) this.awaited = []
-    this.#mesh.setUnavailable(isRefused ? notCaughtUp : lack)
+    this.#mesh.setUnavailable(isCaughtUp && this.#isRefused ? notCaughtUp : lack)
+  }
+
+  /**
+   * True if this node must not serve alone, because other nodes refuse it. One faulty new node must not stop a running
+   * cluster, though. So a rejected handshake counts only until this node first has a peer. And of two nodes that cannot
+   * read each other's frames, only the younger one stops.
+   */
+  get #isRefused(): boolean {
+    const { viewChange, detector, self } = this.#mesh
+    if (viewChange.view.members.some((id) => detector.get(id)?.linked)) return false
+    return this.dialled.refusals.some(({ incompatible }) => (incompatible ? incompatible < self : !this.#hadPeer))
   }
 
   #explainLack(count: number): Refusal {
@@ -82,24 +91,43 @@ export class Readiness {
   /** Updates the readiness of this node. Returns true if it has just founded a cluster, as its first ready node. */
   check(): boolean {
     this.checkService()
-    const { detector, options, viewChange, now, self } = this.#mesh
+    const { detector, viewChange, now } = this.#mesh
     if (this.#mesh.isCaughtUp || viewChange.frozen) return false
+    if (this.mayFound) {
+      this.#mesh.catchUp.dropOrphans([])
+      this.#mesh.isCaughtUp = true
+      return true
+    }
     const { view } = viewChange
-    const alive = detector.living(now.ms)
-    const ready = alive.filter((peer) => peer.state.ready)
+    this.#mesh.isCaughtUp = detector
+      .living(now.ms)
+      .some(({ id, state }) => state.ready && view.members.includes(id) && sameView(state.view, view.id))
+    return false
+  }
+
+  /** True if this node has searched for `bootstrapMs` without finding a cluster, and is the oldest running node. */
+  get mayFound(): boolean {
+    const { detector, options, now, self } = this.#mesh
     // A ready node that has fallen silent may still be running. Founding a cluster without it could create a second
     // one.
     const mayReturn = [...detector.all()].some(
       (peer) => peer.state.ready && !peer.superseded && detector.showsLife(peer, now.ms, silences * options.suspectMs),
     )
-    if (ready.length > 0 || mayReturn)
-      this.#mesh.isCaughtUp = ready.some(({ id, state }) => view.members.includes(id) && sameView(state.view, view.id))
-    else if (now.ms - this.#startedMs >= options.bootstrapMs && this.#isAlone) {
-      if (!alive.every(({ id }) => id > self)) return false
-      this.#mesh.catchUp.dropOrphans([])
-      this.#mesh.isCaughtUp = true
-      return true
-    }
-    return false
+    return !mayReturn && !this.#isNew && this.#isAlone && detector.living(now.ms).every(({ id }) => id > self)
+  }
+
+  /** True during the first `bootstrapMs`, in which a running cluster and this node are expected to find each other. */
+  get #isNew(): boolean {
+    return this.#mesh.now.ms - this.#startedMs < this.#mesh.options.bootstrapMs
+  }
+
+  /**
+   * True while this node may still be found and admitted by its former cluster. A node without `--join` serves from its
+   * start, and would otherwise report a gap for messages that the other members still have.
+   */
+  get expectsCluster(): boolean {
+    const { detector, options, now } = this.#mesh
+    if (this.#hadPeer || options.address === '') return false
+    return this.#isNew || detector.living(now.ms).some(({ state }) => state.ready)
   }
 }

@@ -56,6 +56,7 @@ type AcceptedView = Pick<State, 'accepted' | 'closed' | 'roster'>
 
 interface ViewChangeContext extends MemberContext {
   readonly catchUp: CatchUp
+  readonly readiness: { readonly mayFound: boolean }
   install(sync: Sync, decisions: readonly Decision[]): void
 }
 
@@ -174,7 +175,9 @@ export class ViewChange {
     const mesh = this.#mesh
     const mine = this.promised.proposer === mesh.self
     if (mine && this.#nowMs < this.#retryMs) return
-    const want = this.#targetView.now(this.view, () => new Map(collectLogEnds(mesh)), this.#nowMs, mesh.isCaughtUp)
+    // A frozen node cannot found a cluster until a view is installed, so it may propose that view before it is ready.
+    const mayLead = mesh.isCaughtUp || mesh.readiness.mayFound
+    const want = this.#targetView.now(this.view, () => new Map(collectLogEnds(mesh)), this.#nowMs, mayLead)
     const patience = mine ? 0 : 2 * mesh.options.proposeMs + want.indexOf(mesh.self) * rankMs
     if (this.#nowMs - this.#promisedMs < patience) this.fetched()
     else this.#propose(want)
@@ -217,6 +220,7 @@ export class ViewChange {
       minMembers: options.minMembers,
       isHandedOver: view.members.length >= options.minMembers && view.members.every(staysInView),
       isGone: (id) => detector.isGone(id, this.#nowMs),
+      silentMs: (id) => detector.silentMs(id, this.#nowMs),
     })
   }
 

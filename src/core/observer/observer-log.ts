@@ -280,7 +280,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   #present(): void {
     this.#presentMs = this.now.ms
-    this.send({ type: 'observers', observers: [this.#ownState, ...this.otherObservers] })
+    this.send({ type: 'observers', observers: this.options.isWorker ? [] : [this.#ownState, ...this.otherObservers] })
     this.#ping([...this.source.candidates.keys()])
   }
 

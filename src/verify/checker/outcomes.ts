@@ -25,18 +25,18 @@ const wrongIn = (
   if (copies < (sent.minCopies ?? 1)) return `with ${copies} copies, though ${sent.minCopies} were requested`
   if (id === undefined) return 'without an id'
   const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
-  if (duplicate && others.length === 0) return 'as a duplicate, though its key was new'
+  if (duplicate && others.length === 0) return 'as a duplicate, though its key or number was new'
   if (duplicate || takenAt > sent.at) return undefined
   // Tolerate a retry that was not reported as a duplicate if the cluster may have been split, or if all nodes that knew
   // the message were killed.
   const isWiped = index.periods.wipes.some(({ from }) => from >= takenAt && from <= sent.at)
   if (isWiped || !index.periods.isConnected(message.sentAt, result.at) || diedWithAll(index, message)) return undefined
-  return 'as new, though its key was used before'
+  return 'as new, though its key or number was used before'
 }
 
 /**
- * Checks that repeating a publish with the same idempotency key yields the same message, and is reported as a
- * duplicate.
+ * Checks that repeating a publish with the same idempotency key or sequence number yields the same message, and is
+ * reported as a duplicate.
  */
 export const outcomes = (index: HistoryIndex): Finding => {
   const known = knownAt(index)

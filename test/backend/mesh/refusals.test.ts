@@ -1,7 +1,7 @@
 import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, createServer, type Server } from 'node:net'
 import { type Test, test } from 'tap'
-import { describeCloseCode, isAnswer } from '../../../src/backend/wire/peer-error.js'
+import { closeCodes, describeCloseCode, isAnswer } from '../../../src/backend/wire/peer-error.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { type Given, idOf, open, Side } from './support.js'
@@ -63,7 +63,7 @@ test('the client port of a node is named as such', async (t) => {
   const side = await open(t, { id: idOf(2), options: soon })
   side.links.seeds([new URL(node.url).host])
   await side.had('refusal')
-  const reason = 'this is a client port; --join needs the peer port, usually 7500'
+  const reason = 'a client port or a web server answers there; --join needs the peer port, usually 7500'
   t.match(side.all('refusal')[0]?.refusals, [{ reason }])
 })
 
@@ -106,4 +106,33 @@ test('an untrusted certificate is reported with the options to check', (t) => {
     t.match(describeCloseCode(code), /--peer-ca/)
   }
   t.end()
+})
+
+/** Links two sides, and lets the first one close the link with a protocol error. */
+const breakLink = async (t: Test, options: Given['options']) => {
+  const side = await open(t, { id: idOf(1), options: { ...soon, blockedMs: 20, ...options } })
+  const other = await open(t, { id: idOf(2), options: { ...soon, ...options } })
+  side.links.seeds([other.address])
+  await Promise.all([side.linkedTo(other), other.linkedTo(side)])
+  side.links.hangup(other.id, closeCodes.badFrame, 'expected a list')
+  await Promise.all([side.had('refusal'), other.had('refusal')])
+  return { side, other }
+}
+
+const refusalsAt = (side: Side) => side.all('dialled').at(-1)?.refusals ?? []
+
+test('a protocol error is a refusal at both ends, also on the next link, until the other process ends', async (t) => {
+  const { side, other } = await breakLink(t, { incompatibleMs: 600_000 })
+  await Promise.all([side.had('linked', other.id, 2), other.had('linked', side.id, 2)])
+  t.match(refusalsAt(side), [{ address: other.address, reason: /expected a list.*versions/, incompatible: other.id }])
+  t.match(refusalsAt(other), [{ address: side.address, reason: /cannot read.*versions/, incompatible: side.id }])
+  await other.links.close()
+  await side.had('refused', other.id)
+  t.strictSame(refusalsAt(side), [])
+})
+
+test('incompatibleMs: a protocol error that does not recur is forgotten', async (t) => {
+  const { side } = await breakLink(t, { incompatibleMs: 100 })
+  await side.until(() => refusalsAt(side).length === 0)
+  t.strictSame(refusalsAt(side), [])
 })

@@ -28,7 +28,7 @@ const name = fc.oneof(
 
 const roster = fc.record({
   founder: id,
-  nodes: fc.array(fc.record({ id, name: text }), { maxLength: 3 }),
+  nodes: fc.array(fc.record({ id, name: text, silentMs: count }), { maxLength: 3 }),
   hasLoss: fc.boolean(),
 })
 

@@ -65,3 +65,15 @@ test('an observer shows members as suspect when it hears none', (t) => {
   t.match(observer.status.members, [{ name: 'a', state: 'suspect' }])
   t.end()
 })
+
+test('an observer is listed whatever its URL, and a worker never', (t) => {
+  const net = new SimulatedNetwork()
+  const url = 'https://push.example.org'
+  const members = net.start(['a', 'b'], { url })
+  const first = net.observe('first', members.slice(0, 1), { url })
+  net.observe('second', [first], { url })
+  net.observe('worker', members.slice(0, 1), { isWorker: true })
+  net.pass(4000)
+  for (const { status } of members) t.strictSame(status.observers?.map(({ name }) => name).sort(), ['first', 'second'])
+  t.end()
+})

@@ -223,7 +223,7 @@ export const subscriberWaitsAhead: Scenario = () => {
   net.kill(b)
   net.until(() => a.view === 'a')
   for (const end = net.ms + 6000; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
-  const c = net.add('c', { retentionMs })
+  const c = net.add('c', { retentionMs, bootstrapMs: 0 })
   const told = read(c, tipOf(a))
   if (!told.gap) return 'a subscriber from another cluster hears of no gap'
   const waiting = c.poll({ cursor: told.cursor }, ['a'], { waitMs: 60_000 })
