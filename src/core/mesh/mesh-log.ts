@@ -109,6 +109,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return this.clocks.viewSinceMs
   }
 
+  protected override get expectsCluster(): boolean {
+    return this.readiness.expectsCluster
+  }
+
   get latestMs(): number {
     return this.clocks.latestMs
   }
@@ -382,6 +386,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
   #checkDepartures(nowMs: number): void {
     const { detector, results } = this
+    detector.noteRoster(this.viewChange.roster, nowMs)
     for (const { info } of [this, ...detector.living(nowMs).map(({ state }) => state)])
       detector.remove(info.removed, nowMs)
     for (const peer of detector.all()) {

@@ -57,6 +57,7 @@ type AcceptedView = Pick<State, 'accepted' | 'closed' | 'roster'>
 
 interface ViewChangeContext extends MemberContext {
   readonly catchUp: CatchUp
+  readonly readiness: { readonly mayFound: boolean }
   install(sync: Sync, decisions: readonly Decision[]): void
 }
 
@@ -146,7 +147,10 @@ export class ViewChange {
   }
 
   get #wanted(): NodeId[] {
-    const { catchUp, serves } = this.#mesh
+    const { catchUp, serves, isCaughtUp, readiness, options, self } = this.#mesh
+    // With `--min-members`, the first view creates a roster, and so founds a cluster. Joining nodes therefore form no
+    // view among themselves: when they reached their real cluster, it would take them for another one and report a gap.
+    if (options.minMembers > 1 && !isCaughtUp && !readiness.mayFound) return [self]
     return this.#targetView.now(this.view, catchUp.currentWith, this.#nowMs, serves)
   }
 
@@ -266,6 +270,7 @@ export class ViewChange {
       minMembers: options.minMembers,
       isHandedOver: view.members.length >= options.minMembers && view.members.every(staysInView),
       isGone: (id) => detector.isGone(id, this.#nowMs),
+      silentMs: (id) => detector.silentMs(id, this.#nowMs),
     })
   }
 

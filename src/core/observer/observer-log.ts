@@ -294,7 +294,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   #present(): void {
     this.#presentMs = this.now.ms
-    this.sendToSource({ type: 'observers', observers: [this.#ownState, ...this.otherObservers] })
+    const observers = this.options.isWorker ? [] : [this.#ownState, ...this.otherObservers]
+    this.sendToSource({ type: 'observers', observers })
     this.#ping([...this.source.candidates.keys()])
   }
 

@@ -37,7 +37,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   const node = await startNode(t, { name: 'a', secret })
   const healthy = await run(['doctor', '--server', node.url])
   t.match(healthy, { code: 0, stderr: '' })
-  t.match(healthy.stdout, /^ok .*\ncheck .*only one.*\nok .*Events/)
+  t.match(healthy.stdout, /^ok .*\nok +Version \d\S+ runs on a\.\ncheck .*only one.*\nok .*Events/)
 
   const report: DoctorReport = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
   const [member] = report.members
@@ -97,10 +97,10 @@ test('the doctor needs an admin token to see more than the node that it asks', a
   await agreed([first, second, third].filter((node) => node !== undefined))
   const doctor = (env: NodeJS.ProcessEnv) => run(['doctor', '--server', `http://${options.adminListen}`], '', env)
   const anonymous = await doctor({})
-  t.match(anonymous, { code: 0, stdout: /^ok .*\ncheck .*CARILLON_TOKEN/ })
-  t.equal(anonymous.stdout.split('\n').length, 3, anonymous.stdout)
+  t.match(anonymous, { code: 0, stdout: /^ok .*\nok +Version .* on node-3\.\ncheck .*CARILLON_TOKEN/ })
+  t.equal(anonymous.stdout.split('\n').length, 4, anonymous.stdout)
   const admin = await doctor({ CARILLON_TOKEN: key('admins') })
-  t.match(admin, { code: 0, stdout: /^ok .*3.*\n$/ })
+  t.match(admin, { code: 0, stdout: /^ok .*3.*\nok +Version .* node-1, node-2, node-3\.\n$/ })
   const user = await doctor({ CARILLON_TOKEN: await mint({ subscribe: ['*'] }) })
   t.equal(user.stdout, anonymous.stdout)
 })
