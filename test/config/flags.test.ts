@@ -25,7 +25,7 @@ const others = {
   vite: '--ssr',
   nats: '--max-age',
   uwsgi: '--enable-threads',
-  docker: '--interval --start-period --retries --build --detach --wait',
+  docker: '--interval --start-period --retries --build --build-arg --detach --wait',
   kubernetes: '--from-literal CARILLON_PORT',
   tests: 'CARILLON_COMPARE',
 }

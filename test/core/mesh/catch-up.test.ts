@@ -67,6 +67,7 @@ test('a part of the messages does not outlive the nodes that had all of them', (
   net.link(c, a)
   net.pass(250)
   net.kill(a)
+  net.lose = () => false
   const d = net.add('d')
   net.until(() => d.engine.ready)
   d.publish(message('a', 'later'))

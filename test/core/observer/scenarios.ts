@@ -98,7 +98,8 @@ export const restartBeforeFirstCursorMoves: Scenario = () => {
   net.lose = () => false
   const [again] = net.start(['a']) as Three
   net.offer(observer, again)
-  net.pass(100)
+  // A node that has just started reports the gap only when its former cluster can no longer find it.
+  net.pass(coreDefaults.bootstrapMs)
   const polls = [again, observer].flatMap((node) =>
     cursors.map((cursor) => ({ node, subscriber: node.poll({ cursor }, ['a'], { waitMs: 30_000 }) })),
   )
@@ -110,6 +111,7 @@ export const restartBeforeFirstCursorMoves: Scenario = () => {
   net.kill(again)
   net.pass(10_000)
   const [third] = net.start(['a']) as Three
+  net.pass(coreDefaults.bootstrapMs)
   return read(third, cursor).gap ? undefined : 'the second restart is not reported'
 }
 
