@@ -140,7 +140,9 @@ export class Admin {
   get unready(): Refusal | undefined {
     const { bus } = this.context
     if (this.isStopping || bus.draining) return { code: 'draining', reason: 'the node is stopping' }
-    return bus.ready ? undefined : { code: 'not_ready', reason: explainUnready(bus.status()) }
+    if (bus.ready) return undefined
+    const status = bus.status()
+    return { code: 'not_ready', reason: explainUnready(status) + (status.catchUp ? `; it is ${status.catchUp}` : '') }
   }
 
   #readiness(showsReason: boolean): PageView {

@@ -96,6 +96,12 @@ export const majorityLines = ({ minMembers = 1, view: { members } }: NodeStatus)
     ? [`--min-members ${minMembers} is not a majority of ${members.length} nodes: a split can give two orders.`]
     : []
 
+/** Says how far each other node is behind that is still copying messages. */
+const catchUpLines = ({ members, observers = [], id: self }: Status): readonly string[] =>
+  [...members.filter(({ state }) => state === 'alive' || state === 'apart'), ...observers].flatMap(
+    ({ id, name, ready, catchUp }) => (catchUp && !ready && id !== self ? `${name} is ${catchUp}` : []),
+  )
+
 const describePlace = ({ view, observer }: Status): string => {
   if (!observer) return count(view.members.length, 'node')
   return observer.source === '' ? 'an observer without a node to follow' : `an observer that follows ${observer.source}`
@@ -108,6 +114,7 @@ export const statusLines = (status: NodeStatus, server: string): readonly string
     `${bold(name)} at ${server} is ${unready ? `not ready: ${unready}` : `ready: ${describePlace(status)}`}`,
     ...(skew ? [skew] : []),
     ...(status.refusals ?? []).map(({ address, reason }) => `not linked with ${address}: ${reason}`),
+    ...catchUpLines(status),
     ...clockLines(status),
     ...majorityLines(status),
     ...(status.warnings ?? []),

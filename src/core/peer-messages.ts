@@ -78,6 +78,8 @@ export interface NodeInfo {
   /** The recent rates of messages that the node has accepted from publishers, and has sent to subscribers. */
   readonly publishedPerSecond: number
   readonly deliveredPerSecond: number
+  /** While the node copies messages in order to become ready: how far it is behind, in words. Otherwise empty. */
+  readonly catchUp: string
   /** A short digest of each setting that must be equal on all nodes. See `config/shared-settings.ts`. */
   readonly settings: readonly number[]
   /** The crashed nodes that an operator has recently removed at this node, so that all other nodes forget them too. */

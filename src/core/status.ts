@@ -10,6 +10,8 @@ export interface Status {
   readonly ready: boolean
   /** Why the node is not ready, if it is not. */
   readonly unready?: string
+  /** See `NodeInfo.catchUp`. */
+  readonly catchUp?: string
   /** The node's phase. In `frozen`, a view change is in progress: publishes wait, but polls are still served. */
   readonly state: 'joining' | 'ready' | 'frozen' | 'draining'
   readonly view: { readonly id: string; readonly members: readonly string[] }
@@ -151,6 +153,7 @@ export const noInfo: NodeInfo = {
   weight: 0,
   publishedPerSecond: 0,
   deliveredPerSecond: 0,
+  catchUp: '',
   settings: [],
   removed: [],
 }

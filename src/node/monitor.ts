@@ -94,6 +94,7 @@ export class Monitor {
       subscribers: traffic.subscribers,
       weight: http.isReachable && !http.admin.isStopping ? processes : 0,
       ...this.#rates,
+      catchUp: status.catchUp ?? '',
       settings: [...settings.values()],
       removed: [...this.#removals.keys()],
     }

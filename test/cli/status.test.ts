@@ -50,6 +50,22 @@ test('the status lists each node with its subscribers, and what is wrong', (t) =
   t.end()
 })
 
+test('the status says how far another node is behind', (t) => {
+  const [own] = status.members as [Status['members'][number]]
+  const linesWith = (more: Partial<typeof own>): readonly string[] => {
+    const other = { ...own, id: 'b' as Status['id'], name: 'node-2', self: false, ready: false, catchUp: 'far behind' }
+    const members = [
+      { ...own, ready: false, catchUp: 'far behind' },
+      { ...other, ...more },
+    ]
+    return statusLines({ ...status, members }, 'http://a').filter((line) => line.includes('far behind'))
+  }
+  t.strictSame(linesWith({ state: 'apart' }), ['node-2 is far behind'])
+  t.strictSame(linesWith({ state: 'down' }), [], 'a dead node copies nothing')
+  t.strictSame(linesWith({ ready: true }), [])
+  t.end()
+})
+
 test('a watched status fits the terminal, with its first lines', (t) => {
   const lines = Array.from({ length: 60 }, (_, i) => `${i} ${'x'.repeat(200)}`)
   const text = stripVTControlCharacters(redrawn(lines, 24, 80)).split('\n')

@@ -6,12 +6,16 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
 import { build } from 'hdr-histogram-js'
 import { createNetwork } from '../../bench/network.js'
+import { signToken } from '../../src/auth/sign-token.js'
 import { Client } from '../../src/client/client.js'
 import { until } from '../support/until.js'
 
 /** The `workerData` of the thread. */
 export interface SteadyPlan {
   readonly servers: readonly string[]
+  /** The secret with which each subscriber's tokens are signed, and the API key of the publisher. */
+  readonly secret: string
+  readonly apiKey: string
   /** The parts of the run whose delays are measured, in milliseconds since the first publish. */
   readonly windows: readonly { readonly fromMs: number; readonly toMs: number }[]
 }
@@ -32,7 +36,7 @@ const messagesPerSecond = 10_000
 const subscribers = 1000
 const text = 'x'.repeat(160)
 
-const { servers, windows } = workerData as SteadyPlan
+const { servers, secret, apiKey, windows } = workerData as SteadyPlan
 const histograms = windows.map(() => build({ useWebAssembly: false }))
 // With `ws` and `fetch`, 1,000 clients would need more than the one core that a thread can use.
 const network = createNetwork(() => {})
@@ -44,7 +48,9 @@ const elapsedMs = (): number => performance.now() - startMs
 // Message number n goes to subscriber n modulo 1,000, and is due at n / 10 ms.
 for (let i = 0; i < subscribers; i++) {
   let expected = i
-  await new Client({ servers }, network).subscribe(`user:${i}`, (event) => {
+  // Tokens expire all through the run, at different times.
+  const token = () => signToken({ sub: `${i}`, subscribe: [`user:${i}`] }, secret, { expiresIn: 90 + (i % 60) })
+  await new Client({ servers, token }, network).subscribe(`user:${i}`, (event) => {
     const n = event.type === 'message' ? Number(event.message['n']) : Number.NaN
     if (n !== expected) faults.push(`subscriber ${i} expected ${expected}, and got ${JSON.stringify(event)}`)
     expected = n + subscribers
@@ -57,7 +63,7 @@ for (let i = 0; i < subscribers; i++) {
 
 // The publisher keeps to its schedule and never waits for confirmations. If the cluster cannot keep up, the library's
 // queue fills, and the refused messages fail the test.
-const publisher = new Client({ servers }, network)
+const publisher = new Client({ servers, token: apiKey }, network)
 const refuse = (error: unknown): void => void faults.push(String(error))
 let published = 0
 let isStopped = false

@@ -1,5 +1,7 @@
-// Three nodes with a small heap take a steady load from the client library for four retention times, and are then
-// restarted one by one under that load. `CARILLON_SOAK_MINUTES=20` runs the long form, with the default retention time.
+// Three nodes with a small heap take a steady load from the client library, with tokens, for four retention times. They
+// are then restarted one by one under that load, and one is killed. `CARILLON_SOAK_MINUTES=20` runs the long form, with
+// the default retention time.
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
@@ -19,7 +21,7 @@ const windows = [
 ]
 /** A restarted node must copy all retained messages, and those that arrive meanwhile, before it is ready. */
 const rejoinMs = 240_000
-const timeout = durationMs + 4 * rejoinMs
+const timeout = durationMs + 5 * rejoinMs
 
 tap.setTimeout(timeout)
 
@@ -29,10 +31,13 @@ const readResidentBytes = async (node: TestProcess): Promise<number> =>
   (await node.status())?.gauges['resident_bytes'] ?? 0
 
 test('a steady load neither fills the memory nor loses a message', { timeout }, async (t) => {
-  const heap = { NODE_OPTIONS: `--max-old-space-size=512 ${heapOption}` }
-  const cluster = await TestProcesses.launch(3, ['--retention-seconds', `${retentionMs / 1000}`], [], heap)
+  const [secret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(24).toString('hex')]
+  const heap = `--max-old-space-size=512 ${heapOption}`
+  const env = { NODE_OPTIONS: heap, CARILLON_JWT_SECRET: secret, CARILLON_TOKEN: apiKey }
+  const flags = ['--auth', 'jwt', '--retention-seconds', `${retentionMs / 1000}`]
+  const cluster = await TestProcesses.launch(3, flags, [], env)
   t.teardown(() => cluster.stop())
-  const workerData: SteadyPlan = { servers: cluster.urls, windows }
+  const workerData: SteadyPlan = { servers: cluster.urls, secret, apiKey, windows }
   const clients = new Worker(new URL('./steady-clients.js', import.meta.url), { workerData })
   t.teardown(() => clients.terminate())
   await once(clients, 'message')
@@ -46,7 +51,7 @@ test('a steady load neither fills the memory nor loses a message', { timeout }, 
   const samples: { readonly atMs: number; readonly bytes: number }[] = []
   for (; elapsedMs() < durationMs && !hasEnded; await sleep(1000))
     samples.push({ atMs: elapsedMs(), bytes: Math.max(...(await Promise.all(cluster.nodes.map(readResidentBytes)))) })
-  for (const node of hasEnded ? [] : cluster.nodes) {
+  const restart = async (node: TestProcess, how: 'stop' | 'kill'): Promise<void> => {
     const counters = Object.entries((await node.status())?.counters ?? {})
     t.same(
       counters.filter(([name, count]) => /^limit_|^(keys|producers)_evicted/.test(name) && count > 0),
@@ -54,19 +59,25 @@ test('a steady load neither fills the memory nor loses a message', { timeout }, 
       `${node.name} has reached no limit`,
     )
     const stoppedMs = elapsedMs()
-    await node.stop()
+    await node[how]()
     node.start()
     // Ask only once a second, because more frequent requests for the status would slow the joining node down.
     await until(`${node.name} is back`, () => sleep(1000).then(() => node.joined(3)), rejoinMs)
-    t.comment(`${node.name} was back after ${Math.round(elapsedMs() - stoppedMs)} ms`)
+    t.comment(`${node.name} was back ${Math.round(elapsedMs() - stoppedMs)} ms after a ${how}`)
   }
+  for (const node of hasEnded ? [] : cluster.nodes) await restart(node, 'stop')
+  // Kill the node that takes the publishes, because its death leaves their outcome unknown.
+  const statuses = await Promise.all(cluster.nodes.map((node) => node.status()))
+  const published = statuses.map((status) => status?.members.find(({ self }) => self)?.publishedPerSecond ?? 0)
+  const busiest = cluster.nodes[published.indexOf(Math.max(...published))]
+  if (busiest && !hasEnded) await restart(busiest, 'kill')
   clients.postMessage('stop')
   const [{ faults, missing, delays }] = await ended
   t.same({ faults, missing }, { faults: [], missing: 0 }, `no fault in ${Math.round(elapsedMs() / 1000)} s`)
 
   const [early, late] = windows.map(({ fromMs, toMs }, i) => {
     const mib = mean(samples.filter(({ atMs }) => fromMs <= atMs && atMs < toMs).map(({ bytes }) => bytes)) / 2 ** 20
-    const memory = fromMs < durationMs ? `${Math.round(mib)} MiB resident` : 'rolling restart'
+    const memory = fromMs < durationMs ? `${Math.round(mib)} MiB resident` : 'restarts'
     const delay = `p50 ${delays[i]?.p50Ms.toFixed(1)} ms, p99 ${delays[i]?.p99Ms.toFixed(1)} ms`
     t.comment(`from ${fromMs / 1000} s on: ${memory}, ${delay}`)
     return mib

@@ -78,6 +78,7 @@ export const nodeInfo = struct<NodeInfo>({
   weight: count,
   publishedPerSecond: count,
   deliveredPerSecond: count,
+  catchUp: text(256),
   settings: list(count, settingsMax),
   removed: list(nodeId, nodesMax),
 })

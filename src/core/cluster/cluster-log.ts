@@ -184,8 +184,7 @@ export abstract class ClusterLog {
   }
 
   get unready(): string | undefined {
-    const { refusal, receiver, draining } = this
-    return refusal && (draining ? refusal.reason : receiver.explain(refusal.reason))
+    return this.refusal?.reason
   }
 
   get serves(): boolean {

@@ -102,11 +102,11 @@ export class PageReceiver {
     this.#progress = undefined
   }
 
-  /** Completes the reason why this node is not ready with how far it is behind, and what to do if it loses ground. */
-  explain(reason: string): string {
-    if (!this.#progress || this.#progress.remaining === 0) return reason
+  /** Says how far this node is behind, and what to do if it loses ground. Empty if nothing is left to copy. */
+  describe(): string {
+    if (!this.#progress || this.#progress.remaining === 0) return ''
     const { remaining, leastMs } = this.#progress
-    const behind = `${reason}: it is ${remaining} messages behind`
+    const behind = `${remaining} ${remaining === 1 ? 'message' : 'messages'} behind`
     if (this.#log.now.ms - leastMs < losingMs) return `${behind}, and is catching up`
     return (
       `${behind}, and copies more slowly than the cluster publishes. ` +

@@ -486,6 +486,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       members: this.#memberStatuses(now.ms),
       ...(refusals.length > 0 && { refusals }),
       ...(aheadSeconds !== undefined && { clockAheadSeconds: aheadSeconds }),
+      ...(!this.serves && { catchUp: this.receiver.describe() }),
       log: { kind: 'mesh' },
       ...(allObservers.length > 0 && { observers: allObservers.map(flattenInfo) }),
       counters: { views: viewChange.installs },

@@ -411,6 +411,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       },
       observers: this.allObservers.map(flattenInfo),
       ...(refusals.length > 0 && { refusals }),
+      ...(!ready && { catchUp: this.receiver.describe() }),
       log: { kind: 'mesh' },
       counters: {},
       gauges: {

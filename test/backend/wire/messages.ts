@@ -47,6 +47,7 @@ const info = fc.record({
   weight: count,
   publishedPerSecond: count,
   deliveredPerSecond: count,
+  catchUp: fc.string({ maxLength: 20 }),
   settings: fc.array(small, { maxLength: 16 }),
   removed: ids,
 })

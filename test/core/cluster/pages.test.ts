@@ -1,0 +1,165 @@
+// How a node catches up: what its stream of pages carries, and what the node says meanwhile.
+import { test } from 'tap'
+import { losingMs } from '../../../src/core/cluster/page-receiver.js'
+import { windowLimits } from '../../../src/core/cluster/page-sender.js'
+import type { CoreOptions } from '../../../src/core/options.js'
+import type { Page } from '../../../src/core/peer-messages.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message } from '../../support/single-node.js'
+import { read, tipOf } from '../mesh/scenarios.js'
+
+type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+
+const text = 'x'.repeat(1000)
+
+/** Publishes messages of 1 kB, spread over this many channels. */
+const fill = (node: SimulatedNode, count: number, channels = 100): void => {
+  for (let n = 0; n < count; n += 100) {
+    node.publish(Array.from({ length: 100 }, (_, i) => message(`${(n + i) % channels}`, text)))
+    node.net.pass(5)
+  }
+}
+
+const kinds = {
+  member: (source: SimulatedNode, options: Partial<CoreOptions> = {}): SimulatedNode => {
+    const node = source.net.add('new', { founder: false, ...options })
+    source.net.link(node, source)
+    return node
+  },
+  observer: (source: SimulatedNode, options: Partial<CoreOptions> = {}) => source.net.observe('new', [source], options),
+}
+
+/** Collects the pages that are sent to the node `new` from now on. */
+const watchPages = (net: SimulatedNetwork): Page[] => {
+  const pages: Page[] = []
+  net.lose = (_, to, sent) => {
+    if (sent.type === 'page' && to.name === 'new') pages.push(sent)
+    return false
+  }
+  return pages
+}
+
+const countRecords = (pages: readonly Page[]): number =>
+  pages.flatMap(({ parts }) => parts.flatMap(({ records }) => records)).length
+
+/** Lets each frame to the node `new` take this long. */
+const moveAway = (net: SimulatedNetwork, ms: number): void => {
+  net.delay = (_, to) => (to.name === 'new' ? ms : 0)
+}
+
+for (const [kind, start] of Object.entries(kinds)) {
+  test(`a distant ${kind} gets each record once, in few round trips`, (t) => {
+    const net = new SimulatedNetwork()
+    const [a] = net.start(['a']) as Three
+    fill(a, 10_000)
+    moveAway(net, 400)
+    const pages = watchPages(net)
+    const node = start(a)
+    const startMs = net.ms
+    net.until(() => node.gauge('retained_messages') === 10_000)
+    t.equal(countRecords(pages), 10_000)
+    t.ok(net.ms - startMs < 20 * 400, 'the window has grown, so 10 MB take fewer than 20 round trips')
+    t.end()
+  })
+
+  test(`a view change does not restart the copy of a new ${kind}`, (t) => {
+    const net = new SimulatedNetwork()
+    const [a, b] = net.start(['a', 'b']) as Three
+    fill(a, 2000)
+    net.delay = (from, to) => (to.name === 'new' ? (from === b ? 1000 : 200) : 0)
+    const pages = watchPages(net)
+    const node = start(a)
+    net.until(() => countRecords(pages) > 0)
+    net.kill(b)
+    net.until(() => a.view === 'a')
+    t.ok(countRecords(pages) < 2000, 'the copy was still running')
+    net.until(() => node.engine.ready)
+    t.equal(countRecords(pages), 2000)
+    t.end()
+  })
+
+  test(`a new ${kind} gets each floor once, and reports the same gaps as its source`, (t) => {
+    const net = new SimulatedNetwork()
+    const options = { retentionCount: 1 }
+    const [a] = net.start(['a'], options) as Three
+    const cursor = tipOf(a)
+    a.publish(message('quiet', 'kept'))
+    fill(a, 4000, 2000)
+    const pages = watchPages(net)
+    const node = start(a, options)
+    net.until(() => node.engine.ready)
+    t.equal(pages.flatMap(({ parts }) => parts.flatMap(({ floors }) => floors)).length, 2000)
+    t.equal(read(node, cursor, ['1999']).gap, 'evicted')
+    t.equal(read(node, cursor, ['quiet']).gap, undefined)
+    t.end()
+  })
+
+  test(`a new ${kind} commits as it copies, and says how far it is behind`, (t) => {
+    const net = new SimulatedNetwork()
+    const [a] = net.start(['a']) as Three
+    fill(a, 2000)
+    moveAway(net, 100)
+    const node = start(a)
+    net.until(() => node.gauge('retained_messages') > 0)
+    t.equal(node.engine.ready, false)
+    t.match(node.status.catchUp, /^1\d\d\d messages behind, and is catching up$/)
+    net.until(() => node.engine.ready)
+    t.equal(node.status.catchUp, undefined)
+    t.end()
+  })
+}
+
+test('a receiver that acknowledges nothing is sent one window', (t) => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a']) as Three
+  fill(a, 1000)
+  const pages = watchPages(net)
+  const watch = net.lose
+  net.lose = (from, to, sent) => watch(from, to, sent) || (sent.type === 'fetch' && sent.taken > 0)
+  kinds.member(a)
+  net.pass(2000)
+  t.ok(countRecords(pages) > 0)
+  t.ok(countRecords(pages) * text.length < 2 * windowLimits.least)
+  t.end()
+})
+
+test('a node that loses ground stays out, and says what to do', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b']) as Three
+  fill(a, 1000)
+  // Each page delays all later frames, so that the line carries 100 messages a second.
+  let freeMs = 0
+  net.lose = (_, to, sent) => {
+    if (to.name === 'new' && sent.type === 'page') freeMs = Math.max(freeMs, net.ms) + 10 * countRecords([sent])
+    return false
+  }
+  net.delay = (_, to) => (to.name === 'new' ? Math.max(0, freeMs - net.ms) : 0)
+  const node = kinds.member(a)
+  const views = b.status.counters['views']
+  for (let ms = 0; ms < losingMs + 2000; ms += 500) {
+    fill(a, 100)
+    net.pass(495)
+  }
+  t.match(node.status.catchUp, /^\d+ messages behind, and copies more slowly than the cluster publishes\. Give it/)
+  t.equal(b.status.counters['views'], views)
+  net.until(() => node.engine.ready)
+  t.equal(node.view, 'abnew', 'it joins once the load has ended')
+  t.end()
+})
+
+test('a member that returns from a pause is not ready until it has what it missed', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, , node] = net.start(['a', 'b', 'new']) as Three
+  net.suspend(node)
+  net.until(() => a.view === 'ab')
+  fill(a, 5000)
+  moveAway(net, 50)
+  net.wake(node)
+  net.until(() => !node.engine.ready)
+  t.equal(node.status.unready, 'this node has fallen behind its cluster')
+  net.until(() => a.state === 'frozen')
+  t.equal(node.gauge('retained_messages'), 5000, 'the others freeze only when it has everything')
+  net.until(() => node.engine.ready)
+  t.equal(node.view, 'abnew')
+  t.end()
+})
