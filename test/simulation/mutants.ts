@@ -447,7 +447,7 @@ export const mutants = {
 
   /** An observer delivers copied records only when all of them have arrived. */
   wholeAnswers: {
-    edits: [['else if (!this.serves && !this.draining) this.staging.commit()', 'else this.staging.commit()']],
+    edits: [['const isCommitting = !this.serves && !this.draining', 'const isCommitting = true']],
     caughtBy: ['observers', 4],
   },
   /** An observer answers a publish once it has committed the message itself. */

@@ -73,13 +73,13 @@ export class PageReceiver {
 
   /**
    * Stages the records of a page, and acknowledges it. Returns `broken` if an earlier page is missing; the stream is
-   * then closed, and the caller must open a new one.
+   * then closed, and the caller must open a new one. `isCommitting` is as in `Staging.add`.
    */
-  take(from: NodeId, page: Page): 'taken' | 'ignored' | 'broken' {
+  take(from: NodeId, page: Page, isCommitting: boolean): 'taken' | 'ignored' | 'broken' {
     const { staging, options, now } = this.#log
     const stream = this.streams.get(from)
     if (stream?.request.stream !== page.stream || page.number <= stream.taken) return 'ignored'
-    if (page.previous !== stream.taken || !staging.add(page, from)) {
+    if (page.previous !== stream.taken || !staging.add(page, from, isCommitting)) {
       this.streams.delete(from)
       return 'broken'
     }

@@ -37,6 +37,9 @@ interface Staged {
   stream: number
 }
 
+const endsBetweenBatches = ({ records, to }: PagePart): boolean =>
+  records.every(({ seq, batchRemaining = 0 }) => seq + batchRemaining <= to)
+
 export class Staging {
   /** The total size of all staged records, in bytes. */
   bytes = 0
@@ -74,13 +77,20 @@ export class Staging {
     return [...this.#staged.values()].every(({ log, batchEnd }) => batchEnd <= log.received)
   }
 
-  /** Stages the content of a page. Returns false if it would leave a hole, because staged records have been dropped. */
-  add({ parts, stream }: Page, sender: NodeId): boolean {
+  /**
+   * Stages the content of a page. Returns false if it would leave a hole, because staged records have been dropped.
+   * `isCommitting` promises that the caller will call `commit` next, unless a batch is incomplete.
+   */
+  add({ parts, stream }: Page, sender: NodeId, isCommitting: boolean): boolean {
     if (parts.some(({ origin, after }) => after > this.reach(origin))) return false
+    // Records that will be committed in this step go straight into the log, which saves a third of the work.
+    const isDirect = isCommitting && this.bytes === 0 && parts.every(endsBetweenBatches)
     for (const part of parts) {
       const staged = this.#open(part)
+      const origin = isDirect ? this.#context.store.orderedLog.get(part.origin) : undefined
+      const log = origin?.received === staged.log.received ? origin : staged.log
       staged.senders.add(sender)
-      for (const record of part.records) if (record.seq > staged.log.received) this.#append(staged, record)
+      for (const record of part.records) if (record.seq > log.received) this.#append(staged, log, record)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
       // Another stream will not bring the floors that the previous one still owed.
       if (stream !== staged.stream) staged.lost = Math.max(staged.lost, staged.owed)
@@ -102,12 +112,13 @@ export class Staging {
     return staged
   }
 
-  #append(staged: Staged, record: ReplicatedRecord): void {
+  #append(staged: Staged, log: OriginLog, record: ReplicatedRecord): void {
     const { seq, time, database, channel, position, ageMs = 0, batchRemaining = 0 } = record
     const { store, now } = this.#context
-    const entry = storeRecord(staged.log, seq, time, record, now.ms - ageMs, store.channels.find(database, channel))
+    const entry = storeRecord(log, seq, time, record, now.ms - ageMs, store.channels.find(database, channel))
     entry.positionSource = position
-    staged.log.append(entry)
+    log.append(entry)
+    if (log !== staged.log) return
     staged.batchEnd = Math.max(staged.batchEnd, seq + batchRemaining)
     if (!position) staged.undecided = Math.min(staged.undecided, seq)
     this.bytes += entry.size
@@ -180,8 +191,8 @@ export class Staging {
     const { ms } = this.#context.now
     // Records that this node holds, but has not committed, take over what the sender has decided about them.
     for (const held of origin.between(Math.max(from, origin.committed), to)) {
-      const copy = log.at(held.seq)?.copy(ms)
       if (held.positionSource) continue
+      const copy = log.at(held.seq)?.copy(ms)
       if (!copy) origin.drop(held.seq)
       else if (copy.position) held.decide(copy)
     }

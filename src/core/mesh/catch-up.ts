@@ -190,12 +190,14 @@ export class CatchUp {
   /** Takes a page. While this node lags and is not in a view change, it commits the records immediately. */
   take(from: NodeId, page: Page): void {
     const { receiver, staging, viewChange, lamport, orderedLog } = this.#mesh
-    const result = receiver.take(from, page)
+    const { leader } = this
+    const isCommitting = from === leader?.id && viewChange.isCopying
+    const result = receiver.take(from, page, isCommitting)
     if (result === 'broken') this.check()
-    if (result !== 'taken' || from !== this.leader?.id || !viewChange.isCopying || !staging.hasWholeBatches) return
+    if (result !== 'taken' || !isCommitting || !staging.hasWholeBatches) return
     staging.commit()
     for (const { time } of orderedLog.origins) lamport.witness(time)
-    const { members } = this.leader.state
+    const { members } = leader.state
     const isRelated = this.#committedBy?.some((id) => members.includes(id)) ?? true
     this.#committedBy = isRelated ? members : []
   }

@@ -271,11 +271,12 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   /** Stages the records of a page. An observer that serves nobody commits them immediately. */
   #takePage(from: NodeId, page: Page): void {
     const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutClaim) }))
-    const result = this.receiver.take(from, { ...page, parts })
+    const isCommitting = !this.serves && !this.draining
+    const result = this.receiver.take(from, { ...page, parts }, isCommitting)
     if (result === 'ignored') return
     this.source.sends(this.now.ms)
     if (result === 'broken') this.#follow()
-    else if (!this.serves && !this.draining) this.staging.commit()
+    else if (isCommitting) this.staging.commit()
   }
 
   tick(): void {
