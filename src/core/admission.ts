@@ -152,6 +152,8 @@ interface PublishingContext {
   copies(): number
   /** Returns the total size of the messages that are queued or await confirmation. */
   unconfirmedBytes(): number
+  /** A total to which the size of the queued messages is added, for a log that has many queues. */
+  readonly total?: { bytes: number }
 }
 
 export const stopping: Refusal = { code: 'draining', reason: 'this node is stopping' }
@@ -187,7 +189,7 @@ export class Publishing {
 
   constructor(context: PublishingContext) {
     this.#context = context
-    this.queue = new RequestQueue(context.options.publishTimeoutMs)
+    this.queue = new RequestQueue(context.options.publishTimeoutMs, context.total)
   }
 
   /** The number of publishes that are queued or await confirmation. */
@@ -307,7 +309,10 @@ class RequestQueue {
   /** The total size of the messages in the queued publishes. */
   bytes = 0
 
-  constructor(readonly timeoutMs: number) {}
+  constructor(
+    readonly timeoutMs: number,
+    private readonly total = { bytes: 0 },
+  ) {}
 
   get size(): number {
     return this.#requests.size
@@ -329,6 +334,7 @@ class RequestQueue {
     this.#requests.set(request, { request, sinceMs, bytes })
     this.publishes++
     this.bytes += bytes
+    this.total.bytes += bytes
   }
 
   /** Removes a queued publish, or the queued poll of a subscriber. */
@@ -337,6 +343,7 @@ class RequestQueue {
     if (!queued) return
     this.#requests.delete(key)
     this.bytes -= queued.bytes
+    this.total.bytes -= queued.bytes
     if (queued.request.type === 'publish') this.publishes--
   }
 

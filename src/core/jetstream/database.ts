@@ -91,7 +91,8 @@ export class StreamDatabase {
       refusal: () => shared.away ?? this.#refusal,
       isOpen: () => this.reader.isOpen,
       copies: () => this.#copies,
-      unconfirmedBytes: () => shared.unconfirmedBytes,
+      unconfirmedBytes: () => shared.unconfirmed.bytes,
+      total: shared.unconfirmed,
     })
   }
 
@@ -99,11 +100,6 @@ export class StreamDatabase {
   get waiting(): number {
     const { queue } = this.publishing
     return this.log.store.subscribers.waiting + queue.size - queue.publishes
-  }
-
-  /** Size of the messages that wait to be stored. */
-  get unconfirmedBytes(): number {
-    return this.#stores.bytes + this.publishing.queue.bytes
   }
 
   get nextMs(): number {
@@ -344,7 +340,6 @@ interface StoreRequest {
  */
 class StoreRequests implements PublishLog {
   readonly pending: PendingPublishes
-  bytes = 0
   readonly #requests = new Map<number, StoreRequest>()
   /** The requests whose last attempt has failed, and that will be sent again after a pause. */
   readonly #retries = new Set<StoreRequest>()
@@ -380,7 +375,7 @@ class StoreRequests implements PublishLog {
     publish.firstSeq = number
     this.#requests.set(number, { publish, request, bytes, maybeStored: false, retryAtMs: 0, reason: '' })
     this.pending.add(publish)
-    this.bytes += bytes
+    shared.unconfirmed.bytes += bytes
     this.#send(request)
   }
 
@@ -447,7 +442,7 @@ class StoreRequests implements PublishLog {
   #remove(stored: StoreRequest): void {
     this.#requests.delete(stored.publish.firstSeq)
     this.#retries.delete(stored)
-    this.bytes -= stored.bytes
+    this.database.shared.unconfirmed.bytes -= stored.bytes
   }
 
   #timedOut({ firstSeq }: PendingPublish): Outcome {

@@ -31,7 +31,8 @@ import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 export interface SharedState {
   readonly now: Now
   readonly away: Refusal | undefined
-  readonly unconfirmedBytes: number
+  /** The size of the messages of all databases that are queued or wait to be stored. */
+  readonly unconfirmed: { bytes: number }
   readonly counters: { stream_fetches: number; stream_restarts: number; stream_holes: number }
   /**
    * Returns a unique id for a request to JetStream. Ids are counted for the whole node, so that a reopened database

@@ -1,6 +1,7 @@
 // The log on NATS JetStream. A node opens a database when a client first uses it, and closes it when it has been idle.
 // So the work and the memory of a node depend on the databases of its own clients, and not on those of the cluster.
 
+import type { Channels } from '../channels/channels.js'
 import { isLeaseDatabase, leaseDatabaseOf, publicDatabaseOf } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
@@ -34,6 +35,8 @@ export const databaseLimits = {
    * have usually expired.
    */
   idleMs: 120_000,
+  /** When the node's memory is full, the largest database loses this share of its messages before the next is chosen. */
+  evictedShare: 1 / 8,
 }
 
 /** The log on NATS JetStream: one stream for each database. */
@@ -46,6 +49,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
    */
   readonly announcerTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
+  readonly unconfirmed = { bytes: 0 }
   /** The open databases by name, including the hidden ones that hold their presence leases. */
   readonly #databases = new Map<string, StreamDatabase>()
   /**
@@ -61,6 +65,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   readonly #asked = new WeakMap<Subscriber, StreamDatabase>()
   /** For each user, the databases whose streams that user has created since `sinceMs`. */
   #created = { sinceMs: 0, byPayer: new Map<string, Set<string>>() }
+  /** The messages of the largest database, and the count at which the sizes are compared again. */
+  #largest: { readonly channels: Channels; readonly floor: number } | undefined
   readonly #nodes = new KnownNodes(this)
   now: Now
   #number = 0
@@ -120,11 +126,6 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   /** The refusal that every publish gets while NATS is unreachable. Undefined while this node is connected. */
   get away(): Refusal | undefined {
     return this.#away && { code: 'not_ready', reason: `NATS is unreachable: ${this.#away.reason}` }
-  }
-
-  /** Size of the messages of all databases that wait to be stored. */
-  get unconfirmedBytes(): number {
-    return this.#sum((database) => database.unconfirmedBytes)
   }
 
   get serves(): boolean {
@@ -265,19 +266,24 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
   /**
    * Enforces the retention limits, which apply to all databases together, by evicting the oldest messages of the
-   * largest database.
+   * largest database. Finding that database for every message would make a publish slower with each open database, so
+   * it is remembered until it has shrunk, or until the next tick.
    */
   #evict(): void {
     const { options, usage } = this.context
     while (usage.messageBytes > options.retentionBytes || usage.messageHeap > usage.messageHeapMax) {
       const measure = usage.messageBytes > options.retentionBytes ? 'bytes' : 'count'
-      const largest = this.stores.reduce((a, b) => (a.channels[measure] < b.channels[measure] ? b : a))
-      if (!largest.channels.evictOldest()) return
+      if (!this.#largest || this.#largest.channels.count <= this.#largest.floor) {
+        const { channels } = this.stores.reduce((a, b) => (a.channels[measure] < b.channels[measure] ? b : a))
+        this.#largest = { channels, floor: channels.count * (1 - databaseLimits.evictedShare) }
+      }
+      if (!this.#largest.channels.evictOldest()) return
     }
   }
 
   tick(): void {
     this.#nodes.tick(this.now.ms)
+    this.#largest = undefined
     this.#nextMs = Number.POSITIVE_INFINITY
     for (const database of this.#touchAll()) database.tick()
     for (const database of this.#public)
@@ -286,6 +292,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
   #close(database: StreamDatabase): void {
     if (database.leases) this.#close(database.leases)
+    database.publishing.expire(Number.POSITIVE_INFINITY)
     database.reset()
     this.#databases.delete(database.name)
     this.ask({ type: 'close', database: database.name })
@@ -343,7 +350,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
       gauges: {
         subscribers: this.#sum(({ waiting }) => waiting),
         publishing: this.#sum(({ publishing }) => publishing.size),
-        unacknowledged_bytes: this.unconfirmedBytes,
+        unacknowledged_bytes: this.unconfirmed.bytes,
         queued_bytes: 0,
         staged_bytes: 0,
         stream_lag: streams.reduce((sum, { lag }) => sum + lag, 0),

@@ -3,6 +3,7 @@ import { test } from 'tap'
 import { leaseDatabaseOf } from '../../../src/core/channels/names.js'
 import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
+import { sizeOf } from '../../../src/core/log/record-store.js'
 import { noInfo } from '../../../src/core/status.js'
 import type { Answer, Poll, Subscriber } from '../../../src/core/step.js'
 import { message, messageText, textsOf } from '../../support/single-node.js'
@@ -335,5 +336,43 @@ test('subscribers are refused when their stream fails after that of the leases',
   site.log.leaderless.add('main')
   site.pass(outageMs + 1000)
   t.match([node.refusals.get(member), node.refusals.get(other)], [{ code: 'not_ready' }, { code: 'not_ready' }])
+  t.end()
+})
+
+for (const isFull of [false, true])
+  test(`a publish looks at no other database, ${isFull ? 'also if the memory is full' : 'if there is room'}`, (t) => {
+    const node = new SimulatedCluster().seat('one', isFull ? { retentionBytes: 100 * sizeOf(message('a', 1)) } : {})
+    node.poll('now', ['a'], { database: 'idle' })
+    for (let i = 0; i < 200; i++) publish(node, 'main')
+    // Every loop over the open databases begins with this call.
+    const loops = t.capture(Map.prototype, 'values', Map.prototype.values)
+    const outcome = publish(node, 'main')
+    const isOverDatabases = loops().some(({ receiver }) => (receiver as Map<unknown, unknown>).has('idle'))
+    t.equal(outcome?.ok, true)
+    t.equal(isOverDatabases, false)
+    t.end()
+  })
+
+test('when the memory is full, the largest databases lose messages in turn', (t) => {
+  const node = new SimulatedCluster().seat('one', { retentionBytes: 240 * sizeOf(message('a', 1)) })
+  const fill = (count: number, ...databases: string[]): void => {
+    for (let i = 0; i < count; i++) for (const database of databases) publish(node, database)
+  }
+  const kept = (): number[] => node.engine.listChannels('', node.now).channels.map(({ depth }) => depth)
+  fill(110, 'aaaa', 'bbbb')
+  fill(20, 'cccc', 'dddd', 'eeee', 'ffff')
+  const [a = 0, b = 0, ...small] = kept()
+  t.strictSame(small, [20, 20, 20, 20])
+  t.ok(Math.abs(a - b) <= Math.ceil(Math.max(a, b) * databaseLimits.evictedShare), `${a} and ${b} messages`)
+  t.end()
+})
+
+test('the limit on unconfirmed messages applies to all databases together', (t) => {
+  const node = new SimulatedCluster().seat('one')
+  publish(node, 'open')
+  for (const database of ['open', 'next']) node.publish(message('a', 1, { database }))
+  t.equal(gaugesOf(node).unacknowledged_bytes, 2 * sizeOf(message('a', 1)))
+  node.listen()
+  t.equal(gaugesOf(node).unacknowledged_bytes, 0)
   t.end()
 })
