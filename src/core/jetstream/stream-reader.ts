@@ -123,7 +123,10 @@ export class StreamReader {
     if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
     const { observerLagMs } = this.database.context.options
     const behindMs = this.#nowMs - this.#currentMs
-    if (this.#lagMs <= observerLagMs && behindMs <= Math.max(outageMs, observerLagMs)) return undefined
+    // Only a node that was keeping up waits for a leader election, during which no messages are stored. If the node was
+    // already lagging, the likelier cause of the silence is a congested line, and the stream keeps growing.
+    const patienceMs = this.#lagMs < interruption.afterMs ? outageMs : 0
+    if (behindMs <= Math.max(patienceMs, observerLagMs) && this.#lagMs <= observerLagMs) return undefined
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
   }
 
@@ -331,7 +334,9 @@ export class StreamReader {
 
   #begin({ stream, from, pending, serverMs }: Extract<DatabaseEvent, { type: 'reading' }>): void {
     this.#pending = pending
-    this.#offsetMs = serverMs - this.#nowMs
+    // The server read its clock just after the request was sent. Its response may have been queued behind many
+    // messages, and counting from its arrival would make them all seem younger than they are.
+    this.#offsetMs = serverMs - this.#heardMs
     if (stream !== this.stream?.id) {
       this.#openAgain()
       return
@@ -396,7 +401,8 @@ export class StreamReader {
     if (this.state !== 'loading' || this.#delivery < this.#pending) return
     this.#pass(this.#deletedUpTo + 1)
     this.#reach(this.#nowMs - this.checkedMs)
-    this.#lagMs = 0
+    // The messages that were stored during the load are still unread.
+    this.#lagMs = this.#nowMs - this.#currentMs
     this.state = 'following'
     this.#pauseMs = pauseMs.first
     this.#hasFailed = false

@@ -307,6 +307,42 @@ test("messages that arrive late have their age by the servers' clock", (t) => {
   t.end()
 })
 
+/** Two nodes that follow one stream. The test decides when `slow` gets its events. */
+const withSlowNode = () => {
+  const site = new SimulatedCluster()
+  site.log.stream('main')
+  const [one, slow] = [site.start('one'), site.start('slow', { observerLagMs: 2000 })]
+  return { site, one, slow }
+}
+
+test('a lagging node whose line falls silent does not wait as if for an election', (t) => {
+  const { site, one, slow } = withSlowNode()
+  one.publish(message('a', 1))
+  site.ms += 1500
+  slow.listen(1)
+  t.equal(slow.engine.ready, true)
+  site.ms += 1000
+  slow.hear({ type: 'tick' })
+  t.equal(slow.engine.ready, false)
+  t.end()
+})
+
+test('a node is not ready after a slow reconnection, until it has read what was stored meanwhile', (t) => {
+  const { site, one, slow } = withSlowNode()
+  slow.cut()
+  one.publish(message('a', 1))
+  slow.mend()
+  while (slow.line.events[0]?.type !== 'reading') slow.listen(1)
+  site.log.flow(slow.line)
+  one.publish(message('a', 2))
+  site.ms += 2500
+  slow.listen(slow.line.events.length)
+  t.equal(slow.engine.ready, false)
+  site.pass(200)
+  t.equal(slow.engine.ready, true)
+  t.end()
+})
+
 test('subscribers that a proxy routes by database are not evened out', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.seat('one'), site.seat('two')]

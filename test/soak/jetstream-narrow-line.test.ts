@@ -1,0 +1,78 @@
+// A node whose line from NATS carries half of what is published falls ever further behind, and must say so.
+import { once } from 'node:events'
+import { type AddressInfo, connect as connectTcp, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import tap, { type Test, test } from 'tap'
+import { connect } from '../../src/client/index.js'
+import { coreDefaults } from '../../src/core/options.js'
+import { startNats } from '../interop/jetstream/nats.js'
+import { host } from '../support/free-port.js'
+import { askAnew, StartedNode } from '../support/started-node.js'
+import { until } from '../support/until.js'
+
+tap.setTimeout(600_000)
+
+const bytesPerSecond = 100_000
+const messagesPerSecond = 20
+const seconds = 40
+
+/** Returns the URL of a proxy that passes the bytes from a NATS server at `bytesPerSecond` while `line.isNarrow`. */
+const narrow = async (t: Test, port: number, line: { isNarrow: boolean }): Promise<string> => {
+  const proxy = createServer(async (near) => {
+    const far = connectTcp(port, host)
+    near.on('error', () => {}).on('close', () => far.destroy())
+    near.pipe(far)
+    try {
+      for await (const chunk of far)
+        for (let at = 0; at < chunk.length && near.writable; at += 5000) {
+          const piece = chunk.subarray(at, at + 5000)
+          near.write(piece)
+          if (line.isNarrow) await sleep((1000 * piece.length) / bytesPerSecond)
+        }
+    } catch {
+      // The node has given up this connection.
+    }
+    near.destroy()
+  })
+  await once(proxy.listen(0, host), 'listening')
+  t.teardown(() => proxy.close())
+  return `nats://${host}:${(proxy.address() as AddressInfo).port}`
+}
+
+test('a node on a narrow line from NATS is not ready while it is behind', async (t) => {
+  const [server] = await startNats(t)
+  const start = async (name: string, jetstream: string) => {
+    const node = await StartedNode.start(t, ['--jetstream', jetstream, '--name', name])
+    await node.answers('/readyz', 200)
+    const bus = connect({ servers: [`http://${host}:${node.port}`], discover: false })
+    t.teardown(() => bus.close())
+    return { node, bus }
+  }
+  const line = { isNarrow: true }
+  const fast = await start('fast', server?.url ?? '')
+  const slow = await start('slow', await narrow(t, server?.port ?? 0, line))
+  await fast.bus.publish('creates', {})
+  const received: unknown[] = []
+  await slow.bus.subscribe('a', ({ message }) => received.push(message?.['n'] ?? 'gap')).ready
+  const text = 'x'.repeat((2 * bytesPerSecond) / messagesPerSecond)
+  const storedMs: number[] = []
+  const checks: { readonly isReady: boolean; readonly behindMs: number }[] = []
+  for (let n = 0; n < seconds * messagesPerSecond; n++) {
+    await Promise.all([fast.bus.publish('a', { n, text }), sleep(1000 / messagesPerSecond)])
+    storedMs.push(performance.now())
+    const { ready = false, log } = (await slow.node.status()) ?? {}
+    // The first message of the stream is the one that has created it.
+    const read = log?.kind === 'jetstream' ? (log.streams[0]?.committed ?? 1) - 1 : 0
+    const askedMs = storedMs[n] ?? 0
+    checks.push({ isReady: ready, behindMs: askedMs - (storedMs[read] ?? askedMs) })
+  }
+  const whileReady = checks.filter(({ isReady }) => isReady).map(({ behindMs }) => behindMs)
+  t.comment(
+    `ready in ${whileReady.length} of ${checks.length} checks, at most ${Math.max(...whileReady) | 0} ms behind`,
+  )
+  t.equal(whileReady.filter((ms) => ms > coreDefaults.observerLagMs + 1000).length, 0)
+  t.equal((await askAnew(slow.node.port, '/readyz')).status, 503)
+  line.isNarrow = false
+  await until('the subscriber has all messages', () => received.length >= storedMs.length, 60_000)
+  t.strictSame(received, [...storedMs.keys()])
+})
