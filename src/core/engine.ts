@@ -65,6 +65,11 @@ export interface ReplicatedLog {
    * True if the node can answer polls. On JetStream it does so from memory even while the NATS servers are unreachable.
    */
   readonly serves: boolean
+  /**
+   * True while a node on JetStream is not ready only because it is starting. It already follows the presence leases,
+   * so that time must not count as an outage.
+   */
+  readonly isStarting?: boolean
   /** When the log next needs a call of `tick`, on the monotonic clock. */
   readonly nextMs: number
   /**
@@ -323,7 +328,7 @@ export class Engine {
       if (isDue) store.sweep(nowMs)
       store.subscribers.expire(nowMs)
     }
-    if (isDue && this.ready) this.#publishPresence(nowMs)
+    if (isDue && (this.ready || this.#log.isStarting)) this.#publishPresence(nowMs)
   }
 
   #publishPresence(nowMs: number): void {

@@ -94,6 +94,8 @@ export interface Announcement {
   readonly ready: boolean
   readonly leaving: boolean
   readonly info: NodeInfo
+  /** True if the other nodes should keep this node's databases open, so that they can take over its clients quickly. */
+  readonly needsStandby: boolean
   readonly databases: readonly OpenDatabase[]
 }
 
@@ -110,6 +112,8 @@ export interface OpenDatabase {
    * able to publish the rooms' member lists.
    */
   readonly knowsLeases: boolean
+  /** True if the node serves the database and has had a client in it recently, rather than only standing by. */
+  readonly isUsed: boolean
 }
 
 /**

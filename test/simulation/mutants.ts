@@ -621,7 +621,7 @@ export const mutants = {
   stopKeepsLeases: {
     edits: [
       ['release(input.subscriber, this.ready &&', 'release(input.subscriber,'],
-      ['if (isDue && this.ready)', 'if (isDue)'],
+      ['if (isDue && (this.ready || this.#log.isStarting))', 'if (isDue)'],
       ['if (this.draining) return stopping\n    return this.#hindrance', 'return this.#hindrance'],
     ],
     caughtBy: 'nodeStops',

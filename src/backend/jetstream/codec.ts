@@ -20,7 +20,8 @@ const announcement = struct<Announcement>({
   ready: flag,
   leaving: flag,
   info: nodeInfo,
-  databases: list(struct<OpenDatabase>({ name, hasStream: flag, knowsLeases: flag }), 4096),
+  needsStandby: flag,
+  databases: list(struct<OpenDatabase>({ name, hasStream: flag, knowsLeases: flag, isUsed: flag }), 4096),
 })
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])

@@ -44,6 +44,8 @@ export class StreamDatabase {
   leases: StreamDatabase | undefined
   /** When a client last used this database. Presence messages that the node publishes itself do not count as use. */
   usedMs: number
+  /** When another node last asked this node to keep the database open. */
+  standbyMs = Number.NEGATIVE_INFINITY
   readonly #stores: StoreRequests
   /** When each poll that had to wait was received. */
   readonly #receivedMs = new WeakMap<Poll, number>()
@@ -109,7 +111,9 @@ export class StreamDatabase {
   /** The refusal that subscribers get while this database lags or cannot be read. Undefined if it can serve them. */
   get failure(): Refusal | undefined {
     const { failure } = this.reader
-    return failure === undefined ? undefined : notReady(`the database is not current on JetStream: ${failure}`)
+    return failure === undefined
+      ? this.shared.loading
+      : notReady(`the database is not current on JetStream: ${failure}`)
   }
 
   /**

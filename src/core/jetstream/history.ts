@@ -31,6 +31,8 @@ import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 export interface SharedState {
   readonly now: Now
   readonly away: Refusal | undefined
+  /** The refusal that all clients get while a starting node loads the databases of the other nodes. */
+  readonly loading: Refusal | undefined
   /** The size of the messages of all databases that are queued or wait to be stored. */
   readonly unconfirmed: { bytes: number }
   readonly counters: { stream_fetches: number; stream_restarts: number; stream_holes: number }

@@ -1,5 +1,7 @@
 // The log on NATS JetStream. A node opens a database when a client first uses it, and closes it when it has been idle.
-// So the work and the memory of a node depend on the databases of its own clients, and not on those of the cluster.
+// Loading a busy database takes seconds, so nodes also stand by for each other: they follow the databases whose clients
+// may come to them. If a proxy routes clients by database, they do not, and the work and the memory of a node depend
+// only on the databases of its own clients.
 
 import type { Channels } from '../channels/channels.js'
 import { isLeaseDatabase, leaseDatabaseOf, publicDatabaseOf } from '../channels/names.js'
@@ -37,11 +39,22 @@ export const databaseLimits = {
   idleMs: 120_000,
   /** When the node's memory is full, the largest database loses this share of its messages before the next is chosen. */
   evictedShare: 1 / 8,
+  /**
+   * A node asks the others to stand by once the streams of its clients have this size together. Less is loaded on
+   * demand, in about a second.
+   */
+  standbyBytes: 2 ** 22,
+  /** A node opens no database for other nodes once it has this many open, which leaves room for its own clients. */
+  standbyOpen: 2000,
+  /** How long a starting node waits for the other nodes to answer its first announcement. */
+  greetingMs: 500,
 }
 
 /** The log on NATS JetStream: one stream for each database. */
 export class JetStreamLog implements ReplicatedLog, SharedState {
   draining = false
+  /** True until this node has heard the other nodes, and has loaded the databases that they asked it to stand by for. */
+  isStarting = true
   info = noInfo
   /**
    * A constant on JetStream. In a mesh, this value changes to make the node republish all presence member lists. Here
@@ -74,6 +87,9 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   /** Why and since when NATS has been unreachable. Undefined while this node is connected. */
   #away: { readonly reason: string; readonly sinceMs: number } | undefined
   #wasConnected = false
+  #connectedMs = Number.POSITIVE_INFINITY
+  /** The databases that this node must still catch up on before its start is complete. */
+  readonly #awaited = new Set<StreamDatabase>()
 
   constructor(readonly context: LogContext) {
     this.now = context.now
@@ -114,13 +130,19 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   get unready(): string | undefined {
     if (this.draining) return 'this node is stopping'
     if (this.#away && this.now.ms - this.#away.sinceMs >= this.context.options.suspectMs) return this.away?.reason
+    if (this.isStarting) return this.loading?.reason ?? 'this node is asking the other nodes for their databases'
     let reason: string | undefined
-    for (const { name, failure } of this.#databases.values()) {
+    for (const { name, failure, reader } of this.#databases.values()) {
       if (isLeaseDatabase(name)) continue
-      if (!failure) return undefined
-      reason ??= `${name}: ${failure.reason}`
+      if (!failure && !reader.loadsSlowly) return undefined
+      reason ??= `${name}: ${failure?.reason ?? 'the database is still being loaded from JetStream'}`
     }
     return reason
+  }
+
+  get loading(): Refusal | undefined {
+    if (this.#awaited.size === 0) return undefined
+    return { code: 'not_ready', reason: 'this node is still loading the databases of the other nodes from JetStream' }
   }
 
   /** The refusal that every publish gets while NATS is unreachable. Undefined while this node is connected. */
@@ -229,6 +251,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
       case 'connected':
         this.#away = undefined
         this.#wasConnected = true
+        this.#connectedMs = this.now.ms
         this.#nodes.announce(this.now.ms)
         for (const { reader } of this.#touchAll()) reader.open()
         break
@@ -242,10 +265,27 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
           const reader = this.#databases.get(name)?.reader
           if (hasStream && reader?.state === 'absent') reader.check()
         }
+        if (event.announcement.needsStandby) this.#standBy(event.announcement)
         break
       default:
         this.#pass(event)
     }
+  }
+
+  /** Opens the databases that another node's clients use, and keeps them open. */
+  #standBy({ id, databases }: Announcement): void {
+    if (id === this.context.self || this.#nodes.isRouted(this.#public)) return
+    for (const { name, isUsed, hasStream } of databases) {
+      const isNew = !this.#databases.has(name)
+      if (!isUsed || !hasStream || (isNew && this.#databases.size >= databaseLimits.standbyOpen)) continue
+      const database = this.#use(name)
+      if (!(database instanceof StreamDatabase)) continue
+      if (isNew) database.usedMs = Number.NEGATIVE_INFINITY
+      database.standbyMs = this.now.ms
+      if (this.isStarting && !database.reader.isLoaded) this.#awaited.add(database)
+    }
+    // Refuse the requests that are already queued, so that their clients try another node.
+    for (const database of this.#awaited) database.changed()
   }
 
   #pass(event: DatabaseEvent): void {
@@ -286,8 +326,21 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     this.#largest = undefined
     this.#nextMs = Number.POSITIVE_INFINITY
     for (const database of this.#touchAll()) database.tick()
-    for (const database of this.#public)
-      if (this.now.ms - database.usedMs > databaseLimits.idleMs && database.publishing.size === 0) this.#close(database)
+    for (const database of this.#public) {
+      const idleMs = this.now.ms - Math.max(database.usedMs, database.standbyMs)
+      if (idleMs > databaseLimits.idleMs && database.publishing.size === 0) this.#close(database)
+    }
+    if (this.isStarting) this.#continueStart()
+  }
+
+  #continueStart(): void {
+    for (const database of this.#awaited) {
+      // A stream that no other node can read either must not keep this node from serving the other databases.
+      const isAbandoned = this.now.ms - database.standbyMs > this.context.options.suspectMs
+      if (database.reader.isSteady || (isAbandoned && database.reader.failure)) this.#awaited.delete(database)
+    }
+    const hasGreeted = !this.#away && this.now.ms >= this.#connectedMs + databaseLimits.greetingMs
+    if (hasGreeted && this.#awaited.size === 0) this.isStarting = false
   }
 
   #close(database: StreamDatabase): void {
@@ -295,6 +348,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     database.publishing.expire(Number.POSITIVE_INFINITY)
     database.reset()
     this.#databases.delete(database.name)
+    this.#awaited.delete(database)
     this.ask({ type: 'close', database: database.name })
   }
 
@@ -322,13 +376,23 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const { self, options } = this.context
     const { name, url } = options
     const ready = this.unready === undefined
-    const databases = this.#public.map(({ name, reader, knowsLeases }) => {
-      return { name, hasStream: reader.stream !== undefined, knowsLeases }
+    const isUsed = ({ usedMs }: StreamDatabase): boolean => this.now.ms - usedMs <= databaseLimits.idleMs
+    const databases = this.#public.map((database) => {
+      const { name, reader, knowsLeases } = database
+      return {
+        name,
+        hasStream: reader.stream !== undefined,
+        knowsLeases,
+        isUsed: isUsed(database) && !database.failure,
+      }
     })
+    const usedBytes = this.#sum((database) => (isUsed(database) ? (database.reader.stream?.bytes ?? 0) : 0))
+    const isRouted = this.#nodes.isRouted(this.#public)
+    const needsStandby = !isRouted && usedBytes >= databaseLimits.standbyBytes
     // If a proxy seems to route clients by database, announce a weight of 0. That takes this node out of load
     // balancing, where a client that it disconnected would only come back.
-    const info = this.#nodes.isRouted(this.#public) ? { ...this.info, weight: 0 } : this.info
-    return { id: self, name, url, ready, leaving: this.#leaving, info, databases }
+    const info = isRouted ? { ...this.info, weight: 0 } : this.info
+    return { id: self, name, url, ready, leaving: this.#leaving, info, needsStandby, databases }
   }
 
   status(now: Now): LogState {
@@ -463,14 +527,14 @@ class KnownNodes {
 
   /**
    * True if a proxy seems to route clients by database. The sign is that other nodes have subscribers too, but most of
-   * this node's subscribers use databases that none of those nodes has open. Disconnecting such a subscriber to balance
-   * load would only bring it straight back.
+   * this node's subscribers use databases that have no clients at those nodes. Disconnecting such a subscriber to
+   * balance load would only bring it straight back.
    */
   isRouted(databases: readonly StreamDatabase[]): boolean {
     const others = [...this.#others.values()].filter(
       (other) => other.announcement.info.subscribers > 0 && this.#isAlive(other, this.log.now.ms),
     )
-    const isShared = (name: string): boolean => others.some((other) => other.databases.has(name))
+    const isShared = (name: string): boolean => others.some((other) => other.databases.get(name)?.isUsed === true)
     return (
       others.length > 0 &&
       databases.reduce((sum, { name, waiting }) => sum + (isShared(name) ? -waiting : waiting), 0) > 0

@@ -40,6 +40,8 @@ export const outageMs = 15_000
  * of any duplicates among the retained messages.
  */
 const marginMs = 60_000
+/** A database whose initial load takes longer than this no longer counts as served when the node reports readiness. */
+export const slowLoadMs = 2000
 
 const missing = 'the stream does not exist'
 
@@ -75,6 +77,8 @@ export class StreamReader {
   #epoch = 0
   #delivery = 0
   #heardMs = 0
+  /** When the current consumer was requested. */
+  #readMs = 0
   #checkAtMs = Number.NEGATIVE_INFINITY
   #pauseMs = pauseMs.first
   /** When the pending `open` request was sent. Undefined if none is pending. */
@@ -128,6 +132,11 @@ export class StreamReader {
     const patienceMs = this.#lagMs < interruption.afterMs ? outageMs : 0
     if (behindMs <= Math.max(patienceMs, observerLagMs) && this.#lagMs <= observerLagMs) return undefined
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
+  }
+
+  /** True if the initial load has been running for so long that the waiting clients are better off at another node. */
+  get loadsSlowly(): boolean {
+    return !this.isLoaded && this.state === 'loading' && this.#nowMs - this.#readMs > slowLoadMs
   }
 
   /** True if this node is up to date with the stream, and NATS has not been interrupted recently. */
@@ -316,6 +325,7 @@ export class StreamReader {
     this.state = 'loading'
     this.#delivery = 0
     this.#heardMs = this.#nowMs
+    this.#readMs = this.#nowMs
     this.#epoch = this.database.shared.takeNumber()
     this.#pending = Number.POSITIVE_INFINITY
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
@@ -336,7 +346,7 @@ export class StreamReader {
     this.#pending = pending
     // The server read its clock just after the request was sent. Its response may have been queued behind many
     // messages, and counting from its arrival would make them all seem younger than they are.
-    this.#offsetMs = serverMs - this.#heardMs
+    this.#offsetMs = serverMs - this.#readMs
     if (stream !== this.stream?.id) {
       this.#openAgain()
       return

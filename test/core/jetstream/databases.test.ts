@@ -276,6 +276,7 @@ test('a node serves subscribers during an election, and refuses them when the st
 test('a node stays ready while it connects to another server', (t) => {
   const site = new SimulatedCluster()
   const node = site.start('one')
+  site.pass(databaseLimits.greetingMs)
   node.cut()
   site.pass(2000)
   t.ok(node.engine.ready)
@@ -312,6 +313,7 @@ const withSlowNode = () => {
   const site = new SimulatedCluster()
   site.log.stream('main')
   const [one, slow] = [site.start('one'), site.start('slow', { observerLagMs: 2000 })]
+  site.pass(databaseLimits.greetingMs)
   return { site, one, slow }
 }
 

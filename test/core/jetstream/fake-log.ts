@@ -71,6 +71,8 @@ export class FakeLog {
   replicas = 3
   /** Stream messages in a page. */
   pageSize = 5
+  /** The size that a stream reports for each of its messages. */
+  messageBytes = 0
   /** Why the servers refuse to create the stream of a database, or to store in it. */
   readonly refusals = { create: new Map<string, string>(), store: new Map<string, string>() }
   /** The databases whose streams have no leader. Requests for them get no answer, and their readings are silent. */
@@ -184,8 +186,9 @@ export class FakeLog {
   #told(database: string) {
     const { id, first, last, messages } = this.stream(database)
     const { duplicateMs, replicas } = this
+    const bytes = messages.length * this.messageBytes
     const lastMs = messages.at(-1)?.wall ?? -1
-    return { id, name: database, first, last, messages: messages.length, bytes: 0, lastMs, replicas, duplicateMs }
+    return { id, name: database, first, last, messages: messages.length, bytes, lastMs, replicas, duplicateMs }
   }
 
   #read(line: Line, { database, epoch, from }: Extract<LogRequest, { type: 'read' }>): void {

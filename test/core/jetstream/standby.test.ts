@@ -1,0 +1,137 @@
+// Nodes follow each other's busy databases, so that no client waits for a node that has to load one.
+import { test } from 'tap'
+import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
+import { outageMs, slowLoadMs } from '../../../src/core/jetstream/stream-reader.js'
+import { noInfo } from '../../../src/core/status.js'
+import { message } from '../../support/single-node.js'
+import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
+
+const forever = { waitMs: 1e9, isStream: true } as const
+
+/** A node with a subscriber in each of these databases. Together, their streams have `bytes`. */
+const busySite = (databases = ['main'], bytes = databaseLimits.standbyBytes) => {
+  const site = new SimulatedCluster()
+  site.log.messageBytes = bytes / databases.length
+  const one = site.seat('one')
+  const subscribers = databases.map((database) => {
+    one.publish(message('a', 1, { database, key: 'k' }))
+    return one.poll('now', ['a'], { ...forever, database })
+  })
+  site.pass(6000, 500)
+  return { site, one, subscribers }
+}
+
+/** Lets time pass, during which the node gets no message of its streams. */
+const passWithoutMessages = (site: SimulatedCluster, node: SimulatedNode, ms: number): void => {
+  for (const endMs = site.ms + ms; site.ms < endMs; site.ms += 100)
+    for (const seat of site.seats) {
+      seat.hear({ type: 'tick' })
+      if (seat === node) while (node.line.events.length > 0) node.listen(1)
+      else seat.listen()
+    }
+}
+
+test('a starting node refuses clients until it has loaded the databases of the others', (t) => {
+  const { site } = busySite()
+  const two = site.seat('two')
+  t.equal(two.engine.ready, false, 'it has not heard the others yet')
+  const early = two.publish(message('a', 2))
+  passWithoutMessages(site, two, 1500)
+  t.match(two.engine.status(two.now), { ready: false, unready: /still loading/ })
+  t.match(two.outcomes.get(early), { code: 'not_ready', unknown: false })
+  t.match(two.refusals.get(two.poll('now', ['a'], { database: 'other' })), { code: 'not_ready' })
+  site.pass(500)
+  t.equal(two.engine.ready, true)
+  t.match(two.outcomes.get(two.publish(message('a', 1, { key: 'k' }))), { ok: true, duplicates: [true] })
+  t.end()
+})
+
+test('a running node stands by without refusing its own clients, for as long as the other node has clients', (t) => {
+  const { site, one, subscribers } = busySite(['main'], 0)
+  const two = site.seat('two')
+  site.pass(1000)
+  site.log.messageBytes = databaseLimits.standbyBytes
+  while (two.databases.length === 0 && site.ms < 60_000) passWithoutMessages(site, two, 100)
+  t.equal(two.engine.ready, true)
+  t.equal(two.refusals.get(two.poll('now', ['a'], { database: 'other' })), undefined)
+  site.pass(2 * databaseLimits.idleMs, 1000)
+  t.strictSame(two.databases, ['main'])
+  one.hear({ type: 'cancel', subscriber: subscribers[0] ?? {} })
+  site.pass(2 * databaseLimits.idleMs + 5000, 1000)
+  t.strictSame([one.databases, two.databases], [[], []])
+  t.end()
+})
+
+test('the sizes of all databases of a node decide whether others stand by', (t) => {
+  const opened = [databaseLimits.standbyBytes - 2, databaseLimits.standbyBytes].map((bytes) => {
+    const { site, one } = busySite(['first', 'second'], bytes)
+    one.poll('now', ['a'], { ...forever, database: 'without-stream' })
+    const two = site.seat('two')
+    site.pass(1000)
+    return two.databases
+  })
+  t.strictSame(opened, [[], ['first', 'second']])
+  t.end()
+})
+
+test('standing by leaves room for the databases of own clients', (t) => {
+  t.intercept(databaseLimits, 'standbyOpen', { value: 1 })
+  const { site } = busySite(['first', 'second'])
+  const two = site.seat('two')
+  site.pass(1000)
+  t.strictSame(two.databases, ['first'])
+  t.end()
+})
+
+test('nodes stop standing by when a proxy routes clients by database', (t) => {
+  const { site, one } = busySite()
+  const two = site.seat('two')
+  site.pass(1000)
+  two.poll('now', ['a'], { ...forever, database: 'other' })
+  for (const node of [one, two]) node.hear({ type: 'info', info: { ...noInfo, subscribers: 1 } })
+  site.pass(databaseLimits.idleMs + 5000, 1000)
+  t.strictSame(two.databases, ['other'])
+  const three = site.seat('three')
+  site.pass(1000)
+  t.strictSame(three.databases, [], 'a node with routed clients asks nobody')
+  three.publish(message('a', 1, { database: 'third' }))
+  site.pass(7000, 500)
+  t.strictSame(two.databases, ['other'], 'and stands by for nobody')
+  t.end()
+})
+
+test('a stream that no node can read does not keep a node from starting', (t) => {
+  const { site } = busySite(['main', 'broken'])
+  site.log.leaderless.add('broken')
+  const two = site.seat('two')
+  site.pass(outageMs - 5000)
+  t.equal(two.engine.ready, false, 'the other node still serves the database')
+  site.pass(10_000, 500)
+  t.equal(two.engine.ready, true)
+  t.end()
+})
+
+test('a starting node that loses the others is not ready before it has loaded their databases', (t) => {
+  const { site, one } = busySite()
+  const two = site.seat('two')
+  passWithoutMessages(site, two, 300)
+  site.kill(one)
+  two.poll('now', ['a'], { database: 'other' })
+  passWithoutMessages(site, two, 3200)
+  t.equal(two.engine.ready, false)
+  t.end()
+})
+
+test('a node is not ready while its only database takes long to load', (t) => {
+  const { site } = busySite(['main'], 0)
+  const two = site.seat('two')
+  site.pass(1000)
+  const subscriber = two.poll('earliest', ['a'])
+  passWithoutMessages(site, two, slowLoadMs)
+  t.equal(two.engine.ready, true)
+  passWithoutMessages(site, two, 200)
+  t.match(two.engine.status(two.now), { ready: false, unready: /main: .* being loaded/ })
+  site.pass(100)
+  t.equal(two.answers.get(subscriber)?.messages.length, 1)
+  t.end()
+})
