@@ -15,7 +15,7 @@ import {
   sessionKey,
 } from './entry.js'
 import { historyLimits, type RecoveryHistory, type Replay } from './history.js'
-import type { Log, Returned } from './log.js'
+import { type Log, noOffset, type Returned } from './log.js'
 import type { Peers } from './peers.js'
 import type { Held, Sessions } from './sessions.js'
 import { type Namespace, packetTypes, type Socket, type Writer } from './writer.js'
@@ -53,10 +53,7 @@ interface Local {
  * Socket.IO's default. `claimMs` applies to taking over a session, and is longer because the session's former server
  * may first have to be declared dead.
  */
-const timeouts = { requestMs: 5000, claimMs: 30_000 }
-
-/** An offset that names no log position. A client that reconnects with it is told that it has not recovered. */
-const noOffset = ''
+export const timeouts = { requestMs: 5000, claimMs: 30_000 }
 
 /**
  * The adapter of one namespace. It follows three rules:
@@ -132,6 +129,11 @@ export class CarillonAdapter extends Adapter {
   releaseAll(): void {
     for (const local of this.#locals.values()) this.#release(local, noOffset)
     for (const replay of this.#restored.values()) replay.hasEnded = true
+  }
+
+  /** Sends each client a current offset, from which it can recover. */
+  refreshOffsets(): void {
+    for (const local of this.#locals.values()) this.#change(local)
   }
 
   override broadcast(packet: Packet, opts: BroadcastOptions): void {
@@ -385,6 +387,8 @@ export class CarillonAdapter extends Adapter {
   async #claim(pid: string, offset: string): Promise<Replay | undefined> {
     const { log, peers, history, sessions } = this.#shared
     const key = sessionKey({ nsp: this.nsp.name, pid })
+    // A new server may still be reading the history, without which a replay would skip events.
+    if (!(await log.awaitHistory(timeouts.claimMs))) return undefined
     const { id, expect, outcome } = peers.open(timeouts.claimMs)
     let isStored = false
     this.#append({ type: 'claim', pid, request: id }, (entry) => {

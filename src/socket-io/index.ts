@@ -59,9 +59,10 @@ class SocketIoServer implements Shared {
       bus,
       { channel, batchMs, awayMs: awayMs ?? 0 },
       {
-        batch: (batch, entries, isLive) => {
-          this.peers.read(batch, entries, isLive)
-          this.history?.add(batch, entries)
+        batch: (batch, entries, isLive) => this.peers.read(batch, entries, isLive),
+        keep: (batch, entries) => this.history?.add(batch, entries),
+        caughtUp: () => {
+          for (const adapter of this.adapters.values()) adapter.refreshOffsets()
         },
         entry: (entry, offset) => this.#receive(entry, offset),
         gap: () => this.history?.clear(),

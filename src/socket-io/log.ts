@@ -53,10 +53,14 @@ interface AdapterLogOptions {
 
 export interface LogListener {
   /**
-   * Receives each batch before its entries are passed on. `isLive` is false for batches from before this server
-   * started.
+   * Receives a batch before its entries are passed on. `isLive` is false for batches from before this server started.
+   * Those are left out once a live batch has been received.
    */
   batch(batch: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void
+  /** Receives every batch in the order of the log, for recoveries. */
+  keep(batch: EntryBatch, entries: readonly AdapterEntry[]): void
+  /** Called when entries have offsets again, after a slow start during which they were passed on without. */
+  caughtUp(): void
   /** Receives each entry that another server has written since this server started. */
   entry(entry: AdapterEntry, offset: string): void
   /** Called when the subscription reports a gap, which means that some batches are missing at this point of the log. */
@@ -87,7 +91,15 @@ export const logLimits = {
    * disconnected and told that they have missed events.
    */
   refusedMs: 30_000,
+  /**
+   * How long a new server waits for the history before it reads the live entries separately. The other servers answer
+   * its first heartbeat within this time, so its first request still finds them.
+   */
+  historyMs: 1000,
 }
+
+/** An offset that names no log position. A client that reconnects with it is told that it has not recovered. */
+export const noOffset = ''
 
 /** The upper bound of a batch's random tag. It is small enough that the sum of two tags is a safe integer. */
 const tagsMax = 2 ** 48 - 1
@@ -97,12 +109,22 @@ const tagsMax = 2 ** 48 - 1
  * 1. This server publishes one batch at a time. Entries that are appended meanwhile form the next batch.
  * 2. Reading starts a few minutes in the past. Entries from before this server's first batch are kept for recoveries,
  *    but not sent to clients.
- * 3. A refused publish or subscription is retried. The log stops only when it is closed, or when its Carillon client or
+ * 3. If reading those minutes is slow, a second subscription, the shortcut, passes on the live entries meanwhile. They
+ *    have no offsets, because an offset depends on the preceding batches. Whenever the shortcut is in doubt, it ends,
+ *    and the main subscription passes on the rest.
+ * 4. A refused publish or subscription is retried. The log stops only when it is closed, or when its Carillon client or
  *    node is closed.
  */
 export class Log {
   readonly uid = randomId()
   #subscription: Subscription<unknown> | undefined
+  #shortcut: Subscription<unknown> | undefined
+  /** The tags of the batches that the shortcut has passed on, and that the main subscription has not reached yet. */
+  readonly #ahead = new Set<number>()
+  #resolveCaughtUp = (): void => {}
+  readonly #caughtUp = new Promise<boolean>((resolve) => {
+    this.#resolveCaughtUp = () => resolve(true)
+  })
   /** The callbacks of this server's entries that have not been read back yet, by sequence number. */
   readonly #pending = new Map<number, Returned>()
   /** For each server, the parts received so far of a batch that was split over several messages. */
@@ -154,9 +176,14 @@ export class Log {
     return new Promise((resolve) => this.afterPending(resolve))
   }
 
+  /** Resolves with true once the listener has the history up to the live entries, or with false after the timeout. */
+  awaitHistory(timeoutMs: number): Promise<boolean> {
+    return Promise.race([this.#caughtUp, sleep(timeoutMs, false, { ref: false })])
+  }
+
   async close(): Promise<void> {
     this.#hasEnded = true
-    await this.#subscription?.close()
+    await Promise.all([this.#subscription?.close(), this.#shortcut?.close()])
   }
 
   /** Reads the channel until the log is closed. After an error it subscribes again from the last cursor. */
@@ -186,8 +213,8 @@ export class Log {
   async #send(): Promise<void> {
     while (this.#unsent.length > 0) {
       const first = this.#written - this.#unsent.length
-      const text = `[${this.#unsent}]`
-      this.#unsent = []
+      // The first batch has only the first heartbeat, so that all requests follow the other servers' answers to it.
+      const text = `[${this.#unsent.splice(0, first === 0 ? 1 : this.#unsent.length)}]`
       const pause = this.options.batchMs > 0 && sleep(this.options.batchMs)
       if (!(await this.#publishPatiently(first, text))) this.#lose()
       await pause
@@ -218,18 +245,38 @@ export class Log {
     const { partSize } = logLimits
     const count = Math.ceil(text.length / partSize)
     const head = { uid: this.uid, node: this.bus.name, first, tag: randomInt(tagsMax), at: Date.now(), count }
-    const publish = (_: unknown, index: number): Promise<unknown> =>
-      this.bus.publish(this.options.channel, {
-        ...head,
-        index,
-        text: text.slice(index * partSize, (index + 1) * partSize),
-      })
+    const publish = async (_: unknown, index: number): Promise<void> => {
+      const part = { ...head, index, text: text.slice(index * partSize, (index + 1) * partSize) }
+      const { message_id } = await this.bus.publish(this.options.channel, part)
+      if (first === 0) await this.#openShortcut(part, message_id)
+    }
     return Promise.all(Array.from({ length: count }, publish))
+  }
+
+  /** Opens the shortcut behind this server's first batch, unless that batch is read back in time. */
+  async #openShortcut(firstPart: BatchPart, from: string): Promise<void> {
+    await this.awaitHistory(logLimits.historyMs)
+    if (this.#isLive || this.#hasEnded) return
+    const parts = new Map<string, BatchPart[]>()
+    const receive = ({ message: part }: { readonly message?: BatchPart | undefined }): void => {
+      const text = part && assemble(parts, part)
+      if (part && text !== undefined) {
+        const batch = { ...part, key: '', text }
+        this.#ahead.add(part.tag)
+        this.#passAll(batch, decodeEntries(batch), part.first)
+      } else if (!part || part.index === part.count - 1) void this.#shortcut?.close()
+    }
+    this.#shortcut = this.bus.subscribe<BatchPart>(this.options.channel, receive, {
+      from,
+      onError: this.listener.error,
+    })
+    receive({ message: firstPart })
   }
 
   #lose(): void {
     const pending = [...this.#pending.values()]
     this.#pending.clear()
+    void this.#shortcut?.close()
     this.listener.lost()
     for (const returned of pending) returned()
   }
@@ -244,7 +291,7 @@ export class Log {
       return
     }
     const { uid, node, at, first } = part
-    const text = this.#assemble(part)
+    const text = assemble(this.#parts, part)
     if (text === undefined) return
     const batch = { uid, node, at, key: this.#computeKey(part), text }
     const entries = decodeEntries(batch)
@@ -252,8 +299,29 @@ export class Log {
     // published, the earlier ones were lost, so report that.
     if (uid === this.uid && !this.#isLive && first > 0) this.#lose()
     this.#isLive ||= uid === this.uid
-    this.listener.batch(batch, entries, this.#isLive)
-    if (this.#isLive) for (const [i, entry] of entries.entries()) this.#pass(entry, formatOffset(batch, i), first + i)
+    this.listener.keep(batch, entries)
+    if (!this.#isLive) {
+      if (!this.#shortcut) this.listener.batch(batch, entries, false)
+      return
+    }
+    const isPassed = this.#ahead.delete(part.tag)
+    if (!isPassed || this.#ahead.size === 0) this.#catchUp()
+    if (!isPassed) this.#passAll(batch, entries, first)
+  }
+
+  /** Ends the start of this server, because the main subscription has come as far as the shortcut, if there is one. */
+  #catchUp(): void {
+    this.#resolveCaughtUp()
+    if (!this.#shortcut) return
+    void this.#shortcut.close()
+    this.#shortcut = undefined
+    this.listener.caughtUp()
+  }
+
+  #passAll(batch: EntryBatch, entries: readonly AdapterEntry[], first: number): void {
+    this.listener.batch(batch, entries, true)
+    for (const [i, entry] of entries.entries())
+      this.#pass(entry, batch.key ? formatOffset(batch, i) : noOffset, first + i)
   }
 
   /**
@@ -269,16 +337,6 @@ export class Log {
     } catch (error) {
       this.listener.error(error)
     }
-  }
-
-  /** Collects the parts of a batch, and returns its text once all of them have arrived. */
-  #assemble(part: BatchPart): string | undefined {
-    const before = this.#parts.get(part.uid) ?? []
-    const parts = before[0]?.tag === part.tag ? [...before, part] : [part]
-    const isLast = part.index === part.count - 1
-    if (isLast) this.#parts.delete(part.uid)
-    else this.#parts.set(part.uid, parts)
-    return isLast && parts.length === part.count ? parts.map(({ text }) => text).join('') : undefined
   }
 
   /**
@@ -301,6 +359,16 @@ export class Log {
     this.#last.delete(uid)
     this.#parts.delete(uid)
   }
+}
+
+/** Collects the parts of each server's batch in `received`, and returns its text once all of them have arrived. */
+const assemble = (received: Map<string, BatchPart[]>, part: BatchPart): string | undefined => {
+  const before = received.get(part.uid) ?? []
+  const parts = before[0]?.tag === part.tag ? [...before, part] : [part]
+  const isLast = part.index === part.count - 1
+  if (isLast) received.delete(part.uid)
+  else received.set(part.uid, parts)
+  return isLast && parts.length === part.count ? parts.map(({ text }) => text).join('') : undefined
 }
 
 /**

@@ -9,7 +9,7 @@ import { peerLimits } from '../../src/socket-io/peers.js'
 import { sessionLimits } from '../../src/socket-io/sessions.js'
 import { embed, serve } from '../support/embedded.js'
 import { until } from '../support/until.js'
-import { type Served, startServer, startServers, Visitor } from './servers.js'
+import { reconnectionAt, type Served, startServer, startServers, Visitor } from './servers.js'
 
 // Clients that return. test/process/socket-io.test.ts kills servers and splits their cluster.
 
@@ -275,12 +275,10 @@ test('a server that starts later recovers clients, and repeats no old request', 
       const started = reading.then(() => handler({ type: 'gap', reason: 'evicted' }))
       return node.subscribe(channel, (event) => started.then(() => handler(event)), options)
     },
-    publish(channel: string, message: { text: string }) {
-      if (message.text.includes('"claim"')) read()
-      return node.publish(channel, message)
-    },
+    publish: node.publish.bind(node),
   }
   const next = await startServer(t, slow as unknown as Bus)
+  void reconnectionAt(next).then(read)
   next.io.on('tell', () => t.fail('an old request'))
   await until('a disconnect', () => visitor.client.disconnected)
   await visitor.visit(next)

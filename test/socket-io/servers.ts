@@ -30,6 +30,17 @@ export const startServers = async (t: Test, buses: readonly Bus[], options?: Par
   return all as [Served, Served, Served]
 }
 
+/** Resolves when a client has asked this server to recover its session. */
+export const reconnectionAt = ({ io }: Served): Promise<void> =>
+  new Promise((resolve) => {
+    const { adapter } = io.sockets
+    const restore = adapter.restoreSession.bind(adapter)
+    adapter.restoreSession = (pid, offset) => {
+      resolve()
+      return restore(pid, offset)
+    }
+  })
+
 /** The fields in which the client of Socket.IO keeps its session. */
 interface Session {
   _pid: string
