@@ -85,6 +85,15 @@ test('a returning client does not recover if the history takes too long', async 
   t.equal((await returning.visit(next)).client.recovered, false)
 })
 
+test('the history does not bring back a server that has closed since', async (t) => {
+  const { old, next, visitor, release } = await withSlowHistory(t)
+  await old.io.close()
+  await next.io.fetchSockets()
+  release()
+  await until('an offset', () => visitor.session._lastOffset !== '')
+  t.equal(await next.io.sockets.adapter.serverCount(), 1)
+})
+
 const faults = {
   'a gap': () => ({ type: 'gap', reason: 'evicted' }),
   'a batch without its first part': (event: Event) => (event.message?.['index'] === 0 ? undefined : event),

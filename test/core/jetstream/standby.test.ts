@@ -57,8 +57,10 @@ test('a running node stands by without refusing its own clients, for as long as 
   site.pass(2 * databaseLimits.idleMs, 1000)
   t.strictSame(two.databases, ['main'])
   one.hear({ type: 'cancel', subscriber: subscribers[0] ?? {} })
-  site.pass(2 * databaseLimits.idleMs + 5000, 1000)
-  t.strictSame([one.databases, two.databases], [[], []])
+  site.pass(databaseLimits.idleMs + 5000, 1000)
+  t.strictSame(one.databases, [], 'a node does not stand by for itself')
+  site.pass(databaseLimits.idleMs, 1000)
+  t.strictSame(two.databases, [])
   t.end()
 })
 
