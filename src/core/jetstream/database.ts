@@ -44,6 +44,8 @@ export class StreamDatabase {
   leases: StreamDatabase | undefined
   /** When a client last used this database. Presence messages that the node publishes itself do not count as use. */
   usedMs: number
+  /** When another node last asked this node to keep the database open. */
+  standbyMs = Number.NEGATIVE_INFINITY
   readonly #stores: StoreRequests
   /** When each poll that had to wait was received. */
   readonly #receivedMs = new WeakMap<Poll, number>()
@@ -91,7 +93,8 @@ export class StreamDatabase {
       refusal: () => shared.away ?? this.#refusal,
       isOpen: () => this.reader.isOpen,
       copies: () => this.#copies,
-      unconfirmedBytes: () => shared.unconfirmedBytes,
+      unconfirmedBytes: () => shared.unconfirmed.bytes,
+      total: shared.unconfirmed,
     })
   }
 
@@ -101,11 +104,6 @@ export class StreamDatabase {
     return this.log.store.subscribers.waiting + queue.size - queue.publishes
   }
 
-  /** Size of the messages that wait to be stored. */
-  get unconfirmedBytes(): number {
-    return this.#stores.bytes + this.publishing.queue.bytes
-  }
-
   get nextMs(): number {
     return Math.min(this.#stores.nextMs, this.publishing.nextMs, this.log.store.subscribers.nextMs)
   }
@@ -113,7 +111,9 @@ export class StreamDatabase {
   /** The refusal that subscribers get while this database lags or cannot be read. Undefined if it can serve them. */
   get failure(): Refusal | undefined {
     const { failure } = this.reader
-    return failure === undefined ? undefined : notReady(`the database is not current on JetStream: ${failure}`)
+    return failure === undefined
+      ? this.shared.loading
+      : notReady(`the database is not current on JetStream: ${failure}`)
   }
 
   /**
@@ -344,7 +344,6 @@ interface StoreRequest {
  */
 class StoreRequests implements PublishLog {
   readonly pending: PendingPublishes
-  bytes = 0
   readonly #requests = new Map<number, StoreRequest>()
   /** The requests whose last attempt has failed, and that will be sent again after a pause. */
   readonly #retries = new Set<StoreRequest>()
@@ -380,7 +379,7 @@ class StoreRequests implements PublishLog {
     publish.firstSeq = number
     this.#requests.set(number, { publish, request, bytes, maybeStored: false, retryAtMs: 0, reason: '' })
     this.pending.add(publish)
-    this.bytes += bytes
+    shared.unconfirmed.bytes += bytes
     this.#send(request)
   }
 
@@ -447,7 +446,7 @@ class StoreRequests implements PublishLog {
   #remove(stored: StoreRequest): void {
     this.#requests.delete(stored.publish.firstSeq)
     this.#retries.delete(stored)
-    this.bytes -= stored.bytes
+    this.database.shared.unconfirmed.bytes -= stored.bytes
   }
 
   #timedOut({ firstSeq }: PendingPublish): Outcome {

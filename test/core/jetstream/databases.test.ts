@@ -3,6 +3,7 @@ import { test } from 'tap'
 import { leaseDatabaseOf } from '../../../src/core/channels/names.js'
 import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
+import { sizeOf } from '../../../src/core/log/record-store.js'
 import { noInfo } from '../../../src/core/status.js'
 import type { Answer, Poll, Subscriber } from '../../../src/core/step.js'
 import { message, messageText, textsOf } from '../../support/single-node.js'
@@ -275,6 +276,7 @@ test('a node serves subscribers during an election, and refuses them when the st
 test('a node stays ready while it connects to another server', (t) => {
   const site = new SimulatedCluster()
   const node = site.start('one')
+  site.pass(databaseLimits.greetingMs)
   node.cut()
   site.pass(2000)
   t.ok(node.engine.ready)
@@ -303,6 +305,43 @@ test("messages that arrive late have their age by the servers' clock", (t) => {
   t.match([slow.refusals.get(stream), slow.engine.ready], [{ code: 'not_ready', reason: /behind/ }, false])
   site.pass(1000)
   t.ok(slow.engine.ready)
+  t.end()
+})
+
+/** Two nodes that follow one stream. The test decides when `slow` gets its events. */
+const withSlowNode = () => {
+  const site = new SimulatedCluster()
+  site.log.stream('main')
+  const [one, slow] = [site.start('one'), site.start('slow', { observerLagMs: 2000 })]
+  site.pass(databaseLimits.greetingMs)
+  return { site, one, slow }
+}
+
+test('a lagging node whose line falls silent does not wait as if for an election', (t) => {
+  const { site, one, slow } = withSlowNode()
+  one.publish(message('a', 1))
+  site.ms += 1500
+  slow.listen(1)
+  t.equal(slow.engine.ready, true)
+  site.ms += 1000
+  slow.hear({ type: 'tick' })
+  t.equal(slow.engine.ready, false)
+  t.end()
+})
+
+test('a node is not ready after a slow reconnection, until it has read what was stored meanwhile', (t) => {
+  const { site, one, slow } = withSlowNode()
+  slow.cut()
+  one.publish(message('a', 1))
+  slow.mend()
+  while (slow.line.events[0]?.type !== 'reading') slow.listen(1)
+  site.log.flow(slow.line)
+  one.publish(message('a', 2))
+  site.ms += 2500
+  slow.listen(slow.line.events.length)
+  t.equal(slow.engine.ready, false)
+  site.pass(200)
+  t.equal(slow.engine.ready, true)
   t.end()
 })
 
@@ -335,5 +374,43 @@ test('subscribers are refused when their stream fails after that of the leases',
   site.log.leaderless.add('main')
   site.pass(outageMs + 1000)
   t.match([node.refusals.get(member), node.refusals.get(other)], [{ code: 'not_ready' }, { code: 'not_ready' }])
+  t.end()
+})
+
+for (const isFull of [false, true])
+  test(`a publish looks at no other database, ${isFull ? 'also if the memory is full' : 'if there is room'}`, (t) => {
+    const node = new SimulatedCluster().seat('one', isFull ? { retentionBytes: 100 * sizeOf(message('a', 1)) } : {})
+    node.poll('now', ['a'], { database: 'idle' })
+    for (let i = 0; i < 200; i++) publish(node, 'main')
+    // Every loop over the open databases begins with this call.
+    const loops = t.capture(Map.prototype, 'values', Map.prototype.values)
+    const outcome = publish(node, 'main')
+    const isOverDatabases = loops().some(({ receiver }) => (receiver as Map<unknown, unknown>).has('idle'))
+    t.equal(outcome?.ok, true)
+    t.equal(isOverDatabases, false)
+    t.end()
+  })
+
+test('when the memory is full, the largest databases lose messages in turn', (t) => {
+  const node = new SimulatedCluster().seat('one', { retentionBytes: 240 * sizeOf(message('a', 1)) })
+  const fill = (count: number, ...databases: string[]): void => {
+    for (let i = 0; i < count; i++) for (const database of databases) publish(node, database)
+  }
+  const kept = (): number[] => node.engine.listChannels('', node.now).channels.map(({ depth }) => depth)
+  fill(110, 'aaaa', 'bbbb')
+  fill(20, 'cccc', 'dddd', 'eeee', 'ffff')
+  const [a = 0, b = 0, ...small] = kept()
+  t.strictSame(small, [20, 20, 20, 20])
+  t.ok(Math.abs(a - b) <= Math.ceil(Math.max(a, b) * databaseLimits.evictedShare), `${a} and ${b} messages`)
+  t.end()
+})
+
+test('the limit on unconfirmed messages applies to all databases together', (t) => {
+  const node = new SimulatedCluster().seat('one')
+  publish(node, 'open')
+  for (const database of ['open', 'next']) node.publish(message('a', 1, { database }))
+  t.equal(gaugesOf(node).unacknowledged_bytes, 2 * sizeOf(message('a', 1)))
+  node.listen()
+  t.equal(gaugesOf(node).unacknowledged_bytes, 0)
   t.end()
 })
