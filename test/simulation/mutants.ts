@@ -135,6 +135,7 @@ export const mutants = {
     edits: [
       ['else if (this.#mesh.catchUp.leader) this.fetched()', ''],
       ['const isJoining = ', 'const isJoining = false && '],
+      ['return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)', 'return true'],
     ],
     caughtBy: 'oldestNodeJoins',
   },

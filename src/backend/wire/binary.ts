@@ -8,6 +8,15 @@ import { badFrame } from './peer-error.js'
 /** The most bytes that one integer takes. */
 const integerBytes = 8
 
+/** The longest string that is handled byte by byte. */
+const shortBytes = 40
+const recentBits = 14
+/**
+ * The short ASCII strings that were read last, at the hash of their bytes. Most are names of channels, which recur in
+ * every frame. Finding one here is cheaper than making a new string, which the store would then have to hash again.
+ */
+const recent = new Array<string>(2 ** recentBits).fill('')
+
 export class BinaryWriter {
   #bytes: Buffer
   #at = 0
@@ -29,9 +38,23 @@ export class BinaryWriter {
   }
 
   text(value: string): void {
+    if (value.length <= shortBytes && this.#shortAscii(value)) return
     const length = Buffer.byteLength(value)
     this.integer(length)
     this.#at += this.#reserve(length).write(value, this.#at)
+  }
+
+  /** Writes the string and returns true if it is ASCII. For a short string, this loop is faster than `Buffer.write`. */
+  #shortAscii(value: string): boolean {
+    const bytes = this.#reserve(1 + value.length)
+    for (let i = 0; i < value.length; i++) {
+      const code = value.charCodeAt(i)
+      if (code >= 128) return false
+      bytes[this.#at + 1 + i] = code
+    }
+    bytes[this.#at] = value.length
+    this.#at += 1 + value.length
+    return true
   }
 
   #reserve(length: number): Buffer {
@@ -70,6 +93,25 @@ export class BinaryReader {
     const from = this.#at
     this.#at += length
     if (length < minBytes || this.#at > this.#bytes.length) throw badFrame('a string that is empty or cut off')
+    return length <= shortBytes ? this.#recall(from) : this.#decode(from)
+  }
+
+  #recall(from: number): string {
+    const bytes = this.#bytes
+    const length = this.#at - from
+    let hash = 0
+    for (let i = 0; i < length; i++) hash = Math.imul(hash ^ (bytes[from + i] as number), 0x9e3779b1)
+    const slot = hash >>> (32 - recentBits)
+    const known = recent[slot] as string
+    let same = 0
+    if (known.length === length) while (same < length && known.charCodeAt(same) === bytes[from + same]) same++
+    if (known.length === length && same === length) return known
+    const value = this.#decode(from)
+    if (value.length === length) recent[slot] = value
+    return value
+  }
+
+  #decode(from: number): string {
     const value = this.#bytes.toString('utf8', from, this.#at)
     // Decoding replaces invalid bytes by U+FFFD, so only a string with that character needs the full check.
     if (value.includes('\ufffd') && !isUtf8(this.#bytes.subarray(from, this.#at)))

@@ -215,16 +215,29 @@ class RowReader extends BinaryReader {
 export const packRecords = (records: readonly ReplicatedRecord[], after: number): unknown[] => {
   if (records.length === 0) return []
   const rows = new RowWriter(rowBytes * (records.length + 4))
-  const content = Buffer.allocUnsafe(records.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0))
   let before = startAfter(after)
-  let at = 0
   for (const record of records) {
     rows.row(record, before)
-    at += copyContent(record.head, content, at)
-    at += copyContent(record.tail, content, at)
     before = record
   }
-  return [rows.bytes, content]
+  return [rows.bytes, joinContent(records)]
+}
+
+/** Copies all payloads into one block. Those that lie side by side in the store, as in a batch, are copied together. */
+const joinContent = (records: readonly ReplicatedRecord[]): Buffer => {
+  const pieces: (string | Mutable<Piece>)[] = []
+  for (const { head, tail } of records) {
+    if (head !== '') pieces.push(head)
+    const last = pieces.at(-1)
+    if (typeof tail === 'string') pieces.push(tail)
+    else if (typeof last === 'object' && last.bytes === tail.bytes && last.at + last.length === tail.at)
+      last.length += tail.length
+    else pieces.push(new Piece(tail.bytes, tail.at, tail.length))
+  }
+  const content = Buffer.allocUnsafe(pieces.reduce((sum, { length }) => sum + length, 0))
+  let at = 0
+  for (const piece of pieces) at += copyContent(piece, content, at)
+  return content
 }
 
 const parseBlock = (raw: unknown): Buffer => {

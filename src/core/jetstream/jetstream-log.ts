@@ -87,6 +87,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   /** Why and since when NATS has been unreachable. Undefined while this node is connected. */
   #away: { readonly reason: string; readonly sinceMs: number } | undefined
   #wasConnected = false
+  /** When the last outage ended that was long enough to make this node not ready. */
+  #outageMs = Number.NEGATIVE_INFINITY
   #connectedMs = Number.POSITIVE_INFINITY
   /** The databases that this node must still catch up on before its start is complete. */
   readonly #awaited = new Set<StreamDatabase>()
@@ -129,15 +131,20 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
    */
   get unready(): string | undefined {
     if (this.draining) return 'this node is stopping'
-    if (this.#away && this.now.ms - this.#away.sinceMs >= this.context.options.suspectMs) return this.away?.reason
+    if (this.#isLongAway) return this.away?.reason
     if (this.isStarting) return this.loading?.reason ?? 'this node is asking the other nodes for their databases'
     let reason: string | undefined
     for (const { name, failure, reader } of this.#databases.values()) {
       if (isLeaseDatabase(name)) continue
-      if (!failure && !reader.loadsSlowly) return undefined
+      // After an outage, a stream takes no publishes until it has been opened again.
+      if (!failure && !reader.loadsSlowly && reader.checkedMs >= this.#outageMs) return undefined
       reason ??= `${name}: ${failure?.reason ?? 'the database is still being loaded from JetStream'}`
     }
     return reason
+  }
+
+  get #isLongAway(): boolean {
+    return this.#away !== undefined && this.now.ms - this.#away.sinceMs >= this.context.options.suspectMs
   }
 
   get loading(): Refusal | undefined {
@@ -249,6 +256,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   #heard(event: LogEvent): void {
     switch (event.type) {
       case 'connected':
+        if (this.#wasConnected && this.#isLongAway) this.#outageMs = this.now.ms
         this.#away = undefined
         this.#wasConnected = true
         this.#connectedMs = this.now.ms

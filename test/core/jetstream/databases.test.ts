@@ -1,5 +1,6 @@
 // A node opens only the databases of its clients, and says so when it cannot serve one.
 import { test } from 'tap'
+import { coreDefaults } from '../../../src/core/options.js'
 import { leaseDatabaseOf } from '../../../src/core/channels/names.js'
 import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
@@ -270,6 +271,20 @@ test('a node serves subscribers during an election, and refuses them when the st
   site.log.leaderless.clear()
   site.pass(5000)
   t.same([node.engine.ready, node.texts()], [true, [1]])
+  t.end()
+})
+
+test('after an outage, a node is ready only when it takes publishes again', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  publish(node, 'main')
+  site.pass(1000)
+  node.cut()
+  site.pass(coreDefaults.suspectMs + 1000)
+  node.mend()
+  t.equal(node.engine.ready, false)
+  site.pass(100)
+  t.equal(node.engine.ready, true)
   t.end()
 })
 

@@ -151,6 +151,8 @@ export const droppedRecordMeetsOldView: Scenario = () => {
   a.publish(message('a', 'kept'))
   net.pass(100)
   net.cut(a, c)
+  // While c is ready, b would only copy from it, and would not propose the view itself.
+  net.until(() => !c.engine.ready)
   net.lose = (from, _, { type }) => from === b && (type === 'install' || type === 'batch')
   net.mend(b, c)
   net.until(() => b.view === 'bc')
