@@ -133,9 +133,9 @@ export const mutants = {
   /** R9: a joining node takes no member away from the others, even if its clock makes it look the oldest. */
   joinWhole: {
     edits: [
-      ['else if (this.#mesh.catchUp.leader) this.fetched()', ''],
+      ['else if (this.#mesh.catchUp.leader)', 'else if (this.#mesh.catchUp.leader && this.#wanted.length < 2)'],
       ['const isJoining = ', 'const isJoining = false && '],
-      ['return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)', 'return true'],
+      ['peer.state.isLagging ? peer.id : viewText(peer.state.view)', 'peer.id'],
     ],
     caughtBy: 'oldestNodeJoins',
   },

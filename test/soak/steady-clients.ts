@@ -16,6 +16,8 @@ export interface SteadyPlan {
   /** The secret with which each subscriber's tokens are signed, and the API key of the publisher. */
   readonly secret: string
   readonly apiKey: string
+  /** Shared memory in which the thread keeps the number of messages that are due, and have not arrived yet. */
+  readonly backlog: Int32Array
   /** The parts of the run whose delays are measured, in milliseconds since the first publish. */
   readonly windows: readonly { readonly fromMs: number; readonly toMs: number }[]
 }
@@ -36,7 +38,7 @@ const messagesPerSecond = 10_000
 const subscribers = 1000
 const text = 'x'.repeat(160)
 
-const { servers, secret, apiKey, windows } = workerData as SteadyPlan
+const { servers, secret, apiKey, backlog, windows } = workerData as SteadyPlan
 const histograms = windows.map(() => build({ useWebAssembly: false }))
 // With `ws` and `fetch`, 1,000 clients would need more than the one core that a thread can use.
 const network = createNetwork(() => {})
@@ -72,9 +74,11 @@ parentPort?.once('message', () => {
 })
 parentPort?.postMessage('started')
 startMs = performance.now()
-for (; !isStopped && faults.length === 0; await sleep(5))
+for (; !isStopped && faults.length === 0; await sleep(5)) {
   for (const due = (messagesPerSecond * elapsedMs()) / 1000; published < due; published++)
     publisher.publish(`user:${published % subscribers}`, { n: published, text }).catch(refuse)
+  Atomics.store(backlog, 0, published - received)
+}
 await until('every message has arrived', () => received >= published || faults.length > 0, 60_000).catch(refuse)
 
 parentPort?.postMessage({

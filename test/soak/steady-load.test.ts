@@ -21,6 +21,8 @@ const windows = [
 ]
 /** A restarted node must copy all retained messages, and those that arrive meanwhile, before it is ready. */
 const rejoinMs = 240_000
+/** A backlog of this many messages is a fifth of a second. */
+const caughtUp = 2000
 const timeout = durationMs + 5 * rejoinMs
 
 tap.setTimeout(timeout)
@@ -37,7 +39,8 @@ test('a steady load neither fills the memory nor loses a message', { timeout }, 
   const flags = ['--auth', 'jwt', '--retention-seconds', `${retentionMs / 1000}`]
   const cluster = await TestProcesses.launch(3, flags, [], env)
   t.teardown(() => cluster.stop())
-  const workerData: SteadyPlan = { servers: cluster.urls, secret, apiKey, windows }
+  const backlog = new Int32Array(new SharedArrayBuffer(4))
+  const workerData: SteadyPlan = { servers: cluster.urls, secret, apiKey, backlog, windows }
   const clients = new Worker(new URL('./steady-clients.js', import.meta.url), { workerData })
   t.teardown(() => clients.terminate())
   await once(clients, 'message')
@@ -64,6 +67,8 @@ test('a steady load neither fills the memory nor loses a message', { timeout }, 
     // Ask only once a second, because more frequent requests for the status would slow the joining node down.
     await until(`${node.name} is back`, () => sleep(1000).then(() => node.joined(3)), rejoinMs)
     t.comment(`${node.name} was back ${Math.round(elapsedMs() - stoppedMs)} ms after a ${how}`)
+    // On two cores, the copy takes processor time from the clients. They must make up for that before the next restart.
+    await until('the clients have caught up', () => hasEnded || Atomics.load(backlog, 0) < caughtUp, rejoinMs)
   }
   for (const node of hasEnded ? [] : cluster.nodes) await restart(node, 'stop')
   // Kill the node that takes the publishes, because its death leaves their outcome unknown.

@@ -1,10 +1,10 @@
 // A node opens only the databases of its clients, and says so when it cannot serve one.
 import { test } from 'tap'
-import { coreDefaults } from '../../../src/core/options.js'
 import { leaseDatabaseOf } from '../../../src/core/channels/names.js'
 import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
 import { sizeOf } from '../../../src/core/log/record-store.js'
+import { coreDefaults } from '../../../src/core/options.js'
 import { noInfo } from '../../../src/core/status.js'
 import type { Answer, Poll, Subscriber } from '../../../src/core/step.js'
 import { message, messageText, textsOf } from '../../support/single-node.js'

@@ -151,9 +151,9 @@ export const droppedRecordMeetsOldView: Scenario = () => {
   a.publish(message('a', 'kept'))
   net.pass(100)
   net.cut(a, c)
-  // While c is ready, b would only copy from it, and would not propose the view itself.
-  net.until(() => !c.engine.ready)
-  net.lose = (from, _, { type }) => from === b && (type === 'install' || type === 'batch')
+  // As long as c takes a for alive, b would copy from their greater view, and would not propose one itself.
+  net.pass(10_000)
+  net.lose = (from, _, { type }) => (from === b ? type === 'install' || type === 'batch' : type === 'propose')
   net.mend(b, c)
   net.until(() => b.view === 'bc')
   // Until all three form a view, c must not learn that b has installed one, nor a that c holds its message.
