@@ -69,7 +69,7 @@ export const mutants = {
   /** R1: the first messages of a new cluster are accepted before its clock is known here. */
   admitEarlyMessages: {
     edits: [[' || lamport.admits(time, nowMs, this.#mesh.latestMs)', '']],
-    caughtBy: ['hours', 950144],
+    caughtBy: ['hours', 51],
   },
 
   // Views
@@ -94,12 +94,12 @@ export const mutants = {
     edits: [
       ["if (result === 'broken') this.check()", 'staging.move(page.parts.map(({ origin, to }) => [origin, to]))'],
     ],
-    caughtBy: ['batches', 17],
+    caughtBy: ['batches', 165],
   },
   /** R6: a joining node drops what it has copied if no member of the new view has committed it. */
   dropOrphans: {
     edits: [['if (this.#heldTarget) return', 'return']],
-    caughtBy: ['batches', 4],
+    caughtBy: ['batches', 21],
   },
   /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
   keepTarget: {
@@ -113,17 +113,17 @@ export const mutants = {
       [' || !currentWith.includes(leader.id)', ''],
       ['const isSlow = serves', 'const isSlow = false'],
     ],
-    caughtBy: ['weak', 1],
+    caughtBy: ['weak', 27],
   },
   /** Promise 5: a member that lags behind a greater view is not ready. */
   laggingIsUnready: {
     edits: [['>= graceMs ? greater : undefined', '>= graceMs ? undefined : undefined']],
-    caughtBy: ['weak', 1],
+    caughtBy: ['weak', 27],
   },
   /** Promise 5: a member that confirms records, but ever later, is excluded. */
   excludeStragglers: {
-    edits: [['const hasMajority = ', 'const hasMajority = false && ']],
-    caughtBy: ['weak', 1],
+    edits: [['const isHalfAhead = ', 'const isHalfAhead = false && ']],
+    caughtBy: 'memberFallsBehind',
   },
   /** R9: a member that returns to the view is not excluded again for its former silence. */
   cleanReturn: {
@@ -249,7 +249,7 @@ export const mutants = {
   /** R8: the messages of a forgotten origin leave the rings. */
   evictForgotten: {
     edits: [['entry && entry.seq <= seq; entry', 'false; entry']],
-    caughtBy: ['retention', 55],
+    caughtBy: ['retention', 42],
   },
   /** R8: a joining node learns where dead origins end, or it would report false gaps. */
   learnEnds: {
@@ -262,7 +262,7 @@ export const mutants = {
   /** No view has fewer members than `minMembers`. */
   majorityViews: {
     edits: [['members.length < mesh.options.minMembers', 'false']],
-    caughtBy: ['majority', 9],
+    caughtBy: ['majority', 11],
   },
   /** R11: a restarted node has no vote until a quorum has admitted it. */
   recovery: {
@@ -599,7 +599,7 @@ export const mutants = {
   /** A node renews the leases of its subscribers. */
   renewLeases: {
     edits: [['if (seat.dueMs <= nowMs) write', "if (news === 'asked') write"]],
-    caughtBy: ['presence', 47],
+    caughtBy: ['presence', 43],
   },
   /** An announcer that was paused removes nobody at first. */
   cautiousAnnouncer: {

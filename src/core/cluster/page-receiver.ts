@@ -24,6 +24,9 @@ export interface IncomingStream {
   readonly request: Fetch
   /** The `number` of the last page that was taken. */
   taken: number
+  readonly openedMs: number
+  /** How long the first page has taken, which is empty and so measures the distance to the sender. */
+  roundTripMs: number
   /** When the last request or acknowledgement was sent. */
   askedMs: number
   isComplete: boolean
@@ -36,6 +39,7 @@ export class PageReceiver {
   readonly streams = new Map<NodeId, IncomingStream>()
   readonly #log: ReceiverContext
   #opened = 0
+  #isFar = false
   /** How many records the last page has left to copy, the least that any page has left, and when that was. */
   #progress: { remaining: number; least: number; leastMs: number } | undefined
 
@@ -53,7 +57,8 @@ export class PageReceiver {
   /** Opens a stream from this peer, in place of any earlier one. `Fetch` describes the arguments. */
   open(peer: NodeId, purpose: Fetch['purpose'], have: readonly LogEnd[], until: readonly LogEnd[] = []): void {
     const request: Fetch = { type: 'fetch', stream: ++this.#opened, taken: 0, purpose, have, until }
-    const stream = { request, taken: 0, askedMs: 0, isComplete: false, currentUntilMs: 0 }
+    const times = { openedMs: this.#log.now.ms, roundTripMs: 0, askedMs: 0, currentUntilMs: 0 }
+    const stream = { request, taken: 0, isComplete: false, ...times }
     this.streams.set(peer, stream)
     this.#ask(peer, stream)
   }
@@ -83,6 +88,8 @@ export class PageReceiver {
       this.streams.delete(from)
       return 'broken'
     }
+    if (stream.taken === 0) stream.roundTripMs = now.ms - stream.openedMs
+    this.#isFar = stream.request.purpose === 'join' && stream.roundTripMs >= options.proposeMs
     stream.taken = page.number
     stream.isComplete = page.isComplete
     stream.currentUntilMs = page.isComplete
@@ -93,17 +100,22 @@ export class PageReceiver {
       this.#progress && remaining >= this.#progress.least && remaining > 0
         ? { ...this.#progress, remaining }
         : { remaining, least: remaining, leastMs: now.ms }
-    this.#ask(from, stream)
+    // From that far away, this node would answer every proposal too late, so it must not become current. The next stream
+    // measures again, in case the sender was only busy.
+    if (this.#isFar && page.isComplete) this.streams.delete(from)
+    else this.#ask(from, stream)
     return 'taken'
   }
 
   /** Forgets how far this node was behind, because it has caught up. */
   done(): void {
     this.#progress = undefined
+    this.#isFar = false
   }
 
   /** Says how far this node is behind, and what to do if it loses ground. Empty if nothing is left to copy. */
   describe(): string {
+    if (this.#isFar) return 'too far from the cluster to be a member. Move it closer, or make it an observer'
     if (!this.#progress || this.#progress.remaining === 0) return ''
     const { remaining, leastMs } = this.#progress
     const behind = `${remaining} ${remaining === 1 ? 'message' : 'messages'} behind`

@@ -8,12 +8,15 @@ import { byOrder, type Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd, ReplicatedRecord } from '../log/record.js'
 import { type Entry, OriginLog, RecordStore, storeRecord } from '../log/record-store.js'
+import type { CoreOptions } from '../options.js'
 import type { Floor, Page, PagePart } from '../peer-messages.js'
+import { windowLimits } from './page-sender.js'
 import type { Tombstones } from './tombstones.js'
 
 interface StagingContext {
   readonly store: MessageStore
   readonly tombstones: Tombstones
+  readonly options: CoreOptions
   readonly now: Now
 }
 
@@ -32,7 +35,7 @@ interface Staged {
   since: number
   floors: Floor[]
   lost: number
-  /** The `lost` of the latest page of the stream `stream`. It drops when the floors that it stands for have arrived. */
+  /** How far all channels must count as evicted if the stream `stream` ends now, before it has brought all floors. */
   owed: number
   stream: number
 }
@@ -52,7 +55,10 @@ export class Staging {
     this.#records.onFailure = (error) => context.store.orderedLog.records.onFailure(error)
   }
 
-  /** Returns how far this node has the log `id`, if it has it up to `seq` without the staged records. */
+  /**
+   * Returns the sequence number up to which this node has the log `id`. `seq` is where its stored records end. Staged
+   * records count only if they continue from there.
+   */
   reach(id: NodeId, seq = this.#context.tombstones.held(id)): number {
     const staged = this.#staged.get(id)
     return staged && staged.from <= seq ? Math.max(seq, staged.log.received) : seq
@@ -72,6 +78,11 @@ export class Staging {
     return [...this.#staged.keys()]
   }
 
+  /** True if more is staged than a sender can retain and have in flight, so that the copy may never end. */
+  get isFull(): boolean {
+    return this.bytes > this.#context.options.retentionBytes + windowLimits.most
+  }
+
   /** True if no batch is staged only in part. */
   get hasWholeBatches(): boolean {
     return [...this.#staged.values()].every(({ log, batchEnd }) => batchEnd <= log.received)
@@ -81,7 +92,7 @@ export class Staging {
    * Stages the content of a page. Returns false if it would leave a hole, because staged records have been dropped.
    * `isCommitting` promises that the caller will call `commit` next, unless a batch is incomplete.
    */
-  add({ parts, stream }: Page, sender: NodeId, isCommitting: boolean): boolean {
+  add({ parts, stream, isComplete }: Page, sender: NodeId, isCommitting: boolean): boolean {
     if (parts.some(({ origin, after }) => after > this.reach(origin))) return false
     // Records that will be committed in this step go straight into the log, which saves a third of the work.
     const isDirect = isCommitting && this.bytes === 0 && parts.every(endsBetweenBatches)
@@ -96,6 +107,8 @@ export class Staging {
       if (stream !== staged.stream) staged.lost = Math.max(staged.lost, staged.owed)
       staged.stream = stream
       staged.owed = part.lost > part.since ? part.lost : 0
+      // A complete page has been preceded by all floors, so what it still calls lost is lost for good.
+      if (isComplete) staged.lost = Math.max(staged.lost, staged.owed)
       staged.since = Math.min(staged.since, part.since)
       for (const floor of part.floors) staged.floors.push(floor)
     }

@@ -134,8 +134,9 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     if (this.#isLongAway) return this.away?.reason
     if (this.isStarting) return this.loading?.reason ?? 'this node is asking the other nodes for their databases'
     let reason: string | undefined
-    for (const { name, failure, reader } of this.#databases.values()) {
-      if (isLeaseDatabase(name)) continue
+    for (const { name, failure, reader, usedMs, standbyMs } of this.#databases.values()) {
+      // A database that is open only for other nodes says nothing about this node's clients.
+      if (isLeaseDatabase(name) || standbyMs - usedMs > databaseLimits.idleMs) continue
       // After an outage, a stream takes no publishes until it has been opened again.
       if (!failure && !reader.loadsSlowly && reader.checkedMs >= this.#outageMs) return undefined
       reason ??= `${name}: ${failure?.reason ?? 'the database is still being loaded from JetStream'}`

@@ -8,7 +8,6 @@
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
-import { windowLimits } from '../cluster/page-sender.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import { type Page, type Sync, sameView, type View } from '../peer-messages.js'
@@ -139,7 +138,7 @@ export class CatchUp {
     return detector.living(now.ms).filter(({ state }) => state.ready && sameView(state.view, view)).length
   }
 
-  /** True if the view of this peer has more nodes than this node's view, or as many nodes and less to copy. */
+  /** True if the view of this peer has more nodes than this node's view, or as many nodes and more records. */
   #isGreater(peer: PeerState): boolean {
     const { detector, viewChange, staging, self, now } = this.#mesh
     const mates = detector.living(now.ms).filter((each) => isMate(each, viewChange.view, self))
@@ -165,11 +164,10 @@ export class CatchUp {
    * peer, only what it has now is copied, because it may itself be copying from this node.
    */
   #copyFrom(peer: PeerState): void {
-    const { receiver, staging, options } = this.#mesh
+    const { receiver, staging } = this.#mesh
     const until = peer.state.ready ? [] : this.#lackOf(peer)
-    // Start again if the staged records exceed all that the peer can retain. That happens if two views cannot merge.
-    const isFull = peer.state.ready && staging.bytes > options.retentionBytes + windowLimits.most
-    if (isFull) for (const id of staging.ids) this.#dropIf(id, () => true)
+    // Staging fills up if two views cannot merge. Then start again.
+    if (peer.state.ready && staging.isFull) for (const id of staging.ids) this.#dropIf(id, () => true)
     if (!this.#isRunning(peer.id, 'join', until))
       receiver.open(peer.id, 'join', staging.logEnds(this.leader !== undefined), until)
   }

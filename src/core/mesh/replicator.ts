@@ -231,15 +231,15 @@ export class Replicator {
 
   /**
    * Returns the members that hold up this node's records: those that have confirmed nothing for `longMs`, and those that
-   * lag that far behind a majority of the view. Without the majority, the slow node might be this one.
+   * lag that far behind half of the view. If fewer are ahead, the slow node is more likely this one.
    */
   stalled(nowMs: number, longMs: number): NodeId[] {
     const ahead = this.#members.filter((member) => !this.#isOld(member, nowMs - longMs / 2)).length
-    const hasMajority = 2 * (ahead + 1) > this.view.members.length
+    const isHalfAhead = 2 * (ahead + 1) >= this.view.members.length
     const isStalled = (member: ReplicationProgress): boolean =>
       member.confirmed < member.sent &&
       (nowMs - member.stillMs >= longMs ||
-        (hasMajority && nowMs - member.excusedMs >= longMs && this.#isOld(member, nowMs - longMs)))
+        (isHalfAhead && nowMs - member.excusedMs >= longMs && this.#isOld(member, nowMs - longMs)))
     return this.#members.filter(isStalled).map(({ peer }) => peer)
   }
 

@@ -31,7 +31,7 @@ const settleMs = 100
 const searchMs = 500
 /**
  * How long to wait before proposing a new view if a member reports being in a different view. The member's report may
- * simply be out of date.
+ * simply be out of date. The duration of the last view change is added, because reports from afar take that long too.
  */
 const dividedMs = 400
 /** The minimum time between installing a view and proposing the next. */
@@ -92,6 +92,8 @@ export class ViewChange {
   readonly #targetView: TargetView
   #promisedMs = 0
   #installedMs = Number.NEGATIVE_INFINITY
+  /** How long the last view change has taken at this node. */
+  #changeMs = 0
   #proposal: Proposal | undefined
   #sync: Sync | undefined
   #decisions: readonly Decision[] = []
@@ -191,7 +193,7 @@ export class ViewChange {
     // The rank delays this node's proposal, so that older members propose first. Use no delay if this node was away and
     // the members are unchanged, because then no other node knows that a new view is needed.
     const rank = wasAway && !differs ? 0 : this.#rankAmong(want)
-    const patience = (differs ? settle : dividedMs) + rank * rankMs * (1 + this.#attempts)
+    const patience = (differs ? settle : dividedMs + this.#changeMs) + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
     if (mayPropose && this.#nowMs - this.#differsSinceMs >= patience) this.#propose(want)
   }
@@ -417,6 +419,7 @@ export class ViewChange {
     this.#proposal = undefined
     this.#sync = undefined
     this.#installedMs = this.#nowMs
+    this.#changeMs = this.#nowMs - this.#promisedMs
     this.#differsSinceMs = undefined
     this.#attempts = 0
     this.installs++
@@ -429,8 +432,8 @@ export class ViewChange {
     const isLivingMember = (id: NodeId): boolean =>
       this.view.members.includes(id) && detector.isAlive(detector.get(id), this.#nowMs)
     const { guests } = proposal
-    // If clients are waiting and the copy takes long, go on without the guests. Whichever node is still copying, the
-    // members had nearly the same records before the guests came.
+    // If clients are waiting and the copy takes long, go on without the guests. They are the cause even if a member is
+    // the one that still copies, because the members had nearly the same records before the guests came.
     const isSlow = serves && guests.length > 0 && proposal.isCopySlow(this.#nowMs, options)
     const overdue = isSlow ? guests : proposal.overdue(this.#nowMs, options, isLivingMember)
     if (overdue.length > 0) {

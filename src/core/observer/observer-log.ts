@@ -271,6 +271,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   /** Stages the records of a page. An observer that serves nobody commits them immediately. */
   #takePage(from: NodeId, page: Page): void {
     const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutClaim) }))
+    // Stop serving when staging is full, because only an observer that serves nobody may commit a part of its copy.
+    if (this.staging.isFull) this.#completeMs = Number.NEGATIVE_INFINITY
     const isCommitting = !this.serves && !this.draining
     const result = this.receiver.take(from, { ...page, parts }, isCommitting)
     if (result === 'ignored') return

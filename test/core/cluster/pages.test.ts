@@ -47,6 +47,16 @@ const moveAway = (net: SimulatedNetwork, ms: number): void => {
   net.delay = (_, to) => (to.name === 'new' ? ms : 0)
 }
 
+/** Lets each record of a page occupy the line to the node `new` for this long. */
+const narrowLine = (net: SimulatedNetwork, recordMs: number): void => {
+  let freeMs = 0
+  net.lose = (_, to, sent) => {
+    if (to.name === 'new' && sent.type === 'page') freeMs = Math.max(freeMs, net.ms) + recordMs * countRecords([sent])
+    return false
+  }
+  net.delay = (_, to) => (to.name === 'new' ? Math.max(0, freeMs - net.ms) : 0)
+}
+
 for (const [kind, start] of Object.entries(kinds)) {
   test(`a distant ${kind} gets each record once, in few round trips`, (t) => {
     const net = new SimulatedNetwork()
@@ -109,6 +119,65 @@ for (const [kind, start] of Object.entries(kinds)) {
   })
 }
 
+for (const [kind, start] of Object.entries(kinds))
+  test(`a new ${kind} under load reports the loss of a message whose channel has long been removed`, (t) => {
+    const net = new SimulatedNetwork()
+    const options = { retentionMs: 2000 }
+    const [a] = net.start(['a'], options) as Three
+    a.publish(message('quiet', 'read'))
+    net.pass(50)
+    const cursor = tipOf(a)
+    a.publish(message('quiet', 'lost'))
+    net.pass(8 * options.retentionMs)
+    const node = start(a, options)
+    while (!node.engine.ready) {
+      a.publish(message('busy', 1))
+      net.pass(10)
+    }
+    t.equal(read(node, cursor, ['quiet']).gap, 'evicted')
+    t.end()
+  })
+
+test('a distant node causes one view change, and none if it is too far away', (t) => {
+  const joinAt = (roundTripMs: number) => {
+    const net = new SimulatedNetwork()
+    const [a] = net.start(['a', 'b']) as Three
+    net.delay = (from, to) => (from.name === 'new' || to.name === 'new' ? roundTripMs / 2 : 0)
+    const before = a.reports.length
+    const node = kinds.member(a)
+    net.pass(15_000)
+    return { node, proposals: a.reports.slice(before).filter(({ event }) => event === 'view_proposed').length }
+  }
+  t.equal(joinAt(600).proposals, 1)
+  const { node, proposals } = joinAt(1100)
+  t.equal(proposals, 0)
+  t.match(node.status.catchUp, /^too far from the cluster to be a member/)
+  node.net.delay = () => 0
+  node.net.until(() => node.engine.ready)
+  t.end()
+})
+
+test('an observer stops serving before it stages more than its source can retain', (t) => {
+  const net = new SimulatedNetwork()
+  const options = { retentionBytes: 2 ** 20, observerLagMs: 60_000 }
+  const [a, b] = net.start(['a', 'b'], options) as Three
+  const node = kinds.observer(a, options)
+  net.until(() => node.engine.ready)
+  net.lose = (_, to) => to === node
+  fill(a, 2000)
+  narrowLine(net, 0.5)
+  net.kill(b)
+  let most = 0
+  for (let i = 0; i < 300; i++) {
+    fill(a, 200)
+    net.pass(40)
+    most = Math.max(most, node.gauge('staged_bytes'))
+  }
+  t.ok(most < 2 * options.retentionBytes + windowLimits.most, `${most} bytes were staged`)
+  t.equal(node.engine.ready, false)
+  t.end()
+})
+
 test('a receiver that acknowledges nothing is sent one window', (t) => {
   const net = new SimulatedNetwork()
   const [a] = net.start(['a']) as Three
@@ -127,13 +196,7 @@ test('a node that loses ground stays out, and says what to do', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as Three
   fill(a, 1000)
-  // Each page delays all later frames, so that the line carries 100 messages a second.
-  let freeMs = 0
-  net.lose = (_, to, sent) => {
-    if (to.name === 'new' && sent.type === 'page') freeMs = Math.max(freeMs, net.ms) + 10 * countRecords([sent])
-    return false
-  }
-  net.delay = (_, to) => (to.name === 'new' ? Math.max(0, freeMs - net.ms) : 0)
+  narrowLine(net, 10)
   const node = kinds.member(a)
   const views = b.status.counters['views']
   for (let ms = 0; ms < losingMs + 2000; ms += 500) {

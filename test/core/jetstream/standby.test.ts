@@ -137,3 +137,16 @@ test('a node is not ready while its only database takes long to load', (t) => {
   t.equal(two.answers.get(subscriber)?.messages.length, 1)
   t.end()
 })
+
+test('a node stays ready while it loads a database only for another node', (t) => {
+  const site = new SimulatedCluster()
+  site.log.messageBytes = databaseLimits.standbyBytes
+  const [one, two] = [site.seat('one'), site.seat('two')]
+  site.pass(databaseLimits.greetingMs + 500)
+  one.publish(message('a', 1))
+  one.poll('now', ['a'], forever)
+  passWithoutMessages(site, two, 6000 + slowLoadMs)
+  t.strictSame(two.databases, ['main'])
+  t.equal(two.engine.ready, true)
+  t.end()
+})

@@ -533,3 +533,16 @@ export const joinWhileForgetting: Scenario = () => {
     .find((id) => !known.has(id))
   return other && `only the new node has the id ${other}`
 }
+
+/** One of two members goes on confirming records, but ever later. */
+export const memberFallsBehind: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const startMs = net.ms
+  net.delay = (from) => (from === a ? net.ms - startMs : 0)
+  for (let ms = 0; ms < 10_000 && a.view !== 'a'; ms += 100) {
+    a.publish(message('a', ms))
+    net.pass(100)
+  }
+  return a.reports.some(({ event }) => event === 'member_stalled') ? undefined : 'the slow member is not excluded'
+}
