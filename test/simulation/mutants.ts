@@ -410,10 +410,10 @@ export const mutants = {
     edits: [['completeClaims(orderedLog.seen(), Math.ceil(options.retentionMs))', 'completeClaims(0)']],
     caughtBy: 'useKeyAgain',
   },
-  /** A record holds its key for whole milliseconds, because peers refuse other numbers. */
+  /** A record holds its key for whole milliseconds, because frames carry no other numbers. */
   wholeHoldMs: {
     edits: [['Math.ceil(options.retentionMs)', 'options.retentionMs']],
-    caughtBy: ['suspend', 1000],
+    caughtBy: 'oddRetention',
   },
   /** A holder covers only numbers that are stored. A high-water mark would drop a message that was lost on the way. */
   exactRanges: {
@@ -479,7 +479,7 @@ export const mutants = {
   /** An observer leaves a source through which it hears no member. */
   leaveSilentSource: {
     edits: [['if (this.id) return this.#heardMs', 'if (this.id) return Infinity']],
-    caughtBy: ['observers', 44],
+    caughtBy: 'sourceFallsSilent',
   },
   /** An origin is forgotten only after a later message, because observers forget it later than members. */
   forgetAfterMessage: {
@@ -681,7 +681,7 @@ export const mutants = {
   /** A founder that has just restarted announces nothing. */
   founderWaits: {
     edits: [['this.now.ms < this.#startedMs + this.options.bootstrapMs', 'false']],
-    caughtBy: ['presence', 279],
+    caughtBy: 'founderRestarts',
   },
   /** After a view change, all lists are published again. */
   repeatLists: {

@@ -546,3 +546,17 @@ export const memberFallsBehind: Scenario = () => {
   }
   return a.reports.some(({ event }) => event === 'member_stalled') ? undefined : 'the slow member is not excluded'
 }
+
+/** The retention time, for which a record holds its key, is no whole number of milliseconds. */
+export const oddRetention: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a', 'b'], { retentionMs: 1000.5 }) as [SimulatedNode, SimulatedNode]
+  let holdMs: number | undefined
+  net.lose = (_, __, sent) => {
+    if (sent.type === 'batch') holdMs ??= sent.records[0]?.claim?.holdMs
+    return false
+  }
+  a.publish(message('a', 1, { key: 'k' }))
+  net.pass(100)
+  return Number.isInteger(holdMs) ? undefined : `no frame can carry the time ${holdMs}`
+}

@@ -235,3 +235,16 @@ export const emptyNodeCompletesMajority: Scenario = () => {
   net.pass(100)
   return c.texts().length === 3 ? undefined : `an acknowledged message is lost: ${JSON.stringify(c.texts())}`
 }
+
+/** The source of an observer answers its pings, but sends nothing else. */
+export const sourceFallsSilent: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const members = net.start(['a', 'b'])
+  const observer = net.observe('o', members)
+  net.until(() => observer.engine.ready)
+  const source = members.find(({ name }) => name === observer.status.observer?.source)
+  net.lose = (from, to, { type }) => from === source && to === observer && type !== 'pong'
+  source?.publish(message('a', 'later'))
+  net.pass(2 * coreDefaults.suspectMs)
+  return observer.texts().join() === 'later' ? undefined : 'the observer stays with its silent source'
+}

@@ -276,3 +276,18 @@ export const viewChanges: Scenario = () => {
   net.pass(8000)
   return newest()?.endsWith('"joined":[],"left":[]}') ? undefined : `the list is not repeated: ${newest()}`
 }
+
+/** The first node, which has no `--join`, restarts and gets a member before its former cluster has found it. */
+export const founderRestarts: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [old, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  b.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
+  net.pass(12_000)
+  net.kill(old)
+  net.until(() => b.view === 'b')
+  const a = net.add('a')
+  a.poll('now', [room], { isStream: true, memberships: [membership('bob')] })
+  net.pass(1900)
+  const lists = a.answers.get(a.poll({ last: 1 }, [room]))?.messages ?? []
+  return lists.some(({ tail }) => !tail.includes('ann')) ? 'a list without Ann is published' : undefined
+}
