@@ -236,9 +236,9 @@ const directory = ({ ready, members, observers = [] }: Status): object => ({
  * Returns fields that identify the cluster without revealing an address, so that `carillon doctor` can detect separate
  * clusters behind one proxy. The node id in them is not secret, because every cursor contains node ids.
  */
-const identify = ({ members, log }: Status): object => {
+const identify = ({ members, log, observer }: Status): object => {
   const ids = members.filter(({ inView }) => inView).map(({ id }) => id)
-  return { oldest: ids.sort()[0], isAlone: members.length === 1 && log.kind === 'mesh' }
+  return { oldest: ids.sort()[0], isAlone: members.length === 1 && log.kind === 'mesh' && !observer }
 }
 
 /** A `JSON.stringify` replacer that leaves out the fields that only peers may see, such as the digests of settings. */

@@ -86,3 +86,8 @@ test('only an admin may remove a node, and never a running one', async (t) => {
   t.equal(await remove('b', { 'x-forwarded-for': '192.0.2.1' }), 403)
   t.equal(await remove('b', { origin: 'http://localhost:3000' }), 403, 'a page on this machine is no admin')
 })
+
+test('an observer that knows no member yet does not call itself the only node', async (t) => {
+  const observer = await startNode(t, { name: 'o', secret, observe: ['127.0.0.1:1'] })
+  t.equal(JSON.parse((await ask(observer.url, 'GET', '/cluster')).text).isAlone, false)
+})

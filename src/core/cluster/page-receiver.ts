@@ -10,7 +10,7 @@ import type { Fetch, Page } from '../peer-messages.js'
 import { queueMs } from './page-sender.js'
 import type { Staging } from './staging.js'
 
-/** A node counts as losing ground if it has not come closer to the end of its stream for this long. */
+/** At these intervals, a node checks whether it has come closer to the end of its stream, or is losing ground. */
 export const losingMs = 10_000
 
 interface ReceiverContext {
@@ -40,8 +40,10 @@ export class PageReceiver {
   readonly #log: ReceiverContext
   #opened = 0
   #isFar = false
-  /** How many records the last page has left to copy, the least that any page has left, and when that was. */
-  #progress: { remaining: number; least: number; leastMs: number } | undefined
+  /** How many records the last page has left to copy. */
+  #remaining = 0
+  /** How many were left at the last check, and whether that was no fewer than at the check before. */
+  #checked: { remaining: number; ms: number; isLosing: boolean } | undefined
 
   constructor(log: ReceiverContext) {
     this.#log = log
@@ -95,11 +97,7 @@ export class PageReceiver {
     stream.currentUntilMs = page.isComplete
       ? now.ms + options.suspectMs / 2
       : Math.min(stream.currentUntilMs, now.ms + queueMs)
-    const { remaining } = page
-    this.#progress =
-      this.#progress && remaining >= this.#progress.least && remaining > 0
-        ? { ...this.#progress, remaining }
-        : { remaining, least: remaining, leastMs: now.ms }
+    this.#noteProgress(page.remaining, now.ms)
     // From that far away, this node would answer every proposal too late, so it must not become current. The next stream
     // measures again, in case the sender was only busy.
     if (this.#isFar && page.isComplete) this.streams.delete(from)
@@ -107,19 +105,29 @@ export class PageReceiver {
     return 'taken'
   }
 
+  #noteProgress(remaining: number, ms: number): void {
+    const last = this.#checked
+    this.#remaining = remaining
+    if (remaining === 0) this.#checked = undefined
+    else if (!last || ms - last.ms >= losingMs)
+      this.#checked = { remaining, ms, isLosing: last !== undefined && remaining >= last.remaining }
+  }
+
   /** Forgets how far this node was behind, because it has caught up. */
   done(): void {
-    this.#progress = undefined
+    this.#remaining = 0
+    this.#checked = undefined
     this.#isFar = false
   }
 
   /** Says how far this node is behind, and what to do if it loses ground. Empty if nothing is left to copy. */
   describe(): string {
     if (this.#isFar) return 'too far from the cluster to be a member. Move it closer, or make it an observer'
-    if (!this.#progress || this.#progress.remaining === 0) return ''
-    const { remaining, leastMs } = this.#progress
+    if (!this.#checked) return ''
+    const remaining = this.#remaining
     const behind = `${remaining} ${remaining === 1 ? 'message' : 'messages'} behind`
-    if (this.#log.now.ms - leastMs < losingMs) return `${behind}, and is catching up`
+    if (remaining < this.#checked.remaining) return `${behind}, and is catching up`
+    if (!this.#checked.isLosing) return behind
     return (
       `${behind}, and copies more slowly than the cluster publishes. ` +
       'Give it a faster network or more processor time, or publish less'

@@ -205,6 +205,8 @@ test('a node that loses ground stays out, and says what to do', (t) => {
   }
   t.match(node.status.catchUp, /^\d+ messages behind, and copies more slowly than the cluster publishes\. Give it/)
   t.equal(b.status.counters['views'], views)
+  net.pass(losingMs)
+  t.match(node.status.catchUp, /and is catching up$/, 'the advice ends with the load')
   net.until(() => node.engine.ready)
   t.equal(node.view, 'abnew', 'it joins once the load has ended')
   t.end()
