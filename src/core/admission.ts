@@ -95,6 +95,9 @@ export class PendingPublishes {
   first: PendingPublish | undefined
   size = 0
   #last: PendingPublish | undefined
+  /** The publishes that had to wait for their producer's previous request, and so stand behind younger ones. */
+  readonly #overtaken = new Set<PendingPublish>()
+  #latestMs = Number.NEGATIVE_INFINITY
   readonly #context: PendingContext
 
   constructor(context: PendingContext) {
@@ -103,10 +106,19 @@ export class PendingPublishes {
 
   /** When the oldest pending publish reaches its time limit. */
   get nextMs(): number {
-    return this.first ? this.first.sinceMs + this.#context.timeoutMs : Number.POSITIVE_INFINITY
+    return (this.#oldest?.sinceMs ?? Number.POSITIVE_INFINITY) + this.#context.timeoutMs
+  }
+
+  get #oldest(): PendingPublish | undefined {
+    let oldest = this.first
+    if (this.#overtaken.size === 0) return oldest
+    for (const each of this.#overtaken) if (!oldest || each.sinceMs < oldest.sinceMs) oldest = each
+    return oldest
   }
 
   add(publish: PendingPublish): void {
+    if (publish.sinceMs < this.#latestMs) this.#overtaken.add(publish)
+    else this.#latestMs = publish.sinceMs
     publish.previous = this.#last
     if (this.#last) this.#last.next = publish
     else this.first = publish
@@ -122,13 +134,14 @@ export class PendingPublishes {
     else this.#last = previous
     publish.next = undefined
     publish.previous = undefined
+    this.#overtaken.delete(publish)
     this.size--
     this.#context.results.published(publish.publisher, outcome, publish.sinceMs)
   }
 
   expire(nowMs: number): void {
-    for (let { first } = this; first && this.nextMs <= nowMs; first = this.first)
-      this.settle(first, this.#context.timedOut(first))
+    for (let oldest = this.#oldest; oldest && this.nextMs <= nowMs; oldest = this.#oldest)
+      this.settle(oldest, this.#context.timedOut(oldest))
   }
 }
 
