@@ -56,6 +56,9 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
     `${host}:${port}`,
     '--peer-listen',
     `${host}:${peerPort}`,
+    // Workers must connect to this address, although it is the one that their node advertises as its own.
+    '--advertise',
+    `${host}:${peerPort}`,
     '--workers',
     String(workerCount),
   ]

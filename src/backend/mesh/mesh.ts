@@ -69,11 +69,13 @@ export class Mesh implements Backend {
 
   /**
    * The addresses from `--join` and `--observe`, without this node's own. Its own address is kept if it is a DNS name,
-   * because that name may also resolve to other nodes.
+   * because that name may also resolve to other nodes. A worker keeps it too: it has no peer port, and the address that
+   * it advertises is that of the main process, which it must follow.
    */
   get #joinAddresses(): readonly string[] {
-    const { join, observe } = this.#options
-    return [...join, ...observe].filter((other) => other !== this.#dependencies.self.address || isNamed(other))
+    const { join, observe, listen } = this.#options
+    const own = listen && this.#dependencies.self.address
+    return [...join, ...observe].filter((other) => other !== own || isNamed(other))
   }
 
   async listen(): Promise<Address | undefined> {
