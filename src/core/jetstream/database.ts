@@ -293,7 +293,7 @@ export class StreamDatabase {
       // delayed lease renewals, and are waiting for the same time.
       const waitMs = this.shared.isInterrupted(this.name) ? interruption.settleMs : 0
       this.#settledMs = this.context.results.nowMs + waitMs
-      this.#correctedMs = this.#settledMs + correctionMs
+      this.#correctedMs = this.#settledMs + this.shared.takeoverMs + correctionMs
     }
     for (const { request, sinceMs } of this.publishing.queue.takeAll())
       if (request.type === 'poll') this.context.resume(request)

@@ -46,6 +46,8 @@ export interface SharedState {
    * the database's stream of presence leases if necessary.
    */
   announces(database: string): boolean
+  /** How long a node that has loaded the presence leases waits before it publishes member lists. */
+  readonly takeoverMs: number
   /**
    * True if other nodes have this database open, but none of them is up to date on its presence leases. That happens
    * just after a leader election in NATS.

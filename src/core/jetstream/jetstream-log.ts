@@ -48,6 +48,12 @@ export const databaseLimits = {
   standbyOpen: 2000,
   /** How long a starting node waits for the other nodes to answer its first announcement. */
   greetingMs: 500,
+  /**
+   * How long a node waits before its first member list of a database, after it has announced that it knows the leases.
+   * Meanwhile the other nodes hear that, and their last lists arrive. If two nodes published lists together, the less
+   * complete list could come last, and subscribers would see a member leave that has only just joined.
+   */
+  takeoverMs: 500,
 }
 
 /** The log on NATS JetStream: one stream for each database. */
@@ -118,7 +124,14 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   announces(name: string): boolean {
     const database = this.#databases.get(name)
     if (database && !database.leases) this.#use(leaseDatabaseOf(name))
-    return database?.knowsLeases === true && this.#nodes.isOldest(name, this.now.ms)
+    if (!database?.knowsLeases || !this.#nodes.isOldest(name, this.now.ms)) return false
+    const candidateMs = this.#nodes.candidateSinceMs.get(name)
+    if (candidateMs === undefined) this.#nodes.announceSoon()
+    return this.now.ms >= (candidateMs ?? this.now.ms) + this.takeoverMs
+  }
+
+  get takeoverMs(): number {
+    return this.#nodes.isAlone(this.now.ms) ? 0 : databaseLimits.takeoverMs
   }
 
   isInterrupted(name: string): boolean {
@@ -455,6 +468,8 @@ interface Other {
  * and to choose which node publishes each database's member lists.
  */
 class KnownNodes {
+  /** For each database, since when all announcements of this node have offered to publish its member lists. */
+  candidateSinceMs: ReadonlyMap<string, number> = new Map()
   readonly #others = new Map<NodeId, Other>()
   #announcedMs = Number.NEGATIVE_INFINITY
 
@@ -465,8 +480,11 @@ class KnownNodes {
   }
 
   announce(nowMs: number): void {
+    const { announcement } = this.log
+    const offered = announcement.databases.filter(({ knowsLeases }) => knowsLeases && announcement.ready)
+    this.candidateSinceMs = new Map(offered.map(({ name }) => [name, this.candidateSinceMs.get(name) ?? nowMs]))
     this.#announcedMs = nowMs
-    this.log.ask({ type: 'announce', announcement: this.log.announcement })
+    this.log.ask({ type: 'announce', announcement })
   }
 
   announceSoon(): void {
@@ -517,6 +535,10 @@ class KnownNodes {
     // Answer a new node's announcement promptly. The oldest node publishes the presence member lists, and the new node
     // would assume that role until it learns that older nodes exist.
     if (isNew) this.announceSoon()
+  }
+
+  isAlone(nowMs: number): boolean {
+    return ![...this.#others.values()].some((other) => this.#isAlive(other, nowMs))
   }
 
   /** True if no older node is alive, ready, and up to date on the presence leases of this database. */

@@ -141,6 +141,33 @@ test('a database that is opened shows no member whose lease has ended meanwhile'
   t.end()
 })
 
+test('of nodes that load the leases together, only the oldest publishes lists', (t) => {
+  for (let phaseMs = 0; phaseMs < 1000; phaseMs += 125) {
+    const site = new SimulatedCluster()
+    const nodes = [site.seat('one'), site.seat('two'), site.seat('three')]
+    site.pass(2000 + phaseMs, 25)
+    for (const [i, node] of nodes.entries()) join(node, `user ${i}`)
+    site.pass(1000, 25)
+    const [oldest = ''] = nodes.map(({ engine }) => engine.id).sort()
+    const writers = site.log.stream('main').messages.map(({ id }) => id.slice(0, oldest.length))
+    t.strictSame(writers, [oldest])
+  }
+  t.end()
+})
+
+test('beside another node, a database that is opened shows no member whose lease has ended', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.seat('one'), site.seat('two'), site.seat('three')]
+  join(one, 'ann')
+  site.pass(3000)
+  site.kill(one)
+  site.pass(90_000, 500)
+  const watcher = two.poll({ last: 1 }, [room])
+  site.pass(2000)
+  t.strictSame(countsIn([two.answers.get(watcher)]), [0])
+  t.end()
+})
+
 test('a node that has just started shows no member whose lease has ended before', (t) => {
   const counts = [61_000, 65_000, 75_000, 110_000, 200_000].flatMap((downMs) => {
     const site = new SimulatedCluster()
