@@ -10,7 +10,10 @@ const searchedSeeds = 200
 
 const all = Object.entries<Mutant>(mutants)
 
-test('scenarios catch their mutants', { timeout: 600_000 }, async (t) => {
+test('scenarios catch their mutants, and pass without them', { timeout: 600_000 }, async (t) => {
+  const intact = await loadSubject(undefined)
+  for (const caughtBy of new Set(all.map(([, { caughtBy }]) => caughtBy)))
+    if (typeof caughtBy === 'string') t.equal(intact.scenarios[caughtBy](), undefined, `${caughtBy} passes`)
   for (const [name, { caughtBy }] of all) {
     if (typeof caughtBy !== 'string') continue
     const { scenarios } = await loadSubject(name)

@@ -69,7 +69,7 @@ export const mutants = {
   /** R1: the first messages of a new cluster are accepted before its clock is known here. */
   admitEarlyMessages: {
     edits: [[' || lamport.admits(time, nowMs, this.#mesh.latestMs)', '']],
-    caughtBy: ['hours', 51],
+    caughtBy: 'messageBeforeClock',
   },
 
   // Views

@@ -48,6 +48,8 @@ export class Views {
   started(life: Life): void {
     if (life.host.isObserver) return
     this.#views.set(life, { text: life.id, members: [life.id] })
+    // A founder is ready before its first step.
+    this.stepped(life, [])
   }
 
   /**

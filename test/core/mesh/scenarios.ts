@@ -560,3 +560,17 @@ export const oddRetention: Scenario = () => {
   net.pass(100)
   return Number.isInteger(holdMs) ? undefined : `no frame can carry the time ${holdMs}`
 }
+
+/** A new cluster takes a clock that is hours ahead of one member's, and its first message overtakes that news. */
+export const messageBeforeClock: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const nodes = [0, 0.001, 5, 5].map((hours, i) => net.add(`n${i}`, { founder: false }, hours * 3_600_000))
+  const [first, behind] = nodes as [SimulatedNode, SimulatedNode]
+  for (const node of nodes) net.link(first, node)
+  net.lose = (from, _, sent) => from.engine.ready && sent.type === 'heartbeat'
+  net.until(() => first.engine.ready)
+  const publisher = first.publish(message('a', 1))
+  net.pass(100)
+  if (behind.hangups.length > 0) return 'a member takes the first message for a forged one'
+  return first.outcomes.get(publisher)?.ok ? undefined : 'the first message is not acknowledged'
+}
