@@ -37,7 +37,7 @@ export interface LogContext {
 /** Inputs from other nodes or from JetStream. */
 export type LogInput = Extract<
   Input,
-  { readonly type: 'received' | 'linked' | 'unlinked' | 'refused' | 'dialled' | 'log' }
+  { readonly type: 'received' | 'receiving' | 'linked' | 'unlinked' | 'refused' | 'dialled' | 'log' }
 >
 
 /** The part of the status that depends on the log. Its counters and gauges are added to those of the engine. */

@@ -132,6 +132,8 @@ export type Input =
   | { readonly type: 'refreshCursors'; readonly subscribers: readonly Subscriber[] }
   /** A message has arrived from an authenticated peer, on the direct link to that peer. */
   | { readonly type: 'received'; readonly from: NodeId; readonly message: PeerMessage }
+  /** Bytes of a long frame keep arriving from this peer. Its heartbeats wait behind that frame. */
+  | { readonly type: 'receiving'; readonly from: NodeId }
   /** A link to this authenticated peer is open. */
   | { readonly type: 'linked'; readonly peer: NodeId }
   | { readonly type: 'unlinked'; readonly peer: NodeId }

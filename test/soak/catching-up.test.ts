@@ -129,9 +129,13 @@ test('a node that can never catch up stays unready, says why, and changes no vie
   t.match((await ask(c.url, 'GET', '/readyz')).text, /\d+ messages behind, and copies more slowly than the cluster/)
 })
 
-for (const bytes of [200, 1_000_000])
-  test(`a narrow line carries each byte once: messages of ${bytes} bytes`, { timeout }, async (t) => {
-    const { a, c, countBytes } = await startMembers(t, { roundTripMs: 2, bytesPerSecond: 500_000 })
+for (const [bytes, bytesPerSecond] of [
+  [200, 500_000],
+  [1_000_000, 500_000],
+  [1_000_000, 200_000],
+] as const)
+  test(`a line of ${bytesPerSecond} B/s carries each byte once: messages of ${bytes} bytes`, { timeout }, async (t) => {
+    const { a, c, countBytes } = await startMembers(t, { roundTripMs: 2, bytesPerSecond })
     await fill(a, 6e6 / bytes, bytes - 11)
     c.start()
     await joined(c, 3)

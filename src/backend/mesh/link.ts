@@ -32,6 +32,8 @@ interface LinkDependencies extends LinkSockets {
 
 export interface LinkEvents {
   message(link: Link, message: PeerMessage): void
+  /** Called when bytes have arrived since the last periodic check, but have completed no frame. */
+  receiving(link: Link): void
   /** Called when the peer has sent an invalid message. The link is still open at that point. */
   broken(link: Link, refusal: PeerError): void
   /** Called when the link's send queue has overflowed, and the link is being closed. */
@@ -77,6 +79,8 @@ export class Link {
   readonly #on: LinkEvents
   #ignoresMessages = false
   #silentChecks = 0
+  /** True if a whole frame has arrived since the last periodic check. */
+  #hadFrame = true
   /**
    * The deadline for closing this link, by `performance.now()`. It is Infinity unless a reload has removed a secret or
    * CA, which the peer may have used to authenticate.
@@ -93,6 +97,10 @@ export class Link {
     raw.on('data', () => {
       this.#silentChecks = 0
     })
+    for (const event of ['message', 'ping', 'pong'])
+      this.#socket.on(event, () => {
+        this.#hadFrame = true
+      })
     this.#socket.on('close', (code) => this.#on.closed(this, code))
   }
 
@@ -181,6 +189,8 @@ export class Link {
    * that a pause of this process does not make all links look silent.
    */
   check(): void {
+    if (this.#silentChecks === 0 && !this.#hadFrame) this.#on.receiving(this)
+    this.#hadFrame = false
     this.#silentChecks++
     if (this.#silentChecks > checksUntilSilent) this.#socket.terminate()
     else if (this.#silentChecks >= pingAfter && this.open) this.#socket.ping()

@@ -91,6 +91,7 @@ export class Links {
     })
     this.#events = {
       message: ({ peer }, message) => step({ type: 'received', from: peer.id, message }),
+      receiving: ({ peer }) => step({ type: 'receiving', from: peer.id }),
       broken: ({ peer }, { code, reason }) => this.hangup(peer.id, code, reason),
       full: ({ peer }) => report({ event: 'peer_too_slow', detail: { peer: peer.name, id: peer.id } }),
       closed: (link, code) => this.#closed(link, code),

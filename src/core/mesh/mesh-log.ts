@@ -226,6 +226,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         else this.#dispatch(input.from, input.message)
         this.followers.flush(ms)
         break
+      case 'receiving':
+        this.detector.heardFrom(input.from, ms)
+        break
       case 'linked':
         this.detector.link(input.peer, true, ms)
         this.replication.replicator.relinked(input.peer, ms)

@@ -222,6 +222,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
           this.fetched(input.from, input.message)
         if (isOfObserver(input.message)) this.followers.receive(input.from, input.message)
         break
+      case 'receiving':
+        if (input.from === this.source.id) this.source.sends(this.now.ms)
+        break
       case 'linked':
         this.forwards.lost(input.peer)
         this.source.linked(input.peer)

@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { test } from 'tap'
 import { encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes } from '../../../src/backend/wire/peer-error.js'
@@ -57,6 +58,21 @@ test('a link that the peer cuts is made again', async (t) => {
   t.teardown(() => again.links.close())
   await a.linkedTo(again)
   t.equal(a.links.status().addresses[0]?.peer, again.id)
+})
+
+test('the core is told while a frame is still arriving, but not about whole frames or pongs', async (t) => {
+  const side = await open(t, { id: idOf(1) })
+  const socket = await knock(t, side)
+  await greet(socket, handshakeOf(idOf(2)))
+  const frame = encode(heartbeat)
+  await once(socket, 'ping')
+  socket.send(frame)
+  for (let i = 0; i < 2; i++) await once(socket, 'ping')
+  t.equal(side.all('receiving').length, 0)
+  // Fragments that follow each other closely keep the node from pinging, so no pong comes between them.
+  const timer = setInterval(() => socket.send(frame.subarray(0, 1), { fin: false }), 100)
+  t.teardown(() => clearInterval(timer))
+  await side.had('receiving')
 })
 
 test('a peer that dials again has lost its link', async (t) => {

@@ -72,6 +72,29 @@ for (const [kind, start] of Object.entries(kinds)) {
     t.end()
   })
 
+  test(`a new ${kind} keeps its source while a page takes longer than the suspicion time`, (t) => {
+    const net = new SimulatedNetwork()
+    const [a] = net.start(['a', 'b']) as Three
+    for (let i = 0; i < 4; i++) a.publish(message('large', text.repeat(1000)))
+    net.pass(50)
+    let [freeMs, carried] = [0, 0]
+    net.lose = (_, to, sent) => {
+      const frame = sent.type === 'relay' ? sent.message : sent
+      if (to.name !== 'new' || frame.type !== 'page') return false
+      carried += countRecords([frame])
+      freeMs = Math.max(freeMs, net.ms) + 5000 * countRecords([frame])
+      return false
+    }
+    net.delay = (from, to) => (from === a && to.name === 'new' ? Math.max(0, freeMs - net.ms) : 0)
+    const node = start(a)
+    net.until(() => {
+      if (net.ms < freeMs && net.ms % 250 === 0) net.step(node, { type: 'receiving', from: a.id })
+      return node.engine.ready
+    })
+    t.equal(carried, 4)
+    t.end()
+  })
+
   test(`a view change does not restart the copy of a new ${kind}`, (t) => {
     const net = new SimulatedNetwork()
     const [a, b] = net.start(['a', 'b']) as Three
