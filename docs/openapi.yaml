@@ -157,6 +157,11 @@ paths:
   /readyz:
     get:
       summary: Check that the node can serve
+      parameters:
+        - name: balance
+          in: query
+          schema: { type: string }
+          description: Also fail while the node is full or has other access settings, and other nodes can take its clients.
       responses:
         '200': { $ref: '#/components/responses/Health' }
         '503': { $ref: '#/components/responses/Unavailable' }

@@ -47,6 +47,8 @@ const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
   limits: plusMap(a.limits, b.limits),
   connections: a.connections + b.connections,
   subscribers: a.subscribers + b.subscribers,
+  polls: a.polls + b.polls,
+  room: a.room + b.room,
   streams: plus(a.streams, b.streams, all),
   delivered: plus(a.delivered, b.delivered, all),
 })
@@ -75,5 +77,5 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
 export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,
   status: { ...status, gauges: {} },
-  traffic: { ...traffic, connections: 0, subscribers: 0, streams: {} },
+  traffic: { ...traffic, connections: 0, subscribers: 0, polls: 0, room: 0, streams: {} },
 })

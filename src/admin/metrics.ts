@@ -21,6 +21,10 @@ export interface Traffic {
   readonly connections: number
   /** The number of connections that hold a stream or a long poll. */
   readonly subscribers: number
+  /** How many of those subscribers are long polls. */
+  readonly polls: number
+  /** An estimate of how many more subscribers the limits on streams, connections and memory allow. */
+  readonly room: number
   /** The number of open streams, by transport. */
   readonly streams: Numbers
   /** The number of messages delivered on streams, by transport. */

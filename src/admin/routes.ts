@@ -112,7 +112,7 @@ export class Admin {
     const remove = forAdmins((request) => this.#remove(request))
     return [
       route('/livez', () => this.#liveness()),
-      route('/readyz', (request) => this.#readiness(showsReason(request))),
+      route('/readyz', (request) => this.#readiness(request, showsReason(request))),
       route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
       route('/cluster/members', remove, ['DELETE']),
       route('/channels', channels),
@@ -145,11 +145,14 @@ export class Admin {
     return { code: 'not_ready', reason: explainUnready(status) + (status.catchUp ? `; it is ${status.catchUp}` : '') }
   }
 
-  #readiness(showsReason: boolean): PageView {
+  #readiness({ query }: HttpRequest, showsReason: boolean): PageView {
     this.isChecked = true
     const refusal = this.othersUnready ?? this.unready
     if (refusal)
       throw new BusError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
+    // Only proxies ask this. If plain readiness failed, a rolling update that changes a key would stop at its first node.
+    if (this.context.bus.standing?.stepsAside && new URLSearchParams(query).has('balance'))
+      throw new BusError('not_ready', 'this node leaves new clients to the other nodes; `carillon doctor` says why')
     return asJson({ status: 'ready' })
   }
 

@@ -2,6 +2,7 @@
 import { KeyObject } from 'node:crypto'
 import { createRequire } from 'node:module'
 import type * as FastJwt from 'fast-jwt'
+import { hasExpired } from '../http/errors.js'
 import { invalidToken } from './bearer.js'
 import type { RawClaims } from './permissions.js'
 import type { Key, TokenHeader } from './secrets.js'
@@ -52,7 +53,7 @@ const wrongClaim = (name: string): string => `the claim ${name} is missing or wr
 
 /** The message that a client gets for each error code of fast-jwt. */
 const messages: { readonly [code: string]: string } = {
-  FAST_JWT_EXPIRED: 'the token has expired',
+  FAST_JWT_EXPIRED: hasExpired,
   FAST_JWT_INACTIVE: wrongClaim('nbf'),
   FAST_JWT_INVALID_ALGORITHM: wrongAlgorithm,
   FAST_JWT_INVALID_SIGNATURE: wrongSignature,

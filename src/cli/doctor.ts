@@ -59,7 +59,7 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
     if (!response.ok) return [wrong(`${url} refuses event streams with status ${response.status}.`)]
     const first = await response.body?.getReader().read()
     if (/^event: ?end$/m.test(new TextDecoder().decode(first?.value)))
-      return [wrong(`${url} is not ready, so it refuses subscribers. Its /readyz says why.`)]
+      return [wrong(`${url} is not ready, is full or has other access settings, so it refuses subscribers.`)]
     return [ok(`Events arrive without delay through ${url}.`)]
   } catch (error) {
     const { name, message, cause } = error as Error

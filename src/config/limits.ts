@@ -35,6 +35,11 @@ export const monitorDefaults = {
   skewMax: 0.2,
   skewMs: 60_000,
   /**
+   * For this long after a reload, a node does not conclude that its access settings are outvoted. If all nodes reload
+   * together, each of them sees the old settings of the others for a moment, and all would step aside.
+   */
+  reloadGraceMs: 5000,
+  /**
    * How long a node keeps announcing that another node was removed, so that nodes that are cut off at the time learn of
    * it, too.
    */

@@ -55,6 +55,16 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
 }
 
 /**
+ * The positions in `digestSettings` of the settings by which one node can refuse a rightful client of another. The list
+ * of revoked tokens is not among them.
+ */
+const accessPositions = [0, 1, 2, 3, 5, 6]
+
+/** Returns a text that is equal for nodes that admit the same clients, or '' if the program of a node decides that. */
+export const accessOf = (digests: readonly number[] = []): string =>
+  digests[0] ? String(accessPositions.map((i) => digests[i])) : ''
+
+/**
  * Compares this node's setting digests (`own`) with those of other nodes, and returns warnings about the differences.
  * Nodes that differ in the same settings share one warning.
  */

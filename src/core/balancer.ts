@@ -14,6 +14,19 @@ export interface Load {
    * positive.
    */
   readonly weight: number
+  /** How many more subscribers this node or worker would accept. Its share never needs more room than that. */
+  readonly room: number
+}
+
+/** The load of a node or worker, with the number of its subscribers that are long polls. The others hold a stream. */
+export interface MixedLoad extends Load {
+  readonly polls: number
+}
+
+/** How many subscribers of each kind a node or worker should move. */
+export interface Moves {
+  streams: number
+  polls: number
 }
 
 export const balancerLimits = {
@@ -48,8 +61,8 @@ export const balancerLimits = {
   /** How long a node pauses after a round that has not reduced the skew. The pause triples with each such round. */
   pauseMs: { first: 10_000, max: 300_000 },
   /**
-   * The most moves per second for each process that serves clients. A faster pace would delay the other clients of the
-   * receiving nodes.
+   * The most moves of one kind per second for each process that serves clients. A faster pace would delay the other
+   * clients of the receiving nodes.
    */
   movesPerSecond: 200,
   /**
@@ -64,16 +77,25 @@ export const balancerLimits = {
 
 const countAll = (loads: readonly Load[]): number => loads.reduce((sum, { subscribers }) => sum + subscribers, 0)
 
-/** Returns how many subscribers the given node would have if `total` were divided among `loads` by weight. */
-const shareOf = ({ weight }: Load, loads: readonly Load[], total = countAll(loads)): number =>
-  (total * weight) / loads.reduce((sum, load) => sum + load.weight, 0)
+const capacityOf = ({ subscribers, room }: Load): number => subscribers + room
+
+/**
+ * Returns how many subscribers the given node would have if `total` were divided among `loads` by weight. A node that
+ * is too small for its part gets what it can hold, and the other nodes divide the rest (max-min fairness).
+ */
+const shareOf = (own: Load, loads: readonly Load[], total = countAll(loads)): number => {
+  const perWeight = total / loads.reduce((sum, load) => sum + load.weight, 0)
+  const small = loads.find((load) => capacityOf(load) < perWeight * load.weight)
+  if (!small || small.id === own.id) return Math.min(capacityOf(own), perWeight * own.weight)
+  return shareOf(own, loads.toSpliced(loads.indexOf(small), 1), total - capacityOf(small))
+}
 
 /** Returns the largest difference between a node's subscribers and its share, as a fraction of that share. */
-export const measureSkew = (loads: readonly Load[]): number =>
+export const measureSkew = (loads: readonly Load[], slack = balancerLimits.slack): number =>
   loads.reduce((skew, load) => {
     const share = shareOf(load, loads)
     const difference = Math.abs(load.subscribers - share)
-    return difference > balancerLimits.slack ? Math.max(skew, difference / share) : skew
+    return difference > slack ? Math.max(skew, difference / share) : skew
   }, 0)
 
 /**
@@ -97,7 +119,27 @@ interface Round {
   moved: number
 }
 
-/** Decides for one node or worker how many subscribers it moves. */
+const streamsOf = (load: MixedLoad): Load => ({ ...load, subscribers: load.subscribers - load.polls })
+const pollsOf = (load: MixedLoad): Load => ({ ...load, subscribers: load.polls })
+
+/**
+ * Spreads streams and long polls separately. A poll costs a whole request for each message, and nothing on a quiet
+ * channel, so no fixed number of streams equals a poll. With its share of both kinds, a node has its share of the work.
+ */
+export class MixedBalancer {
+  readonly #streams = new Balancer()
+  readonly #polls = new Balancer()
+
+  /** Returns how many subscribers `own`, which is one of `loads`, should move in this second. */
+  check(own: MixedLoad, loads: readonly MixedLoad[], nowMs: number): Moves {
+    return {
+      streams: this.#streams.check(streamsOf(own), loads.map(streamsOf), nowMs),
+      polls: this.#polls.check(pollsOf(own), loads.map(pollsOf), nowMs),
+    }
+  }
+}
+
+/** Decides for one node or worker how many subscribers of one kind it moves. */
 export class Balancer {
   #ids = ''
   #isUneven = false

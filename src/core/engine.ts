@@ -358,8 +358,8 @@ export class Engine {
   }
 
   #gauges(): Status['gauges'] {
-    const { subscriptions, memory, messageHeap, budgets } = this.#usage
-    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + messageHeap }
+    const { subscriptions, memory, messageHeap, budgets, room } = this.#usage
+    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + messageHeap, room }
     const claims = { keys: budgets.keys.holders, producers: budgets.producers.holders }
     const gauges = { ...kept, ...claims, streams: 0, channels: 0, retained_messages: 0, retained_bytes: 0 }
     for (const { subscribers, channels } of this.#log.stores) {

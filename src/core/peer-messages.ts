@@ -73,7 +73,13 @@ export interface NodeInfo {
   readonly uptimeSeconds: number
   /** The number of client connections that wait for messages, at the node and its workers. */
   readonly subscribers: number
+  /** How many of those subscribers are long polls. */
+  readonly polls: number
+  /** An estimate of how many more subscribers the node would accept. At 0, the node is full. */
+  readonly room: number
   /** The number of processes that serve clients. The node's fair share of all subscribers is proportional to it. */
+  readonly processes: number
+  /** For clients that choose a node: `processes`, or 0 if the node is full or its access settings are outvoted. */
   readonly weight: number
   /** The recent rates of messages that the node has accepted from publishers, and has sent to subscribers. */
   readonly publishedPerSecond: number

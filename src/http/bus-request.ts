@@ -17,7 +17,7 @@ import type { NodeHandle, ResultHandler } from './bus.js'
 import type { Inbound } from './connections/body.js'
 import type { Connection, Connections } from './connections/connection.js'
 import type { Counters } from './counters.js'
-import { createErrorResponse, type ErrorResponse, ErrorWithHeaders, toErrorResponse } from './errors.js'
+import { createErrorResponse, type ErrorResponse, ErrorWithHeaders, hasExpired, toErrorResponse } from './errors.js'
 import type { HttpOptions } from './limits.js'
 import type { Responses } from './response.js'
 
@@ -49,6 +49,10 @@ export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => string
 export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'payer'> {
   readonly format: PublishFormat
 }
+
+/** True for a 401 that other keys might have avoided. A revoked token, which has an identity, or an expired one is final. */
+const isUnrecognized = (error: unknown): error is ErrorWithHeaders =>
+  error instanceof ErrorWithHeaders && error.code === 'unauthorized' && !error.identity && error.message !== hasExpired
 
 /** The channels and room memberships that a subscriber has been granted. */
 export type Authorized = Pick<Poll, 'channels' | 'memberships'>
@@ -201,10 +205,19 @@ export abstract class BusRequest implements ResultHandler {
     this.reportAccess('publish', channels)
   }
 
-  /** Logs that access was denied, and throws the error. */
+  /**
+   * Logs that access was denied, and throws the error. A node with outvoted access settings throws a temporary error for
+   * credentials that it does not recognize, because clients and proxies take a 401 as the answer of all nodes.
+   */
   deny(action: Right, error: unknown, channels?: readonly string[]): never {
     this.reportAccess(action, channels, error)
-    throw error
+    if (!this.context.bus.standing?.isOutvoted || action === 'admin' || !isUnrecognized(error)) throw error
+    // nginx has no health checks, and cannot tell by a status that a publish is safe to repeat. So the configuration in
+    // docs/proxies.md asks for an internal redirect.
+    const redirects = action === 'publish' && this.headers['x-carillon-redirect'] !== undefined
+    const headers = redirects ? ['X-Accel-Redirect', '@carillon_next'] : ['Retry-After', '1']
+    const advice = "this node's access settings differ from those of the others, so ask another node"
+    throw new ErrorWithHeaders('auth_unavailable', `${error.message}; ${advice}`, headers)
   }
 
   /** Logs one access decision. The action `connected` means that a client lost its rights while it was connected. */

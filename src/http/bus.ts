@@ -3,6 +3,15 @@
 import type { ChannelList, Status } from '../core/status.js'
 import type { Effect, Input, Membership, Report, Subscriber } from '../core/step.js'
 
+/** Whether clients would be better served by another node. `node/monitor.ts` decides it. */
+export interface Standing {
+  readonly isFull?: boolean
+  /** True if the access settings of this node differ from those that prevail in its cluster. */
+  readonly isOutvoted?: boolean
+  /** True if this node is full or outvoted, and the other nodes have enough room to do without it. */
+  readonly stepsAside?: boolean
+}
+
 /** The methods of a node that its client port may call. */
 export interface NodeHandle {
   /**
@@ -16,6 +25,7 @@ export interface NodeHandle {
    */
   readonly serves: boolean
   readonly draining: boolean
+  readonly standing?: Standing
   status(): Status
   /** Lists the channels whose names contain `match`, up to a maximum number. */
   listChannels(match: string): ChannelList

@@ -49,6 +49,8 @@ export const checkReady = ({ draining, serves }: Pick<NodeHandle, 'draining' | '
   if (!serves) throw new BusError('not_ready', 'the node is not ready yet')
 }
 
+export const hasExpired = 'the token has expired'
+
 /** An error in the form in which it is sent to a client. */
 export interface ErrorResponse {
   readonly code: string

@@ -279,13 +279,16 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   refuse(refusal: ErrorResponse): void {
     if (this.answered) return
-    const { counters, publishRate } = this.context
+    const { counters, publishRate, bus } = this.context
     counters.refuse(refusal, this.clientAddress)
     const own = this.#target?.route.formatRefusal?.(this, refusal)
     if (own) {
       this.connection.breakOff(own)
       return
     }
+    // Behind a TCP balancer, the client reaches another node only on a new connection.
+    const { isOutvoted = false, isFull = false } = bus.standing ?? {}
+    this.#isLast ||= refusal.status === 503 && (isOutvoted || isFull)
     const reply = this.#buildResponse(refusal.status, [...json, ...refusal.headers], refusal.body)
     const pauseMs = publishRate.pauseMs(refusal, this.connection.address)
     this.abandon()

@@ -5,6 +5,7 @@
 // balancing, and closes gracefully when the node stops.
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type ListenOptions, type Server, type Socket } from 'node:net'
+import type { Moves } from '../core/balancer.js'
 import { BusError, type Limit } from '../core/errors.js'
 import { plainAddress } from '../runtime/address.js'
 import { listenToo, ownPort } from '../runtime/listening.js'
@@ -30,7 +31,7 @@ import type { HttpRequest, RequestContext } from './request.js'
 import { json, Responses } from './response.js'
 import { Router } from './router.js'
 import { HttpSession, type SessionContext } from './session.js'
-import { Streams } from './stream.js'
+import { type Stream, Streams } from './stream.js'
 
 export interface HttpServerOptions {
   readonly bus: NodeHandle
@@ -236,13 +237,17 @@ export class HttpServer {
   }
 
   /**
-   * Sheds load by ending up to `count` of the oldest connections. It picks only clients that will reconnect and resume
+   * Sheds load by ending the oldest streams and polls. It picks only clients that will reconnect and resume
    * from their cursor, most likely at another node or worker process.
    */
-  move(count: number): void {
-    if (count === 0) return
-    const movable = [...this.streams.all, ...this.#polling()].filter(({ canMove }) => canMove)
-    for (const subscriber of movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)) {
+  move({ streams = 0, polls = 0 }: Partial<Moves>): void {
+    if (streams + polls === 0) return
+    const leaving = [...pickOldest(this.streams.all, streams), ...pickOldest(this.#polling(), polls)]
+    if (leaving.length === 0) return
+    // A browser reconnects on an idle connection if it has one, such as that of its last publish. A TCP balancer would
+    // then have no chance to choose another node.
+    for (const { protocol } of this.connections) if (protocol instanceof HttpSession) protocol.closeIfSpare()
+    for (const subscriber of leaving) {
       subscriber.move()
       this.moved++
       if (subscriber instanceof HttpSession) for (const recent of this.#pollCounts) recent.count--
@@ -273,6 +278,11 @@ export class HttpServer {
     clearTimeout(timer)
     clearInterval(this.#timer)
   }
+}
+
+const pickOldest = (subscribers: readonly (Stream | HttpSession)[], count: number) => {
+  const movable = subscribers.filter(({ canMove }) => canMove)
+  return movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)
 }
 
 const tooMany = (limit: Limit): ErrorResponse => createErrorResponse('overloaded', 'too many connections', { limit })

@@ -69,6 +69,8 @@ export class HttpSession implements ConnectionHandler {
   #isNew = true
   /** True if the latest request on this connection was a long poll. */
   hasPolled = false
+  /** True if a browser, and no HTTP proxy, is at the other end of the connection. The first request tells. */
+  #isOfBrowser: boolean | undefined
   readonly #connectedMs = this.#sinceMs
 
   constructor(
@@ -111,6 +113,15 @@ export class HttpSession implements ConnectionHandler {
   move(): void {
     this.connection.isLeaving = true
     this.request?.poll?.stopWaiting()
+  }
+
+  /**
+   * Closes the connection if a browser keeps it idle for later requests. A request that crosses the close is discarded
+   * unread, and the browser repeats it by itself. Proxies and other programs might fail a publish instead, so their
+   * connections stay open.
+   */
+  closeIfSpare(): void {
+    if (this.#isOfBrowser && this.isIdle && !this.isPolling(performance.now())) this.connection.end()
   }
 
   get deadlineMs(): number {
@@ -213,6 +224,7 @@ export class HttpSession implements ConnectionHandler {
     requests.counters.requests++
     if (isFast) requests.counters.fastPath++
     this.#isNew = false
+    this.#isOfBrowser ??= /^Mozilla\//.test(head.headers['user-agent'] ?? '') && !isForwarded(head.headers)
     this.hasPolled = false
     this.request = new HttpRequest(requests, this, head)
     return this.request

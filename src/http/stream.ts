@@ -374,6 +374,11 @@ export class Streams {
     return counts
   }
 
+  /** How many more streams any database may open. */
+  get room(): number {
+    return this.#quota.byDatabase.leastRoom
+  }
+
   /** Throws BusError if this database or this subject has too many streams. */
   checkRoom({ database, identity: { subject } }: HttpRequest): void {
     if (this.#quota.roomFor(database, subject) < 1)

@@ -1,6 +1,7 @@
 // Assembles the HTTP server that clients talk to from the routes of all protocols.
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { Admin } from '../admin/routes.js'
+import { roomMargin } from '../core/channels/usage.js'
 import type { Authenticator } from '../http/access/authenticator.js'
 import type { NodeHandle } from '../http/bus.js'
 import type { HttpOptions } from '../http/limits.js'
@@ -100,9 +101,10 @@ export class ClientPort {
 
   /** Returns the state of this process. Throws BusError while the node is starting. */
   snapshot(): Snapshot {
-    const { context, connections, streams } = this.server
+    const { context, connections, streams, subscribers } = this.server
     const { requests, refusals, cuts, limits } = context.counters
     const status = context.bus.status()
+    const connectionRoom = Math.ceil(context.options.connectionsMax * (1 - roomMargin)) - connections.size
     const byTransport = (name: keyof TransportCounts): Numbers =>
       Object.fromEntries([...streams.counts].map(([transport, counts]) => [transport, counts[name]]))
     return {
@@ -114,7 +116,9 @@ export class ClientPort {
         cuts,
         limits,
         connections: connections.size,
-        subscribers: this.server.subscribers,
+        subscribers,
+        polls: subscribers - streams.connections,
+        room: Math.max(0, Math.min(streams.room, connectionRoom, status.gauges.room ?? 0)),
         streams: byTransport('open'),
         delivered: byTransport('delivered'),
       },

@@ -1,18 +1,19 @@
 // Checks the node and its cluster once a second. The monitor announces this node's load to the other nodes, moves
 // subscribers away if this node has more than its share, and warns the operator about lasting uneven load and about
-// settings that differ between nodes.
+// settings that differ between nodes. It also decides whether this node should leave new clients to the others.
 import type { MonitorLimits } from '../config/limits.js'
-import { compareSettings } from '../config/shared-settings.js'
-import { Balancer, type Load, measureSkew } from '../core/balancer.js'
+import { accessOf, compareSettings } from '../config/shared-settings.js'
+import { balancerLimits, MixedBalancer, type Moves, measureSkew } from '../core/balancer.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { Status } from '../core/status.js'
-import type { NodeHandle } from '../http/bus.js'
+import type { NodeHandle, Standing } from '../http/bus.js'
 import { version } from '../runtime/version.js'
 import type { ClientPort } from './client-port.js'
 
 interface MonitoredNode extends NodeHandle {
   readonly http: ClientPort
   readonly balances: boolean
+  standing: Standing
   /** A digest of each setting that must be equal on all nodes, as computed by `digestSettings`. */
   readonly settings: ReadonlyMap<string, number>
 }
@@ -21,26 +22,45 @@ interface MonitoredNode extends NodeHandle {
  * Returns the subscriber counts of the nodes with which this node balances its load. A cluster member is compared with
  * the other members, and an observer with the other observers.
  */
-const loadsIn = ({ members, observers = [], observer }: Status): readonly (Load & { readonly name: string })[] => {
+const loadsIn = ({ members, observers = [], observer }: Status) => {
   const nodes = observer ? observers : members.filter(({ state }) => state === 'alive')
-  return nodes.flatMap(({ id, name, ready, subscribers = 0, weight = 0 }) =>
-    ready && weight > 0 ? { id, name, subscribers, weight } : [],
+  return nodes.flatMap(({ id, name, ready, subscribers = 0, polls = 0, room = 0, processes = 0, settings }) =>
+    ready && processes > 0 ? { id, name, subscribers, polls, room, weight: processes, access: accessOf(settings) } : [],
   )
 }
 
+/** Returns the access settings that most of these nodes have. In a tie, the oldest node (the lowest id) decides. */
+const findPrevailing = (nodes: readonly { readonly id: NodeId; readonly access: string }[]): string | undefined => {
+  const voters = nodes.filter(({ access }) => access !== '')
+  const votesFor = (access: string): number => voters.filter((voter) => voter.access === access).length
+  return voters.sort((a, b) => votesFor(b.access) - votesFor(a.access) || (a.id < b.id ? -1 : 1))[0]?.access
+}
+
+const full =
+  'it is full, so it gets no new subscribers: add a node, or raise --max-streams, --max-connections or --max-memory'
+const outvoted =
+  'it gets no new clients, and no subscribers are moved, until its access settings equal those of the other nodes'
+
 export class Monitor {
   /**
-   * Closes `count` subscriber connections, so that their clients reconnect elsewhere. In a node with worker processes,
+   * Closes subscriber connections, so that their clients reconnect elsewhere. In a node with worker processes,
    * this is replaced by a function that has the workers do it.
    */
-  move = (count: number): void => this.node.http.server.move(count)
+  move = (moves: Moves): void => this.node.http.server.move(moves)
   /** A warning for each setting that differs between this node and others. */
-  warnings: readonly string[] = []
+  #differences: readonly string[] = []
+  /** When the node last reloaded its configuration, by `performance.now()`. */
+  reloadedMs = Number.NEGATIVE_INFINITY
+  /**
+   * False with `--balance off`, and while access settings differ. A node cannot choose where a moved client goes, nor
+   * know whose settings suit that client.
+   */
+  mayMove = false
   /** How unevenly subscribers are spread over the nodes, from 0 (evenly) upwards, as computed by `measureSkew`. */
   skew = 0
   /** A warning for the operator if the load has been uneven for longer than `skewMs`. */
   lastingSkew: string | undefined
-  readonly #balancer = new Balancer()
+  readonly #balancer = new MixedBalancer()
   /** The nodes that an operator has removed recently, each with the time of its removal. */
   readonly #removals = new Map<NodeId, number>()
   readonly #startedMs = performance.now()
@@ -54,9 +74,15 @@ export class Monitor {
     private readonly limits: MonitorLimits,
   ) {}
 
+  /** What the operator should mend at this node. */
+  get warnings(): readonly string[] {
+    const { isFull, isOutvoted } = this.node.standing
+    return [...this.#differences, ...(isOutvoted ? [outvoted] : []), ...(isFull ? [full] : [])]
+  }
+
   start(): void {
     this.#timer = setInterval(() => this.#check(performance.now()), this.limits.checkMs).unref()
-    this.#announce(performance.now())
+    this.announce()
   }
 
   stop(): void {
@@ -66,7 +92,7 @@ export class Monitor {
   /** Makes all nodes forget a crashed node. */
   remove(id: NodeId): void {
     this.#removals.set(id, performance.now())
-    this.#announce(performance.now())
+    this.announce()
   }
 
   #check(nowMs: number): void {
@@ -77,22 +103,29 @@ export class Monitor {
       deliveredPerSecond: perSecond(delivered - this.#last.delivered),
     }
     this.#last = { ms: nowMs, published, delivered }
-    this.#announce(nowMs)
+    this.announce(nowMs)
     const status = this.node.status()
     this.#compareSettings(status)
     this.#balance(status, nowMs)
   }
 
-  #announce(nowMs: number): void {
+  /** Updates the standing of this node, and tells the other nodes its load. */
+  announce(nowMs = performance.now()): void {
     const { http, settings } = this.node
     const { status, traffic } = http.state()
     for (const [id, ms] of this.#removals) if (nowMs - ms > this.limits.removalMs) this.#removals.delete(id)
-    const processes = status.workers?.filter(({ ready }) => ready).length ?? 1
+    const { subscribers, polls, room } = traffic
+    const workers = status.workers?.filter(({ ready }) => ready).length ?? 1
+    const processes = http.isReachable && !http.admin.isStopping ? workers : 0
+    this.node.standing = this.#assess(subscribers, processes > 0 && room === 0, nowMs)
     const info = {
       version,
       uptimeSeconds: Math.round((nowMs - this.#startedMs) / 1000),
-      subscribers: traffic.subscribers,
-      weight: http.isReachable && !http.admin.isStopping ? processes : 0,
+      subscribers,
+      polls,
+      room,
+      processes,
+      weight: room === 0 || this.node.standing.isOutvoted ? 0 : processes,
       ...this.#rates,
       catchUp: status.catchUp ?? '',
       settings: [...settings.values()],
@@ -101,19 +134,38 @@ export class Monitor {
     this.node.step({ type: 'info', info })
   }
 
+  #assess(subscribers: number, isFull: boolean, nowMs: number): Standing {
+    const status = this.node.status()
+    const own = { id: status.id, access: accessOf([...this.node.settings.values()]) }
+    const others = loadsIn(status).filter(({ id }) => id !== own.id)
+    const prevailing = findPrevailing([own, ...others])
+    const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
+    const isSure = this.node.standing.isOutvoted || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
+    const isOutvoted = isSure && differs(own)
+    // A proxy sends no polls or publishes either to a node that steps aside. So the remaining nodes must have room for
+    // the subscribers of all nodes that do, or else one free place in a full cluster would draw all requests.
+    const spare = others.reduce(
+      (sum, load) => sum + (load.room === 0 || differs(load) ? -load.subscribers : load.room),
+      0,
+    )
+    return { isFull, isOutvoted, stepsAside: (isFull || isOutvoted) && spare > subscribers }
+  }
+
   #compareSettings({ members, observers = [] }: Status): void {
     const running = members.filter(({ state }) => state === 'alive' || state === 'apart')
     const warnings = compareSettings(this.node.settings, [...running, ...observers])
     for (const reason of warnings)
-      if (!this.warnings.includes(reason)) this.node.report({ event: 'settings_differ', detail: { reason } })
-    this.warnings = warnings
+      if (!this.#differences.includes(reason)) this.node.report({ event: 'settings_differ', detail: { reason } })
+    this.#differences = warnings
   }
 
   #balance(status: Status, nowMs: number): void {
     const loads = loadsIn(status)
     const own = loads.find(({ id }) => id === status.id)
-    if (own && this.node.balances) this.move(this.#balancer.check(own, loads, nowMs))
-    this.skew = measureSkew(loads)
+    this.mayMove = this.node.balances && new Set(loads.flatMap(({ access }) => access || [])).size <= 1
+    if (own && this.mayMove) this.move(this.#balancer.check(own, loads, nowMs))
+    // Streams and polls may each be off by the slack, without the balancer acting on it.
+    this.skew = measureSkew(loads, balancerLimits.slack * (loads.some(({ polls }) => polls > 0) ? 2 : 1))
     if (this.skew <= this.limits.skewMax) this.#evenMs = nowMs
     const counts = loads.map(({ name, subscribers }) => `${name} ${subscribers}`).join(', ')
     const isLasting = nowMs - this.#evenMs >= this.limits.skewMs

@@ -22,7 +22,7 @@ import type { NodeId } from '../core/log/node-id.js'
 import { detachMessage } from '../core/log/record-store.js'
 import type { ChannelList, Status } from '../core/status.js'
 import type { Effect, Input, Membership, Report } from '../core/step.js'
-import type { NodeHandle, ResultHandler } from '../http/bus.js'
+import type { NodeHandle, ResultHandler, Standing } from '../http/bus.js'
 import { parseTrytondUrl, TrytondAuthenticator } from '../protocols/tryton/authenticator.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
@@ -123,6 +123,8 @@ export class NodeRuntime implements NodeHandle {
   #url = ''
   readonly http: ClientPort
   readonly monitor: Monitor
+  /** Set by the monitor or, in a worker, by the main process. */
+  standing: Standing = {}
   readonly #role: ProcessRole | undefined
   readonly #hasOwnAuthentication: boolean
   /** True after the engine has thrown an error, which means a bug. The engine is not called again after that. */
@@ -243,12 +245,8 @@ export class NodeRuntime implements NodeHandle {
     if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
     const now = clock.now()
     const engine = this.#engine.status(now)
-    const { skew, lastingSkew, warnings: differences } = this.monitor
-    const warnings = [
-      ...this.#backend.warnings,
-      ...certificateWarnings(this.#certificateEnds, now.wall),
-      ...differences,
-    ]
+    const { skew, lastingSkew, warnings: ofMonitor } = this.monitor
+    const warnings = [...this.#backend.warnings, ...certificateWarnings(this.#certificateEnds, now.wall), ...ofMonitor]
     const seconds = this.#certificateEnds.map(({ option, endMs }) => [
       gauges[option],
       Math.round((endMs - now.wall) / 1000),
@@ -336,6 +334,7 @@ export class NodeRuntime implements NodeHandle {
     )
     this.#options = options
     this.#take(secrets)
+    this.monitor.reloadedMs = performance.now()
     this.onChange?.()
     this.#log.level = options.logLevel
     this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
@@ -455,9 +454,11 @@ export class NodeRuntime implements NodeHandle {
       this.#stepping = false
       if (this.#queuedInputs.length > 0) this.#queuedInputs = []
     }
-    if (!this.onChange || engine.ready === this.#wasReady) return
+    if (engine.ready === this.#wasReady) return
     this.#wasReady = engine.ready
-    this.onChange()
+    // A node must know its standing before it answers its first client.
+    if (engine.ready && this.#role?.part !== 'worker') this.monitor.announce()
+    this.onChange?.()
   }
 
   #wake(): void {

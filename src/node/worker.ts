@@ -7,8 +7,10 @@ import type { Secrets } from '../auth/secrets.js'
 import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
 import { checkAddress } from '../config/validate.js'
+import type { Moves } from '../core/balancer.js'
 import type { Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
+import type { Standing } from '../http/bus.js'
 import { resolveAddresses, sharedPort } from '../runtime/listening.js'
 import { startNode } from './create-node.js'
 import type { NodeRuntime, ProcessRole } from './node.js'
@@ -65,7 +67,8 @@ interface NodeMessage {
   readonly unready: Refusal | undefined
   readonly keys: FetchedKeys | undefined
   /** How many subscribers the worker should move to other workers or nodes. */
-  readonly move: number
+  readonly move: Partial<Moves>
+  readonly standing: Standing
 }
 
 /**
@@ -141,11 +144,12 @@ const followMember = (node: NodeRuntime, listening: () => void): void => {
     const status = { ...own.status, ready: server.isListening && !admin.unready }
     send({ report: { ...own, status }, keys: node.remoteKeys?.known })
   }
-  const follow = async ({ node: whole, unready, keys, move }: NodeMessage): Promise<void> => {
+  const follow = async ({ node: whole, unready, keys, move, standing }: NodeMessage): Promise<void> => {
     missed = 0
     http.wholeNode = whole
     admin.othersUnready = unready
     admin.isMemberHung = false
+    node.standing = standing
     server.move(move)
     node.remoteKeys?.adopt(keys)
     // Stop listening if this worker is not ready but another one is, so that clients reach the ready workers. If no

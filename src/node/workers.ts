@@ -9,7 +9,7 @@ import { endedWorker, plusWorker } from '../admin/combine.js'
 import type { Snapshot } from '../admin/metrics.js'
 import { type Options, specOf } from '../config/options.js'
 import { checkAddress, isWildcard } from '../config/validate.js'
-import { Balancer } from '../core/balancer.js'
+import { MixedBalancer, type Moves } from '../core/balancer.js'
 import { BusError, type Refusal } from '../core/errors.js'
 import { type Address, formatAddress } from '../runtime/address.js'
 import { execArgvOfNode, SupervisedProcess } from '../runtime/supervised-process.js'
@@ -27,7 +27,7 @@ import {
 /** What the main process knows about one running worker. */
 interface RunningWorker {
   readonly metrics: ProcessMetrics
-  readonly balancer: Balancer
+  readonly balancer: MixedBalancer
   /** The options that were last sent to the worker, to detect when it needs new ones. */
   options?: Options
   report?: Snapshot
@@ -51,7 +51,7 @@ export class Workers {
   /** The counters of workers that have exited, so that the node's totals never decrease. */
   #past: Snapshot | undefined
   /** How many subscribers the workers together should disconnect at the next check, to shift load to other nodes. */
-  #surplus = 0
+  #surplus: Moves = { streams: 0, polls: 0 }
   readonly #timer = setInterval(() => this.#check(), reportMs)
   #fail: (why: string) => void = () => {}
   /** Resolves with the reason if the workers can't be started. */
@@ -68,8 +68,8 @@ export class Workers {
     this.#processes = Array.from({ length: count }, (_, i) => this.#worker(`worker ${i + 1}`))
     node.http.admin.metrics.ofAllProcesses = this.#allMetrics
     node.onChange = () => this.#tell()
-    node.monitor.move = (count) => {
-      this.#surplus = count
+    node.monitor.move = (moves) => {
+      this.#surplus = moves
     }
     this.#tell()
     this.started = Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
@@ -151,7 +151,7 @@ export class Workers {
     const running = this.#running.get(worker)
     if ('configuration' in message) {
       const metrics = new ProcessMetrics((answer) => worker.send(answer), this.#allMetrics)
-      this.#running.set(worker, { metrics, balancer: new Balancer(), missed: 0 })
+      this.#running.set(worker, { metrics, balancer: new MixedBalancer(), missed: 0 })
       this.#configure(worker)
     } else if ('metrics' in message) void running?.metrics.receive(message)
     else if ('stop' in message) process.send?.(message)
@@ -180,23 +180,27 @@ export class Workers {
       this.node.report({ event: 'worker_silent', detail: { worker: worker.name } })
       worker.signal('SIGKILL')
     }
-    this.#tell(this.node.balances ? this.#planMoves() : undefined)
+    this.#tell(this.node.monitor.mayMove ? this.#planMoves() : undefined)
   }
 
   /**
    * Returns how many subscribers each worker should disconnect, either to even out the workers or to relieve the whole
    * node.
    */
-  #planMoves(): ReadonlyMap<SupervisedProcess, number> {
+  #planMoves(): ReadonlyMap<SupervisedProcess, Moves> {
     const ready = this.#reporting.filter(({ ready }) => ready)
     const loads = ready.map(({ worker, balancer, report: { status, traffic } }) => {
-      return { id: status.id, subscribers: traffic.subscribers, weight: 1, worker, balancer }
+      return { ...traffic, id: status.id, weight: 1, worker, balancer }
     })
-    const moves = new Map<SupervisedProcess, number>()
+    const moves = new Map<SupervisedProcess, Moves>()
     for (const [i, load] of loads.toSorted((a, b) => b.subscribers - a.subscribers).entries()) {
-      const part = Math.ceil(this.#surplus / (loads.length - i))
-      this.#surplus -= part
-      moves.set(load.worker, Math.max(part, load.balancer.check(load, loads, performance.now())))
+      const own = load.balancer.check(load, loads, performance.now())
+      for (const kind of ['streams', 'polls'] as const) {
+        const part = Math.ceil(this.#surplus[kind] / (loads.length - i))
+        this.#surplus[kind] -= part
+        own[kind] = Math.max(part, own[kind])
+      }
+      moves.set(load.worker, own)
     }
     return moves
   }
@@ -205,8 +209,8 @@ export class Workers {
    * Combines the status reports of all processes, and sends the result to each worker. If the configuration has
    * changed, the worker is sent that first.
    */
-  #tell(moves?: ReadonlyMap<SupervisedProcess, number>): void {
-    const { http, remoteKeys } = this.node
+  #tell(moves?: ReadonlyMap<SupervisedProcess, Moves>): void {
+    const { http, remoteKeys, standing } = this.node
     const { unready } = http.admin
     const reporting = this.#reporting
     const workers = reporting.map(({ worker: { name, pid = 0 }, report: { status, traffic }, ready }) => ({
@@ -218,13 +222,16 @@ export class Workers {
     }))
     const ready = !unready && workers.some(({ ready }) => ready)
     const reports = [...reporting.map(({ report }) => report), ...(this.#past ? [this.#past] : [])]
-    const total = reports.reduce(plusWorker, http.snapshot())
+    const own = http.snapshot()
+    // The main process serves no clients, so it adds no room.
+    const total = reports.reduce(plusWorker, { ...own, traffic: { ...own.traffic, room: 0 } })
     const node = { ...total, status: { ...total.status, ready, workers } }
     http.wholeNode = node
     http.admin.othersUnready = ready || unready ? undefined : noWorker
     for (const { worker } of reporting) {
       this.#configure(worker)
-      worker.send({ node, unready, keys: remoteKeys?.known, move: moves?.get(worker) ?? 0 } satisfies PrimaryMessage)
+      const move = moves?.get(worker) ?? {}
+      worker.send({ node, unready, standing, keys: remoteKeys?.known, move } satisfies PrimaryMessage)
     }
   }
 }

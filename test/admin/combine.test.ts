@@ -31,6 +31,8 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
     limits: new Map(),
     connections: n,
     subscribers: n,
+    polls: 0,
+    room: 0,
     streams: { sse: n, ws: 0 },
     delivered: { sse: 0, ws: n },
   },

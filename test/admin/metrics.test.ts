@@ -71,6 +71,8 @@ const snapshot: Snapshot = {
     limits: new Map([['publish_rate', 9]]),
     connections: 12,
     subscribers: 9,
+    polls: 0,
+    room: 0,
     streams: { sse: 3, ws: 4 },
     delivered: { sse: 10, ws: 50 },
   },

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { Balancer, balancerLimits, type Load, measureSkew } from '../../src/core/balancer.js'
+import { Balancer, balancerLimits, type Load, MixedBalancer, measureSkew } from '../../src/core/balancer.js'
 import { Prng } from '../../src/verify/prng.js'
 
 interface Client {
@@ -30,6 +30,7 @@ class Crowd {
     counts: readonly number[],
     public route: Route,
     readonly weights = counts.map(() => 1),
+    readonly capacities: readonly number[] = [],
   ) {
     this.nodes = counts.map((length, home) => Array.from({ length }, () => ({ moves: 0, home })))
     this.clients = this.nodes.flat()
@@ -46,7 +47,12 @@ class Crowd {
   }
 
   #loadsOf(counts: readonly number[]): Load[] {
-    return counts.map((subscribers, i) => ({ id: `${i}`, subscribers, weight: this.weights[i] ?? 1 }))
+    return counts.map((subscribers, i) => ({
+      id: `${i}`,
+      subscribers,
+      weight: this.weights[i] ?? 1,
+      room: (this.capacities[i] ?? 1e6) - subscribers,
+    }))
   }
 
   /** Returns the number of moves. `noise` is added to each count that a node reports. */
@@ -153,3 +159,28 @@ for (const { proxy, route, connections, staySeconds } of attacks)
     t.ok(moves <= regained, `${moves} moves in one half-life, of ${Math.round(regained)} that the allowance permits`)
     t.end()
   })
+
+test('nobody is moved for the sake of a node without room', (t) => {
+  t.equal(new Crowd([45, 45, 9], leastConnections, undefined, [1000, 1000, 9]).run(300), 0)
+  t.equal(new Crowd([900, 90, 9], leastConnections, undefined, [900, 90, 9]).run(300), 0, 'all are full')
+  t.end()
+})
+
+test('full nodes give a small node no more than it can hold', (t) => {
+  const crowd = new Crowd([1000, 1000, 0], leastConnections, undefined, [1000, 1000, 100])
+  crowd.run(120)
+  t.ok(Math.abs((crowd.counts[2] ?? 0) - 100) <= 10, `${crowd.counts}`)
+  t.end()
+})
+
+test('equal counts are uneven if one node has all the polls', (t) => {
+  const loads = [0, 0, 80].map((polls, i) => ({ id: `${i}`, subscribers: 80, polls, weight: 1, room: 1000 }))
+  const [first, , last] = loads.map((own) => {
+    const balancer = new MixedBalancer()
+    balancer.check(own, loads, 0)
+    return balancer.check(own, loads, balancerLimits.afterChangeMs)
+  })
+  t.strictSame(first, { streams: 2, polls: 0 })
+  t.strictSame(last, { streams: 0, polls: 2 })
+  t.end()
+})

@@ -51,6 +51,12 @@ export const reserve = { share: 1 / 3, smallShare: 0.005, smallBytesMax: 2 ** 21
  */
 export const subscriptionsPerPayer = 250_000
 
+/**
+ * The fraction of its memory and of its connections that a node does not offer as room for subscribers. Clients differ
+ * in what they need, so a node refuses some of them before it has quite reached these limits.
+ */
+export const roomMargin = 0.05
+
 /** The memory, subscribers and subscriptions that the node holds on behalf of one user (the payer). */
 interface PayerAccount {
   bytes: number
@@ -87,6 +93,12 @@ export class SharedLimit {
 
   get isUnused(): boolean {
     return this.#byTenant.size === 0
+  }
+
+  /** The room of the tenant that uses most, which is the first to be refused. */
+  get leastRoom(): number {
+    const most = [...this.#byTenant.values()].reduce((a, b) => Math.max(a, b), 0)
+    return shareRoom(this.max - this.used, most, this.share)
   }
 
   hasRoom(tenant: string, count = 1): boolean {
@@ -188,6 +200,13 @@ export class Usage {
     this.#payerShare = options.subjectShare / 100
     this.memory = new SharedLimit(memoryBytes * (1 - messageShare), options.databaseShare / 100)
     this.channels = new SharedLimit(options.channelsMax, options.databaseShare / 100)
+  }
+
+  /** An estimate of how many more subscribers of any database fit into the limits, for load balancing. */
+  get room(): number {
+    const { memory } = this
+    const bytes = Number.isFinite(memory.max) ? memory.leastRoom - memory.max * roomMargin : memory.max
+    return Math.min(this.#subscribers.leastRoom, Math.floor(bytes / (costs.subscriber + costs.channel)))
   }
 
   /**

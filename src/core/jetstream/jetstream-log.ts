@@ -400,7 +400,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const needsStandby = !isRouted && usedBytes >= databaseLimits.standbyBytes
     // If a proxy seems to route clients by database, announce a weight of 0. That takes this node out of load
     // balancing, where a client that it disconnected would only come back.
-    const info = isRouted ? { ...this.info, weight: 0 } : this.info
+    const info = isRouted ? { ...this.info, processes: 0, weight: 0 } : this.info
     return { id: self, name, url, ready, leaving: this.#leaving, info, needsStandby, databases }
   }
 

@@ -35,7 +35,8 @@ const pulse = { member: a, counter: 9 }
 const closed = [{ origin: b, seq: 2, view }]
 const roster = { founder: a, nodes: [{ id: b, name: 'two', silentMs: 7 }], hasLoss: true }
 const rates = { publishedPerSecond: 5, deliveredPerSecond: 6, catchUp: 'far' }
-const info = { version: '1.2.3', uptimeSeconds: 9, subscribers: 2, weight: 1, ...rates, settings: [7], removed: [b] }
+const load = { subscribers: 2, polls: 1, room: 5, processes: 3, weight: 1 }
+const info = { version: '1.2.3', uptimeSeconds: 9, ...load, ...rates, settings: [7], removed: [b] }
 const observers = [{ id: b, name: 'two', url: 'http://two', ready: true, info }]
 const forwardId = { observer: b, number: 8 }
 

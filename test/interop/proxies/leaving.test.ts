@@ -24,7 +24,7 @@ for (const { proxy, isForTryton } of configurations) {
   test(`${proxy}${isForTryton ? ' for Tryton' : ''}: the node is told when a client leaves`, async (t) => {
     const waiting = new Set<string>()
     const node = createServer(({ url = '' }, response) => {
-      if (url === '/readyz') {
+      if (url?.startsWith('/readyz')) {
         response.end()
         return
       }

@@ -25,7 +25,7 @@ for (const proxy of proxies) {
       const nodes = await Promise.all(
         [1, 2, 3].map(() =>
           FakeServer.listen(({ path, body }) => {
-            if (path === '/readyz') return { status: 200, body: '{}' }
+            if (path.startsWith('/readyz')) return { status: 200, body: '{}' }
             bodies.push(body)
             return answer
           }),

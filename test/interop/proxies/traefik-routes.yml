@@ -68,7 +68,7 @@ http:
           - url: http://127.0.0.1:7400
           - url: http://127.0.0.1:7401
           - url: http://127.0.0.1:7402
-        healthCheck: { path: /readyz, interval: 1s }
+        healthCheck: { path: "/readyz?balance", interval: 1s }
         serversTransport: nodes
         # Otherwise a 503 can arrive as 200. Events still pass immediately.
         responseForwarding: { flushInterval: 1h }

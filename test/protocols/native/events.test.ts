@@ -224,3 +224,16 @@ test('a client that closes its sending side and does not read is disconnected', 
   socket.end()
   await until('it is closed', () => stream.socket.destroyed)
 })
+
+test('with resumes=1, an EventSource gets a 503 as a status, but not a 429, which no proxy would repeat', async (t) => {
+  const server = await StreamingNode.set(t, { maxStreams: 1, publishRate: 1 })
+  const open = (query: string): Promise<Response> =>
+    fetch(`${server.url}/main/bus/events?resumes=1&${query}`, { headers: { Accept: 'text/event-stream' } })
+  await server.events('channel=a').events.first(1)
+  t.equal((await open('channel=a')).status, 503)
+  const refusal = await until('the joins exceed the rate', async () => {
+    const response = await open('channel=presence:r&member=ann')
+    return response.status !== 503 && response
+  })
+  t.equal(refusal.status, 200)
+})

@@ -1,0 +1,149 @@
+// What a node that is full, or whose access settings differ, tells clients, proxies and operators.
+import { type Test, test } from 'tap'
+import type { NodeRuntime } from '../../src/node/node.js'
+import { secret as jwtSecret, mint } from '../support/auth-server.js'
+import { run } from '../support/cli.js'
+import { askAnew, StartedNode } from '../support/started-node.js'
+import { StreamingNode } from '../support/streaming-node.js'
+import { agreed, reload, secret, startNode, startNodes, type TestOptions } from '../support/test-nodes.js'
+import { until } from '../support/until.js'
+
+const limits = { monitor: { checkMs: 20, reloadGraceMs: 0 } }
+const token = 'the-key-of-the-backend'
+const shared = { auth: 'jwt', jwtSecret, token, secret, limits } as const
+const otherSecret = 'k'.repeat(32)
+
+const statusAt = async ({ http }: NodeRuntime, path = '/readyz?balance'): Promise<number> =>
+  (await askAnew(http.port, path)).status
+const ownInfo = (node: NodeRuntime) => node.status().members.find(({ self }) => self)
+const publishAt = ({ url }: NodeRuntime, key: string, more = {}): Promise<Response> => {
+  const headers = { authorization: `Bearer ${key}`, 'content-type': 'application/json', ...more }
+  return fetch(`${url}/main/bus/publish`, { method: 'POST', headers, body: '{"channel":"a","message":{}}' })
+}
+
+const startPair = async (t: Test, options: TestOptions) => {
+  const older = await startNode(t, { ...shared, name: 'older' })
+  const newer = await startNode(t, { ...shared, ...options, name: 'newer', join: [older.address] })
+  await agreed([older, newer])
+  return { older, newer }
+}
+
+test('a node that lacks a key refers clients to the others from its first moment', async (t) => {
+  const revokedTokens = `${t.testdir({ revoked: 'sub eve\n' })}/revoked`
+  const { older, newer } = await startPair(t, { token: '', revokedTokens, limits: { monitor: { checkMs: 600_000 } } })
+  const refusal = await publishAt(newer, token)
+  t.equal(refusal.status, 503)
+  t.equal(refusal.headers.get('connection'), 'close')
+  t.equal(refusal.headers.get('x-accel-redirect'), null)
+  const forNginx = await publishAt(newer, token, { 'x-carillon-redirect': '1' })
+  t.equal(forNginx.headers.get('x-accel-redirect'), '@carillon_next')
+  t.equal(await statusAt(newer, '/readyz'), 200, 'a rolling update goes on')
+  t.equal(await statusAt(newer, '/metrics'), 401, 'no other node could show its state')
+  const statusFor = async (...args: Parameters<typeof mint>) => (await publishAt(newer, await mint(...args))).status
+  t.equal(await statusFor({ publish: ['a'] }), 200, 'it serves those it knows')
+  t.equal(await statusFor({ publish: ['b'] }), 403)
+  t.equal(await statusFor({ publish: ['a'] }, { expires: -3600 }), 401, 'expired')
+  t.equal(await statusFor({ publish: ['a'], sub: 'eve' }), 401, 'revoked')
+  t.equal((await publishAt(older, 'wrong-everywhere')).status, 401)
+})
+
+const differences: readonly TestOptions[] = [
+  { auth: 'none', jwtSecret: '', token: '' },
+  { jwtSecret: otherSecret },
+  { jwtIssuer: 'a' },
+  { jwtAudience: 'a' },
+  { token: '' },
+  { corsOrigin: ['https://a.example'] },
+]
+for (const options of differences)
+  test(`a node with another ${Object.keys(options)[0]} gets nobody`, async (t) => {
+    const { older, newer } = await startPair(t, options)
+    t.equal(await statusAt(newer), 503)
+    t.equal(ownInfo(newer)?.weight, 0)
+    await until('the older node moves nobody', () => older.status().warnings && !older.monitor.mayMove)
+    t.equal(await statusAt(older), 200)
+  })
+
+test('other settings do not cost a node its clients', async (t) => {
+  const revokedTokens = `${t.testdir({ revoked: 'sub eve\n' })}/revoked`
+  const { newer } = await startPair(t, { retentionSeconds: 60, revokedTokens })
+  await until('it has compared the settings', () => newer.status().warnings && newer.monitor.mayMove)
+  t.equal(await statusAt(newer), 200)
+})
+
+test('the doctor says why a node gets nobody, and the last node takes clients whatever its settings', async (t) => {
+  const { older, newer } = await startPair(t, { jwtSecret: otherSecret })
+  const { stdout } = await run(['doctor', '--server', older.url], '', { CARILLON_TOKEN: token })
+  t.match(stdout, /^wrong +newer: it gets no new clients/m)
+  await older.close()
+  await until('it takes clients', async () => (await statusAt(newer)) === 200)
+})
+
+test('during a rolling rotation every node serves, and proxies use the majority', async (t) => {
+  const nodes = await startNodes(t, 3, shared)
+  const jwtSecretFile = `${t.testdir({ secrets: `${jwtSecret}\n${otherSecret}\n` })}/secrets`
+  const user = await mint({ publish: ['a'] })
+  for (const [i, expected] of ['503,200,200', '200,200,503', '200,200,200'].entries()) {
+    await reload(nodes[i] as NodeRuntime, { ...shared, jwtSecret: '', jwtSecretFile })
+    await until(expected, async () => String(await Promise.all(nodes.map((node) => statusAt(node)))) === expected)
+    for (const node of nodes) t.equal((await publishAt(node, user)).status, 200)
+  }
+})
+
+test('a node that has just reloaded waits for the others, unless it was outvoted before', async (t) => {
+  const { newer } = await startPair(t, { token: '', limits: { monitor: { reloadGraceMs: 600_000 } } })
+  const statusAfter = async (options: TestOptions): Promise<number> => {
+    await reload(newer, { ...shared, ...options })
+    newer.monitor.announce()
+    return statusAt(newer)
+  }
+  t.equal(await statusAfter({ token: '' }), 503)
+  t.equal(await statusAfter({}), 200)
+  t.equal(await statusAfter({ token: '' }), 200)
+})
+
+test('if all nodes differ, each serves those it knows, and the oldest stays with the proxy', async (t) => {
+  const { older, newer } = await startPair(t, { token: `${token}-1` })
+  const third = await startNode(t, { ...shared, token: `${token}-2`, join: [older.address] })
+  await agreed([older, newer, third])
+  for (const [i, node] of [newer, third].entries()) t.equal((await publishAt(node, `${token}-${i + 1}`)).status, 200)
+  older.monitor.announce()
+  t.equal(await statusAt(older), 200)
+})
+
+test('a full node steps aside only while the others have room for its subscribers', async (t) => {
+  const small = await StreamingNode.set(t, { secret, limits, maxStreams: 10 })
+  await agreed([small.node])
+  for (let i = 0; i < 9; i++) await small.events('channel=a').events.first(1)
+  await until('it is full', () => ownInfo(small.node)?.weight === 0)
+  t.match((await run(['doctor', '--server', small.url])).stdout, /^wrong .*: it is full/m)
+  t.equal(await statusAt(small.node), 200, 'alone')
+  t.equal((await fetch(`${small.url}/main/bus/events?channel=a`)).headers.get('connection'), 'close')
+  const other = await StreamingNode.set(t, { secret, limits, maxStreams: 11, join: [small.node.address] })
+  await until('it steps aside', async () => (await statusAt(small.node)) === 503)
+  other.events('channel=a')
+  await until('it is needed again', async () => (await statusAt(small.node)) === 200)
+})
+
+for (const [name, options] of Object.entries({
+  memory: { limits: { ...limits, core: { memoryBytes: 100_000 } } },
+  subscribers: { limits: { ...limits, core: { subscribersMax: 20 } } },
+  connections: { limits, maxConnections: 20 },
+}))
+  test(`a node is full at its limit of ${name}`, async (t) => {
+    const server = await StreamingNode.set(t, options)
+    t.equal(ownInfo(server.node)?.weight, 1)
+    for (let i = 0; i < 30; i++) server.events('channel=a')
+    await until('it is full', () => ownInfo(server.node)?.weight === 0)
+  })
+
+test('workers add up their room, and share the standing of their node', async (t) => {
+  const older = await startNode(t, shared)
+  const folder = t.testdir({ secret, jwtSecret })
+  const access = ['--secret-file', `${folder}/secret`, '--auth', 'jwt', '--jwt-secret-file', `${folder}/jwtSecret`]
+  const node = await StartedNode.start(t, [...access, '--workers', '2', '--max-streams', '10', '--join', older.address])
+  await node.workers(2)
+  await node.answers('/readyz', 200)
+  t.match(await node.publish(token), { status: 503, text: /auth_unavailable/ })
+  await until('it has room for 18', () => older.status().members.some((it) => it.processes === 2 && it.room === 18))
+})
