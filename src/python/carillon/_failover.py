@@ -21,8 +21,14 @@ from ._types import CarillonError, RefusedError, UnknownOutcomeError, Unreachabl
 logger = logging.getLogger('carillon')
 
 # Error codes that are final, because every other node would refuse the request in the same way.
-_REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'unauthorized', 'forbidden',
-             'not_found', 'key_conflict', 'too_large', 'headers_too_large', 'wrong_host')
+_REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'not_found', 'key_conflict', 'too_large',
+             'headers_too_large')
+# Error codes that depend on a node's access settings, which differ between nodes during a rollout. Each has the number of
+# such denials after which a call fails. Behind a proxy, only repeating the request can lead to another node.
+_DENIALS = {'unauthorized': 4, 'forbidden': 2, 'wrong_host': 2}
+# If a client that was being served is told that its token is invalid, the node is probably at fault. So the call takes more
+# denials, and pauses before it asks a server again, which gives a proxy's health check time to take the node out.
+_SERVED_DENIALS, _DENIAL_PAUSE_SECONDS = 12, 0.1
 # Error codes with which a node says that it is temporarily unable to serve, and has stored nothing.
 _UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_copies', 'auth_unavailable')
 # Statuses with which a proxy rejects or permanently redirects a request. They are final if every server gives one.
@@ -52,7 +58,10 @@ class Call:
         self._last_retry = self._end - 0.25 if timeout else -math.inf
         self._retry_at = dict.fromkeys(servers.urls, -math.inf)
         self._failures: dict[str, _Failure] = {}
-        self._in_doubt = self._was_denied = self._is_refused = False
+        # The servers that have denied access, once for each denial, and the latest refusal of any kind with its server.
+        self._denied_by: list[str] = []
+        self._refusal: tuple[str, _Failure] | None = None
+        self._in_doubt = self._has_renewed = self._is_refused = False
         self._backoff = 0.1
 
     def time_left(self) -> float:
@@ -74,6 +83,8 @@ class Call:
         # Allow at most half of the remaining time for connecting, so that a host name's second address can still be tried.
         self.connect_timeout = max(0.001, min(self._servers.attempt_timeout, self.time_left() / 2))
         headers = {'Content-Type': 'application/json', 'Content-Length': str(len(self.body))}
+        if self._denied_by:  # Behind a TCP balancer, only a new connection can reach another node.
+            headers['Connection'] = 'close'
         return {**headers, 'Authorization': f'Bearer {self._token}'} if self._token else headers
 
     def sending(self) -> None:
@@ -99,7 +110,12 @@ class Call:
             if frame.get('error', {}).get('code') in ('not_ready', 'draining'):
                 status, body = 503, frame
         if status == 200 and all(name in body for name in self._expect):
+            # Only this success shows that the servers which denied access were at fault, and not the request.
+            for url in set(self._denied_by):
+                logger.warning('a node at %s has denied access that another node grants: run `carillon doctor`', url)
+                self._servers.avoid_until[url] = time.monotonic() + _AVOID_SECONDS
             self._servers.avoid_until[self.url] = -math.inf
+            self._tokens.was_accepted = True
             return body
         details = body['error'] if isinstance(body.get('error'), dict) else {}
         code, delay = str(details.get('code', '')), headers.get('Retry-After', '')
@@ -125,14 +141,18 @@ class Call:
     def _record(self, failure: _Failure, retry_after: int = 0) -> None:
         """Record a failed attempt, and decide what follows: renew the token, give up, or back off from one or all servers.
         """
-        self._failures[self.url] = self._last = failure
-        if failure.code in ('unauthorized', 'forbidden') and self._tokens.can_renew and not self._was_denied:
+        self._failures[self.url] = failure
+        if failure.code in ('unauthorized', 'forbidden') and self._tokens.can_renew and not self._has_renewed:
             # Retry with a new token only once. A token that expired during the request does not use up that one retry.
-            self._was_denied = not self._started_at < read_expiry(self._token) <= time.time()
+            self._has_renewed = not self._started_at < read_expiry(self._token) <= time.time()
             self._tokens.renew(self._token, failure.code == 'unauthorized')
             return
+        if failure.code in _DENIALS:
+            self._record_denial(failure)
+            return
         rejections = sum(each.status in _REJECTIONS for each in self._failures.values())
-        self._is_refused = failure.code in _REFUSALS or rejections == len(self._retry_at)
+        if failure.code in _REFUSALS or rejections == len(self._retry_at):
+            self._is_refused, self._refusal = True, (self.url, failure)
         if self._is_refused or self.is_closed():
             return
         logger.warning('an attempt at %s failed: %s', self.url, failure.why)
@@ -144,14 +164,27 @@ class Call:
             self._retry_at[self.url] = resume_at
             self._servers.avoid_until[self.url] = time.monotonic() + _AVOID_SECONDS
 
+    def _record_denial(self, failure: _Failure) -> None:
+        """Ask another node, unless the limit is reached, or two servers agree and no healthy one is left to ask."""
+        now, is_invalid = time.monotonic(), failure.code == 'unauthorized'
+        was_served = is_invalid and self._tokens.was_accepted and time.time() < read_expiry(self._token)
+        self._denied_by.append(self.url)
+        self._refusal = self.url, failure
+        self._retry_at[self.url] = now + (_DENIAL_PAUSE_SECONDS if was_served else 0)
+        healthy = {url for url, until in self._servers.avoid_until.items() if until < now}
+        all_agree = len(set(self._denied_by)) > 1 and healthy.issubset(self._denied_by)
+        self._is_refused = all_agree or len(self._denied_by) >= (_SERVED_DENIALS if was_served else _DENIALS[failure.code])
+        if self._is_refused and is_invalid:
+            self._tokens.was_accepted = False
+
     def error(self) -> CarillonError:
         why = '; '.join(f'{url}: {failure.why}' for url, failure in self._failures.items())
-        status = self._last.status if self._is_refused else 0
+        status = self._refusal[1].status if self._refusal else 0
         if self._in_doubt and self._keys:
             return UnknownOutcomeError(f'the outcome is unknown: {why}', 'outcome_unknown', status, self._keys)
-        if self._is_refused:
-            url = next(url for url, failure in self._failures.items() if failure is self._last)
-            return RefusedError(f'{url} refused: {self._last.why}', self._last.code or 'refused', status, self._keys)
+        if self._refusal:
+            url, failure = self._refusal
+            return RefusedError(f'{url} refused: {failure.why}', failure.code or 'refused', status, self._keys)
         lacks_copies = any(each.code == 'too_few_copies' for each in self._failures.values())
         code = 'too_few_copies' if lacks_copies else 'unreachable'
         return UnreachableError(f'no node took the request: {why}', code, keys=self._keys)

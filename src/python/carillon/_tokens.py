@@ -39,6 +39,8 @@ class Tokens:
         self.current, self.can_renew = '', callable(source)
         self.fetch = source if callable(source) else lambda: source
         self._renew_at, self._valid_until = 0 if source else math.inf, 0.0
+        # True from a successful request until the nodes finally refuse a token as invalid.
+        self.was_accepted = False
 
     def is_due(self) -> bool:
         return time.time() >= self._renew_at

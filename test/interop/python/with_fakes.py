@@ -147,7 +147,7 @@ class Failover(unittest.TestCase):
         self.assertEqual(attempts(slow, node), [1, 1])
 
     def test_a_refusal_takes_one_attempt(self):
-        servers = Server(error(403, 'forbidden')), Server(STORED)
+        servers = Server(error(400, 'bad_channel')), Server(STORED)
         self.assertRaisesRegex(carillon.RefusedError, 'the text', connect(*servers).publish, 'a', {})
         self.assertEqual(attempts(*servers), [1, 0])
 
@@ -183,6 +183,49 @@ class Failover(unittest.TestCase):
         connect(node, ssl_context=trusting).publish('a', {'text': 'x' * 900_000})
         misnamed = Client(node.url.replace('127.0.0.1', 'localhost'), ssl_context=trusting)
         self.assertRaisesRegex(carillon.UnreachableError, 'certificate', misnamed.publish, 'a', {}, timeout=0)
+
+
+class Denials(unittest.TestCase):
+    invalid = error(401, 'unauthorized')
+
+    def test_a_node_that_alone_denies_access_is_avoided(self):
+        for denial in self.invalid, error(403, 'forbidden'), error(421, 'wrong_host'):
+            servers = Server(denial), Server(STORED)
+            client = connect(*servers)
+            for _ in range(4):
+                client.publish('a', {})
+            self.assertEqual(attempts(*servers), [1, 4])
+
+    def test_a_token_that_is_wrong_everywhere_takes_few_requests(self):
+        for denial, expected in (self.invalid, [4]), (self.invalid, [1, 1, 1]), (self.invalid, [1, 1, 1, 1, 0]), \
+                                (error(403, 'forbidden'), [1, 1, 0]), (error(421, 'wrong_host'), [2]):
+            servers = [Server(denial) for _ in expected]
+            self.assertRaises(carillon.RefusedError, connect(*servers).publish, 'a', {})
+            self.assertEqual(attempts(*servers), expected)
+
+    def test_a_client_that_was_served_insists_once_unless_its_token_has_expired(self):
+        for token, denials in ('key', 12), (carillon.sign_token({}, 'secret', -5), 4):
+            proxy = Server(STORED, self.invalid)
+            client = connect(proxy, token=token)
+            client.publish('a', {})
+            for expected in 1 + denials, 1 + denials + 4:
+                self.assertRaises(carillon.RefusedError, client.publish, 'a', {})
+                self.assertEqual(attempts(proxy), [expected])
+
+    def test_a_denial_is_reported_if_no_other_node_can_be_asked(self):
+        for timeout in 0, 30:
+            client = connect(Server(self.invalid), Server(error(503, 'not_ready')))
+            self.assertRaises(carillon.RefusedError, client.publish, 'a', {}, timeout=timeout)
+
+    def test_a_denied_client_leaves_the_connection_that_a_tcp_balancer_has_chosen(self):
+        def respond(handler):
+            status, body = self.invalid if handler is balancer.handlers[0] else STORED
+            handler.close_connection = handler.headers['Connection'] == 'close'
+            head = f'Connection: {handler.headers.get("Connection", "keep-alive")}\r\nContent-Length: {len(body)}'
+            handler.wfile.write(f'HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}'.encode())
+
+        balancer = Server(respond)
+        self.assertEqual(connect(balancer).publish('a', {}).message_id, '1')
 
 
 class Lines(unittest.TestCase):
