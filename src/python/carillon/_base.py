@@ -9,8 +9,8 @@ from urllib.parse import quote
 
 from ._failover import Call, Servers
 from ._json import Dumps, JsonObject, decode, default_dumps, encode, omit_none
+from ._publishing import Producer, PublishCall
 from ._tokens import Tokens
-from ._types import Published
 
 Names = Union[str, Iterable[str]]
 BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
@@ -35,7 +35,7 @@ class BaseClient:
         self._poll_wait, self._ssl_context, self._dumps = poll_wait, ssl_context, dumps
         # The producer ids that no publish is using now, each with its next sequence number. They are kept per process,
         # because parent and child would otherwise send the same numbers after a fork.
-        self._producers: dict[object, list[tuple[str, int]]] = {}
+        self._producers: dict[object, list[Producer]] = {}
         # The connection pools and locks. The blocking and the asyncio client each create theirs on first use.
         self._resources: dict[Any, Any] = {}
 
@@ -43,41 +43,26 @@ class BaseClient:
         return Call(self._servers, self._tokens, self._path + path, body, expect, timeout, **terms)
 
     def _prepare_publish(self, messages: Iterable[BatchItem], timeout: float, min_copies: int, ttl: float | None,
-                         traceparent: str | None, field: bytes = b'message',
-                         **member: object) -> tuple[Call | None, Callable[[JsonObject], list[Published]]]:
-        """Return the call that publishes `messages` (None if there are none), and a function that parses its response.
+                         traceparent: str | None, field: bytes = b'message', **member: object) -> Call | None:
+        """Return the call that publishes `messages`, or None if there are none.
 
         For a presence request, `field` is `state` or `leave`, and `member` identifies the room member. Such requests use
         separate producer ids, because nodes count their sequence numbers separately from those of messages.
         """
         given: list[tuple[Any, ...]] = [(*each, None)[:3] for each in messages]
-        idle = self._producers.setdefault((identify_process(), bool(member)), [])
-        try:
-            producer, sequence = idle.pop()
-        except IndexError:
-            producer, sequence = uuid.uuid4().hex, 0
-        items, keys, number = [], [], sequence
+        items = []
         for channel, message, key in given:
             target: JsonObject = {'channel': channel} if isinstance(channel, str) else {'channels': list(channel)}
             # Encode the envelope separately from the message, so that the application's custom encoder cannot alter it.
             head = encode(omit_none(**target, key=key, ttl=ttl, **member))
-            items.append(b'%s,"%s":%s}' % (head[:-1], field, b'true' if field == b'leave' else encode(message, self._dumps)))
-            keys.append(f'carillon:{producer}:{number}' if key is None else key)
-            number += key is None
-
-        def read_results(response: JsonObject) -> list[Published]:
-            # Release the producer id for reuse only now, after a success. The id of a failed call is never reused, so the
-            # cluster keeps its sequence numbers and can deduplicate a later retry.
-            idle.append((producer, number))
-            # Report a duplicate only if the application gave an idempotency key. Any other comes from the client's own
-            # retry.
-            duplicates = {i for i in response.get('duplicates', ()) if given[i][2] is not None}
-            return [Published(each, response['copies'], i in duplicates) for i, each in enumerate(response['message_ids'])]
-
-        head = encode(omit_none(min_copies=min_copies, producer=producer, sequence=sequence, traceparent=traceparent))
-        body = b'%s,"messages":[%s]}' % (head[:-1], b','.join(items))
+            value = b'true' if field == b'leave' else encode(message, self._dumps)
+            items.append((b'%s,"%s":%s}' % (head[:-1], field, value), key))
+        if not items:
+            return None
         self._servers.rotate()
-        return self._call('/publish', body, ['message_ids', 'copies'], timeout, keys=keys) if items else None, read_results
+        idle = self._producers.setdefault((identify_process(), bool(member)), [])
+        return PublishCall(items, omit_none(min_copies=min_copies, traceparent=traceparent), idle,
+                           self._servers, self._tokens, self._path + '/publish', b'', ['message_ids', 'copies'], timeout)
 
     def _prepare_poll(self, interest: JsonObject, cursor: str, timeout: float, wait: float = 0, **terms: Any) -> Call:
         # Rotate to the next server only for a long poll. An immediate read stays at the server that was used last, which is

@@ -11,7 +11,7 @@ from typing import Any, Callable, Iterable, Sequence, TypeVar
 from ._base import BaseClient, BatchItem, Names, describe_channels, identify_process
 from ._failover import Call
 from ._json import JsonObject, encode
-from ._pools import STEP_SECONDS, Pools
+from ._pools import STEP_SECONDS, Pools, raise_if_from_signal
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, Reader, RoomReader, read_history
 from ._types import CarillonError, Change, History, Published
 
@@ -37,8 +37,8 @@ class Client(BaseClient):
 
         Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish().
         """
-        call, read_results = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent)
-        return read_results(self._run(call)) if call else []
+        call = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent)
+        return list(self._run(call)['results']) if call else []
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> Subscription:
@@ -93,6 +93,7 @@ class Client(BaseClient):
             try:
                 self._renew_token(call, token_lock)
             except Exception as error:
+                raise_if_from_signal(error)
                 call.fail(error)
                 continue
             if (response := pools.attempt(call)) is not None:
@@ -108,6 +109,7 @@ class Client(BaseClient):
             if self._tokens.is_due():
                 self._tokens.store(self._tokens.fetch())
         except Exception as error:
+            raise_if_from_signal(error)
             self._tokens.fall_back(error)
         finally:
             lock.release()
@@ -214,8 +216,8 @@ class Presence(RoomReader, _Iterator[Change]):
             self._send_quietly(b'leave', True)
 
     def _send(self, field: bytes, value: object, timeout: float, version: int | None = None) -> int:
-        call, read_results = self._client._prepare_presence(self._interest, field, value, timeout, version)
-        return int(read_results(self._client._run(call))[0].message_id)
+        call = self._client._prepare_presence(self._interest, field, value, timeout, version)
+        return int(self._client._run(call)['results'][0].message_id)
 
     def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
         with contextlib.suppress(CarillonError):

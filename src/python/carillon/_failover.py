@@ -4,6 +4,8 @@ Nothing here waits or touches the network, so the blocking client and the asynci
 """
 from __future__ import annotations
 
+import contextlib
+import ipaddress
 import logging
 import math
 import random
@@ -12,7 +14,7 @@ import time
 import urllib.request
 from dataclasses import dataclass
 from typing import Callable, Iterable, Mapping, Sequence
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 from ._json import JsonObject, decode
 from ._tokens import Tokens, read_expiry
@@ -49,9 +51,10 @@ class Call:
     """
 
     def __init__(self, servers: Servers, tokens: Tokens, path: str, body: bytes, expect: Sequence[str], timeout: float,
-                 wait: float = 0, keys: Sequence[str] = (), is_closed: Callable[[], bool] = lambda: False) -> None:
+                 wait: float = 0, is_closed: Callable[[], bool] = lambda: False) -> None:
         self.path, self.body, self.wait = path, body, wait
-        self._servers, self._tokens, self._expect, self._keys, self.is_closed = servers, tokens, expect, keys, is_closed
+        self._servers, self._tokens, self._expect, self.is_closed = servers, tokens, expect, is_closed
+        self._keys: list[str] = []  # Only a publish has idempotency keys.
         self._end = self._limit = time.monotonic() + (timeout or math.inf)
         # Start no retry in the last 0.25 s: if the deadline interrupted it, the client would not know whether it was
         # executed. A timeout of 0 allows no retry at all.
@@ -130,6 +133,8 @@ class Call:
     def fail(self, error: Exception) -> None:
         """Count an attempt that got no response, or that did not start because there was no token."""
         self._in_doubt |= self.is_sent
+        if self.is_closed():
+            return
         if not self.url:
             self.url = self._servers.urls[0]
             why = f'there is no token: {error!r}' if self.time_left() else 'other calls or the token took all the time'
@@ -142,6 +147,8 @@ class Call:
         """Record a failed attempt, and decide what follows: renew the token, give up, or back off from one or all servers.
         """
         self._failures[self.url] = failure
+        if self._servers.proxies[self.url] and not failure.code:
+            failure.why += ', through the proxy in HTTP_PROXY or HTTPS_PROXY (NO_PROXY can exempt this server)'
         if failure.code in ('unauthorized', 'forbidden') and self._tokens.can_renew and not self._has_renewed:
             # Retry with a new token only once. A token that expired during the request does not use up that one retry.
             self._has_renewed = not self._started_at < read_expiry(self._token) <= time.time()
@@ -153,7 +160,6 @@ class Call:
         rejections = sum(each.status in _REJECTIONS for each in self._failures.values())
         if failure.code in _REFUSALS or rejections == len(self._retry_at):
             self._is_refused, self._refusal = True, (self.url, failure)
-        if self._is_refused or self.is_closed():
             return
         logger.warning('an attempt at %s failed: %s', self.url, failure.why)
         resume_at = time.monotonic() + retry_after + self._backoff * random.uniform(0.5, 1)
@@ -179,6 +185,7 @@ class Call:
 
     def error(self) -> CarillonError:
         why = '; '.join(f'{url}: {failure.why}' for url, failure in self._failures.items())
+        why = 'the client was closed' if self.is_closed() else why
         status = self._refusal[1].status if self._refusal else 0
         if self._in_doubt and self._keys:
             return UnknownOutcomeError(f'the outcome is unknown: {why}', 'outcome_unknown', status, self._keys)
@@ -208,7 +215,7 @@ class Servers:
         parts = [urlsplit(url) for url in self.urls]
         if not parts or not all(url.scheme in ('http', 'https') and url.hostname and url.port != 0 for url in parts):
             raise ValueError('servers must be URLs like http://127.0.0.1:7400')
-        self.proxies = {url: _find_proxy(part.scheme, part.netloc) for url, part in zip(self.urls, parts)}
+        self.proxies = {url: _find_proxy(part) for url, part in zip(self.urls, parts)}
         self.attempt_timeout, self.avoid_until = attempt_timeout, dict.fromkeys(self.urls, -math.inf)
         random.shuffle(self.urls)
 
@@ -223,9 +230,14 @@ class Servers:
         self.urls = [*others, first]
 
 
-def _find_proxy(scheme: str, host: str) -> str | None:
-    """Return the proxy that HTTP_PROXY or HTTPS_PROXY names, unless NO_PROXY exempts the host."""
-    proxy = urllib.request.getproxies().get(scheme)
-    if not proxy or urllib.request.proxy_bypass(host):
+def _find_proxy(url: SplitResult) -> str | None:
+    """Return the proxy that HTTP_PROXY or HTTPS_PROXY names, unless NO_PROXY exempts the host or its network."""
+    settings = urllib.request.getproxies()
+    proxy = settings.get(url.scheme)
+    if not proxy or urllib.request.proxy_bypass(url.netloc):
         return None
+    for entry in settings.get('no', '').split(','):
+        with contextlib.suppress(ValueError):  # The host or the entry is a name, which urllib has compared already.
+            if ipaddress.ip_address(url.hostname or '') in ipaddress.ip_network(entry.strip(), strict=False):
+                return None
     return proxy if '://' in proxy else f'http://{proxy}'

@@ -7,12 +7,13 @@ short steps, and check after each step whether the request has timed out or was 
 # mypy: disable-error-code="import, misc, assignment", no-warn-unused-ignores
 from __future__ import annotations
 
-import contextlib
 import contextvars
 import http.client
 import io
 import socket
 import ssl
+import sys
+import traceback
 from typing import Any, Callable
 from urllib.parse import unquote, urlsplit
 
@@ -43,11 +44,18 @@ class Pools:
     def attempt(self, call: Call) -> JsonObject | None:
         """Return the body of the response, or None if the attempt has failed."""
         headers, previous = call.start(), _current_call.set(call)
+        already_handled = sys.exc_info()[1]
         try:
             manager = self._managers.get(call.url) or self._managers.setdefault(call.url, self._open(call.url))
             response = manager.urlopen('POST', call.url + call.path, body=call.body, headers=headers, retries=False,
                                        redirect=False, timeout=call.connect_timeout)
         except (urllib3.exceptions.HTTPError, http.client.HTTPException, OSError) as error:
+            # urllib3 wraps every OSError in errors of its own, some with the same traceback, so look at the innermost first.
+            chain: list[BaseException] = [error]
+            while (cause := chain[-1].__context__) and cause is not already_handled:
+                chain.append(cause)
+            for cause in reversed(chain):
+                raise_if_from_signal(cause)
             # Drop the server's connection pool: its idle connections are probably dead too, and each would waste an attempt.
             if not call.is_closed():
                 self._managers.pop(call.url, None)
@@ -109,9 +117,11 @@ class _Connection(urllib3.connection.HTTPConnection):
             super().send(data)
             return
         rest = memoryview(data)
-        with contextlib.suppress(OSError):  # A server may refuse a large body before it has read all of it.
+        try:
             while rest:
                 rest = rest[_transfer(self.sock, self.sock.send, rest):]
+        except OSError as error:  # A server may refuse a large body before it has read all of it.
+            raise_if_from_signal(error)
 
 
 class _TlsConnection(_Connection, urllib3.connection.HTTPSConnection):
@@ -143,6 +153,21 @@ class _Input(io.RawIOBase):
 def _transfer(sock: socket.socket, operation: Callable[[Any], int], buffer: Any) -> int:
     while seconds := _current_call.get().time_left():
         sock.settimeout(min(seconds, STEP_SECONDS))
-        with contextlib.suppress(socket.timeout):
+        try:
             return operation(buffer)
+        except socket.timeout as error:
+            raise_if_from_signal(error)
     raise socket.timeout
+
+
+def raise_if_from_signal(error: BaseException) -> None:
+    """Raise `error` again if a signal handler of the application has raised it, as for a time limit with signal.alarm().
+
+    The type does not tell, because a socket raises TimeoutError, too. But Python passes a handler the frame that it has
+    interrupted, so the traceback has a function with its caller's frame among its arguments, by name or in `*args`.
+    """
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    for caller, frame in zip(frames, frames[1:]):
+        for value in frame.f_locals.values():
+            if value is caller or type(value) is tuple and any(each is caller for each in value):
+                raise error from None

@@ -2,9 +2,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import math
-from typing import Any, AsyncIterator, Awaitable, Callable, Generator, Iterable, TypeVar
+import uuid
+from typing import Any, AsyncGenerator, Awaitable, Callable, Generator, Iterable, TypeVar
 
 import aiohttp
 
@@ -12,13 +14,14 @@ from ._base import PAGE_MESSAGES, BaseClient, BatchItem, Names, describe_channel
 from ._failover import Call
 from ._json import JsonObject, encode
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, Reader, RoomReader, read_history
-from ._types import Change, History, Published
+from ._types import CarillonError, Change, History, Published
 
 __all__ = ['AsyncClient', 'AsyncPresence', 'AsyncSubscription']
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
-# The maximum number of concurrent publishes and reads, so that a burst of tasks does not open a connection for each.
+# The maximum number of concurrent publishes, so that a burst of tasks does not open a connection for each. Reads and
+# presence requests have the same number to themselves, so that they never wait behind publishes.
 _CONCURRENT_REQUESTS = 16
 # Subscriptions share one poll up to this many channels and patterns, which is within a node's limits. Further subscriptions
 # start another poll.
@@ -41,8 +44,8 @@ class AsyncClient(BaseClient):
 
     async def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_copies: int = 1, *,
                             ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
-        call, read_results = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent)
-        return read_results(await self._run(call)) if call else []
+        call, session = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent), await self._get_session()
+        return list((await session.run(call, session.publish_turns))['results']) if call else []
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> AsyncSubscription:
@@ -51,10 +54,10 @@ class AsyncClient(BaseClient):
 
     async def history(self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *,
                       patterns: Names = ()) -> History:
-        interest = describe_channels(channels, patterns)
-        pages = [await self._run(self._prepare_poll(interest, start, timeout))]
+        interest, session = describe_channels(channels, patterns), await self._get_session()
+        pages = [await session.run(self._prepare_poll(interest, start, timeout))]
         while pages[-1].get('more'):
-            pages.append(await self._run(self._prepare_poll(interest, pages[-1]['cursor'], timeout)))
+            pages.append(await session.run(self._prepare_poll(interest, pages[-1]['cursor'], timeout)))
         return read_history(pages)
 
     def presence(self, room: str, member: str | None = None, info: object = None, timeout: float = 30) -> AsyncPresence:
@@ -62,13 +65,15 @@ class AsyncClient(BaseClient):
         return AsyncPresence(self._describe_room(room, member, info))._bind(self, timeout)
 
     async def close(self) -> None:
-        """End all subscriptions, and close the connections. A later call opens new ones."""
+        """End the subscriptions of this event loop, leave its rooms, and close its connections.
+
+        Unfinished calls raise UnreachableError, or UnknownOutcomeError for a publish that was sent. A later call opens new
+        connections.
+        """
         if session := self._resources.get(asyncio.get_running_loop()):
             for reader in list(session.readers):
                 reader.close()
-            await asyncio.gather(*session.tasks, return_exceptions=True)
-            self._resources.pop(asyncio.get_running_loop(), None)
-            await session.http.close()
+            await session.lifetime.aclose()
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -76,71 +81,34 @@ class AsyncClient(BaseClient):
     async def __aexit__(self, *error: object) -> None:
         await self.close()
 
-    def _get_session(self) -> _Session:
+    async def _get_session(self) -> _Session:
         """Return the connections and subscriptions of the running event loop, creating them on first use.
 
         This lets an application create the client at import time, before a loop exists or the process forks.
         """
         loop = asyncio.get_running_loop()
         if loop not in self._resources:
-            self._resources = {each: session for each, session in self._resources.items() if not each.is_closed()}
+            # Clean up after loops that were closed without a shutdown. Other threads may be doing the same.
+            for each in list(self._resources):
+                if each.is_closed() and (abandoned := self._resources.pop(each, None)):
+                    await abandoned.lifetime.aclose()
             self._resources[loop] = _Session(self)
+            await self._resources[loop].lifetime.asend(None)
         session: _Session = self._resources[loop]
         return session
-
-    async def _run(self, call: Call) -> JsonObject:
-        while (pause := call.plan()) is not None:
-            await asyncio.sleep(pause)
-            attempt = asyncio.ensure_future(self._attempt(call, self._get_session()))
-            try:
-                # Wait in a loop instead of using wait_for(): the attempt's deadline moves while it runs, and before Python
-                # 3.12 wait_for() can swallow a cancellation.
-                while not attempt.done():
-                    if not call.time_left():
-                        raise TimeoutError
-                    await asyncio.wait([attempt], timeout=min(call.time_left(), self._servers.attempt_timeout))
-                if (response := attempt.result()) is not None:
-                    return response
-            except Exception as error:
-                call.fail(error)
-            finally:
-                attempt.cancel()
-        raise call.error()
-
-    async def _attempt(self, call: Call, session: _Session) -> JsonObject | None:
-        async def send_body() -> AsyncIterator[bytes]:
-            call.sending()  # aiohttp asks for the body when the connection is open.
-            yield call.body
-
-        # Limit the number of concurrent requests. A long poll would hold a slot for too long, so it bypasses the limit by
-        # taking a new semaphore.
-        async with asyncio.Semaphore() if call.wait else session.turns:
-            async with session.token_lock:
-                try:
-                    if self._tokens.is_due():
-                        token = self._tokens.fetch()
-                        self._tokens.store(await token if inspect.isawaitable(token) else token)
-                except Exception as error:
-                    self._tokens.fall_back(error)
-            headers, pieces = call.start(), []
-            async with session.http.post(call.url + call.path, data=send_body(), headers=headers, allow_redirects=False,
-                                         proxy=self._servers.proxies[call.url],
-                                         timeout=aiohttp.ClientTimeout(connect=call.connect_timeout)) as response:
-                async for piece in response.content.iter_any():
-                    call.received(len(piece))
-                    pieces.append(piece)
-        return call.finish(response.status, response.headers, b''.join(pieces))
 
 
 class _Iterator(Reader[Item]):
     """Base class of the asyncio iterators, which normally get their messages from a poll that they share (`_Feed`).
 
-    An iterator sends a poll of its own only when it is opened, and after an error in the shared poll.
+    An iterator sends a poll of its own only when it is opened, and after an error in the shared poll. If its event loop ends,
+    the iterator is detached but keeps its cursor, and the next get() opens it again in the loop of that call.
     """
 
     def _bind(self: _Self, client: AsyncClient, timeout: float) -> _Self:
         self._client, self._timeout = client, timeout
-        self._arrived: asyncio.Event | None = None
+        self._session: _Session | None = None
+        self._is_open = False
         # What supplies this reader's next response: a shared poll (`_Feed`), a task that polls for this reader alone, or
         # None.
         self._source: _Feed | asyncio.Task[None] | None = None
@@ -153,63 +121,93 @@ class _Iterator(Reader[Item]):
         `timeout` is in seconds. If the subscription was not opened by `await` or `async with`, this call opens it first,
         which may take as long as the `timeout` of subscribe() or presence().
         """
-        arrived, loop = await self._open(), asyncio.get_running_loop()
-        end = math.inf if timeout is None else loop.time() + timeout
+        await self._open()
+        end = math.inf if timeout is None else asyncio.get_running_loop().time() + timeout
         while (item := self._take()) is None and not self._closed:
-            if self._error:
-                error, self._error = self._error, None
-                raise error
-            if not self._source:
-                self._session.join(self)
-            if loop.time() >= end:
-                raise TimeoutError('nothing has arrived within the timeout')
-            arrived.clear()
-            timer = loop.call_later(min(end - loop.time(), 3600), arrived.set)
-            try:
-                await arrived.wait()
-            finally:
-                timer.cancel()
+            await self._wait(end)
         return item
 
     def close(self) -> Awaitable[None]:
-        """End the iteration immediately. Call this in the thread of the event loop; awaiting the result is optional."""
-        self._closed, source, self._source = True, self._source, None
-        if self._arrived:
-            self._arrived.set()
-            self._session.readers.discard(self)
+        """End the iteration immediately, and leave a room in the background. AsyncClient.close() waits for that leave.
+
+        Call this in the thread of the event loop; awaiting the result is optional.
+        """
+        self._closed = True
+        self._detach()
+        return _Done()
+
+    async def _open(self) -> None:
+        try:
+            while not self._is_open and not self._closed:
+                await self._wait(math.inf)
+        except BaseException:  # A node may have received the join, and `async with` will not call close().
+            self._detach()
+            raise
+
+    async def _wait(self, end: float) -> None:
+        """Make sure that a poll runs for this reader, and wait for news from it, at most until the loop's time `end`."""
+        loop = asyncio.get_running_loop()
+        if not self._session:
+            self._session, self._arrived = await self._client._get_session(), asyncio.Event()
+            self._session.readers.add(self)
+        if self._session.loop is not loop:
+            raise RuntimeError('this subscription belongs to another event loop: read it there, or subscribe again')
+        if self._error:
+            error, self._error = self._error, None
+            raise error
+        if not self._source:
+            self._session.join(self)
+        if loop.time() >= end:
+            raise TimeoutError('nothing has arrived within the timeout')
+        self._arrived.clear()
+        timer = loop.call_later(min(end - loop.time(), 3600), self._arrived.set)
+        try:
+            await self._arrived.wait()
+        finally:
+            timer.cancel()
+
+    def _detach(self) -> None:
+        """Stop polling for this reader, and take its member out of the room."""
+        session, source = self._session, self._source
+        self._session, self._source, self._is_open = None, None, False
+        if not session or session.loop.is_closed():
+            return
+        self._arrived.set()
+        session.readers.discard(self)
         if isinstance(source, _Feed):
             source.remove(self)
         elif source:
             source.cancel()
-        return _Done()
+        if 'member' in self._interest:
+            session.leaving[self._interest['session']] = self._interest
+            session.spawn(session.leave(self._interest))
+            # A leave is final for its session id, so joining again needs another one.
+            self._interest = {**self._interest, 'session': uuid.uuid4().hex}
 
-    async def _open(self) -> asyncio.Event:
-        if not self._arrived:
-            page = await self._client._run(self._client._prepare_poll(self._interest, self._position, self._timeout))
-        if not self._arrived:  # Another task may have opened this reader meanwhile.
-            self._arrived, self._session = asyncio.Event(), self._client._get_session()
-            self._receive(page)
-            self._session.join(self)
-        return self._arrived
+    def _deliver(self, page: JsonObject) -> None:
+        self._receive(page)
+        self._is_open = True
+        self._arrived.set()
 
-    def _deliver(self, page: JsonObject | None) -> None:
-        if page:
-            self._receive(page)
-        if self._arrived:
+    def _lose_source(self, source: object) -> None:
+        """Note that `source` has ended, perhaps by a cancellation, and wake get() so that it starts another."""
+        if self._source is source:
+            self._source = None
             self._arrived.set()
 
-    async def _poll_alone(self) -> None:
-        """Poll for this reader alone after an error, so that its retries and token renewal do not delay other subscriptions.
-        """
-        page, wait = None, 0 if self._is_behind else self._client._poll_wait
-        try:
-            page = await self._client._run(self._client._prepare_poll(self._interest, self._position, math.inf, wait))
-        except Exception as error:
-            self._error = error
-        self._source = None
-        self._deliver(page)
-        if page:
-            self._session.join(self)
+    def _poll_alone(self, session: _Session) -> None:
+        """Start a poll for this reader alone, so that its retries and token renewal do not delay other subscriptions."""
+        async def poll() -> None:
+            timeout = math.inf if self._is_open else self._timeout
+            wait = self._client._poll_wait if self._is_open and not self._is_behind else 0
+            try:
+                self._deliver(await session.run(self._client._prepare_poll(self._interest, self._position, timeout, wait)))
+                session.join(self)
+            except Exception as error:
+                self._error = error
+
+        self._source = session.spawn(poll())
+        self._source.add_done_callback(self._lose_source)
 
     async def __anext__(self) -> Item:
         if (item := await self.get()) is None:
@@ -245,21 +243,13 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
 
         Raises like publish().
         """
-        self._state = await self._send(b'state', state, timeout), self._client._to_plain(state)
-
-    def close(self) -> Awaitable[None]:
-        """End the iteration, and leave the room in the background. AsyncClient.close() waits until the leave is done."""
-        if 'member' in self._interest and self._arrived and not self._closed:
-            self._send_quietly(b'leave', True)
-        return super().close()
-
-    async def _send(self, field: bytes, value: object, timeout: float, version: int | None = None) -> int:
-        call, read_results = self._client._prepare_presence(self._interest, field, value, timeout, version)
-        return int(read_results(await self._client._run(call))[0].message_id)
+        call = self._client._prepare_presence(self._interest, b'state', state, timeout, None)
+        response = await (await self._client._get_session()).run(call)
+        self._state = int(response['results'][0].message_id), self._client._to_plain(state)
 
     def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
-        task = self._session.spawn(self._send(field, value, LEAVE_SECONDS, version))
-        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+        if session := self._session:
+            session.spawn(session.run(self._client._prepare_presence(self._interest, field, value, LEAVE_SECONDS, version)))
 
 
 class _Done:
@@ -269,8 +259,27 @@ class _Done:
         yield from ()
 
 
+class _Body:
+    """The body of a request. aiohttp asks for it when the connection is open, which the call needs to know.
+
+    This is no asynchronous generator, because a loop that shuts down closes those while the last leaves are being sent.
+    """
+
+    def __init__(self, call: Call) -> None:
+        self._call, self._pieces = call, [call.body]
+
+    def __aiter__(self) -> _Body:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if not self._pieces:
+            raise StopAsyncIteration
+        self._call.sending()
+        return self._pieces.pop()
+
+
 class _Session:
-    """The connections, locks and subscriptions of one client in one event loop."""
+    """Owns everything that one client has started in one event loop: connections, tasks, readers and unconfirmed leaves."""
 
     def __init__(self, client: AsyncClient) -> None:
         # Keep DNS results for longer than one round of attempts at all servers. Before version 3.10, aiohttp moves on to a
@@ -278,25 +287,99 @@ class _Session:
         cache_seconds = 10 + math.ceil(client._servers.attempt_timeout * len(client._servers.urls))
         tls: dict[str, Any] = {'ssl': client._ssl_context} if client._ssl_context else {}
         self.http = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, ttl_dns_cache=cache_seconds, **tls))
-        self.client, self.turns, self.token_lock = client, asyncio.Semaphore(_CONCURRENT_REQUESTS), asyncio.Lock()
+        self.client, self.loop, self._token_lock = client, asyncio.get_running_loop(), asyncio.Lock()
+        self.publish_turns, self._turns = asyncio.Semaphore(_CONCURRENT_REQUESTS), asyncio.Semaphore(_CONCURRENT_REQUESTS)
+        self.lifetime, self._is_closed = self._live(), False
+        # The rooms that a member still has to leave, by the member's session id.
+        self.leaving: dict[str, JsonObject] = {}
         self.readers: set[_Iterator[Any]] = set()
         self.feeds: list[_Feed] = []
         self.tasks: set[asyncio.Task[Any]] = set()
 
+    async def _live(self) -> AsyncGenerator[None, None]:
+        """End the session when this generator is closed.
+
+        asyncio has no hook for the end of a loop, but asyncio.run() closes all asynchronous generators and waits for them.
+        """
+        try:
+            yield
+        finally:
+            self._is_closed = True
+            self.client._resources.pop(self.loop, None)
+            async with self.http:
+                for reader in list(self.readers):
+                    reader._detach()
+                if not self.loop.is_closed():
+                    for task in self.tasks:
+                        task.cancel()
+                    await asyncio.gather(*self.tasks, *map(self.leave, self.leaving.values()), return_exceptions=True)
+
+    async def leave(self, room: JsonObject) -> None:
+        """Take a member out of its room. If this is cancelled, it is repeated at the end of the session."""
+        with contextlib.suppress(CarillonError):
+            await self._retry(self.client._prepare_presence(room, b'leave', True, LEAVE_SECONDS, None), self._turns)
+        del self.leaving[room['session']]
+
+    async def run(self, call: Call, turns: asyncio.Semaphore | None = None) -> JsonObject:
+        """Return the response to a call, which fails if the session ends. Each attempt waits for one of the `turns`."""
+        call.is_closed = lambda: self._is_closed
+        # A long poll would hold its turn for too long, so it gets a semaphore of its own.
+        return await self._retry(call, turns or (asyncio.Semaphore() if call.wait else self._turns))
+
+    async def _retry(self, call: Call, turns: asyncio.Semaphore) -> JsonObject:
+        while (pause := call.plan()) is not None:
+            attempt: asyncio.Task[JsonObject | None] = self.spawn(self._attempt(call, pause, turns))
+            try:
+                # Wait in a loop instead of using wait_for(): the attempt's deadline moves while it runs, and before Python
+                # 3.12 wait_for() can swallow a cancellation.
+                while not attempt.done() and call.time_left():
+                    await asyncio.wait([attempt], timeout=min(call.time_left(), self.client._servers.attempt_timeout))
+                if not attempt.done() or attempt.cancelled():
+                    raise TimeoutError('the attempt was cancelled')
+                if (response := attempt.result()) is not None:
+                    return response
+            except Exception as error:
+                call.fail(error)
+            finally:
+                attempt.cancel()
+        raise call.error()
+
+    async def _attempt(self, call: Call, pause: float, turns: asyncio.Semaphore) -> JsonObject | None:
+        await asyncio.sleep(pause)
+        tokens = self.client._tokens
+        async with turns:
+            async with self._token_lock:
+                try:
+                    if tokens.is_due():
+                        token = tokens.fetch()
+                        tokens.store(await token if inspect.isawaitable(token) else token)
+                except Exception as error:
+                    tokens.fall_back(error)
+            headers, pieces = call.start(), []
+            async with self.http.post(call.url + call.path, data=_Body(call), headers=headers, allow_redirects=False,
+                                      proxy=self.client._servers.proxies[call.url],
+                                      timeout=aiohttp.ClientTimeout(connect=call.connect_timeout)) as response:
+                async for piece in response.content.iter_any():
+                    call.received(len(piece))
+                    pieces.append(piece)
+        return call.finish(response.status, response.headers, b''.join(pieces))
+
     def join(self, reader: _Iterator[Any]) -> None:
-        """Add a subscription's reader to the first shared poll (`_Feed`) that has room for its channels, or to a new one."""
-        if reader._closed:
+        """Start polling for a reader. Once open, it joins the first shared poll with room for its channels, or a new one."""
+        if not reader._is_open:
+            reader._poll_alone(self)
             return
         size = len(reader._interest['channels']) + len(reader._interest.get('patterns', ()))
         feed = next((each for each in self.feeds if sum(each.sizes.values()) + size <= _FEED_CHANNELS), None)
         reader._source = feed = feed or _Feed(self)
-        self.readers.add(reader)
         feed.add(reader, size)
 
     def spawn(self, work: Any) -> asyncio.Task[Any]:
-        task = asyncio.create_task(work)
+        """Start a task that ends with the session. asyncio does not log its error if nobody is left to read it."""
+        task = self.loop.create_task(work)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
         return task
 
 
@@ -315,7 +398,7 @@ class _Feed:
         self._poll: asyncio.Task[JsonObject] | None = None
         self._has_changed = self._is_waiting = False
         session.feeds.append(self)
-        session.spawn(self._run())
+        session.spawn(self._run()).add_done_callback(self._end)
 
     def add(self, reader: _Iterator[Any], size: int) -> None:
         self.sizes[reader] = size
@@ -330,26 +413,31 @@ class _Feed:
 
     def _replace_poll(self, delay: float) -> None:
         if self._poll and self._is_waiting and not self._has_changed:
-            asyncio.get_running_loop().call_later(delay, self._poll.cancel)
+            self._session.loop.call_later(delay, self._poll.cancel)
         self._has_changed = True
 
     async def _run(self) -> None:
         client = self._session.client
-        try:
-            while readers := list(self.sizes):
-                self._is_waiting = not self._has_changed and not any(each._is_behind for each in readers)
-                self._has_changed, wait = False, client._poll_wait if self._is_waiting else 0
-                wanted = [{**each._interest, 'subscription': i, 'from': each._position} for i, each in enumerate(readers)]
-                body = encode({'subscriptions': wanted, 'timeout': wait, 'limit': PAGE_MESSAGES})
-                self._poll = self._session.spawn(client._run(client._call('/poll', body, ['frames'], math.inf, wait=wait)))
-                await asyncio.wait([self._poll])
-                if not self._poll.cancelled():
-                    self._distribute(readers, self._poll.result())
-        except Exception:  # Let each reader poll alone, so that only the readers at fault receive the error.
-            for reader in self.sizes:
-                reader._source = self._session.spawn(reader._poll_alone())
-        finally:
-            self._session.feeds.remove(self)
+        while readers := list(self.sizes):
+            self._is_waiting = not self._has_changed and not any(each._is_behind for each in readers)
+            self._has_changed, wait = False, client._poll_wait if self._is_waiting else 0
+            wanted = [{**each._interest, 'subscription': i, 'from': each._position} for i, each in enumerate(readers)]
+            body = encode({'subscriptions': wanted, 'timeout': wait, 'limit': PAGE_MESSAGES})
+            call = client._call('/poll', body, ['frames'], math.inf, wait=wait)
+            # With a semaphore of its own, the shared poll waits for no other request.
+            self._poll = self._session.spawn(self._session.run(call, asyncio.Semaphore()))
+            await asyncio.wait([self._poll])
+            if not self._poll.cancelled():
+                self._distribute(readers, self._poll.result())
+
+    def _end(self, task: asyncio.Task[None]) -> None:
+        """Release the remaining readers. Unlike `finally`, this also runs if the task is cancelled before it has begun."""
+        self._session.feeds.remove(self)
+        for reader in self.sizes:
+            if task.cancelled():  # The loop may be shutting down, so start nothing until the application asks.
+                reader._lose_source(self)
+            else:  # Let each reader poll alone, so that only the readers at fault receive an error.
+                reader._poll_alone(self._session)
 
     def _distribute(self, readers: list[_Iterator[Any]], response: JsonObject) -> None:
         """Pass each reader its part of a shared poll's response.
@@ -369,7 +457,7 @@ class _Feed:
                 page.update(gap=True, reason=frame['reason'])
             elif frame['type'] == 'error':
                 del self.sizes[reader]
-                reader._source = self._session.spawn(reader._poll_alone())
+                reader._poll_alone(self._session)
             elif frame['type'] == 'heartbeat':
                 reader._deliver({**page, **frame})
                 page = {'messages': []}

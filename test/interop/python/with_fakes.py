@@ -1,4 +1,5 @@
 """The module with servers that respond as a healthy node never does."""
+import asyncio
 import base64
 import contextlib
 import http.server
@@ -6,6 +7,7 @@ import json
 import logging
 import os
 import select
+import signal
 import socket
 import ssl
 import threading
@@ -49,7 +51,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         while len(body) < size and (piece := self.rfile.read(min(size - len(body), 4000))):
             body += piece
             time.sleep(server.read_pause)
-        server.requests.append(json.loads(body))
+        self.body = json.loads(body)
+        server.requests.append(self.body)
         server.handlers.append(self)
         response = server.responses[min(len(server.requests), len(server.responses)) - 1]
         if callable(response):
@@ -73,6 +76,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 class Server(http.server.ThreadingHTTPServer):
     """Gives these responses one after the other, and then repeats the last."""
+
+    request_queue_size = 64
 
     def __init__(self, *responses, tls=None, read_pause=0):
         super().__init__(('127.0.0.1', 0), Handler)
@@ -307,6 +312,74 @@ class Lines(unittest.TestCase):
                          [(path, 'Basic YW5uOnBAc3M=') for path in (f'{node.url}/main/bus/publish', secure.url[8:])])
         self.assertEqual(attempts(node, secure), [1, 1])
 
+    def test_no_proxy_knows_networks_and_an_error_names_the_proxy(self):
+        proxy, node = Server((403, '')), Server(STORED)
+        for networks in '127.0.0.0/8', '.svc, fd00::/8, 127.0.0.9/24':
+            with mock.patch.dict(os.environ, HTTP_PROXY=proxy.url, NO_PROXY=networks):
+                connect(node).publish('a', {}, timeout=0)
+        with mock.patch.dict(os.environ, HTTP_PROXY=proxy.url, NO_PROXY='10.0.0.0/8,fd00::/8'):
+            self.assertRaisesRegex(carillon.UnreachableError, 'NO_PROXY', connect(node).publish, 'a', {}, timeout=0)
+            self.assertEqual(Client('http://[fd00::1]:7400')._servers.proxies, {'http://[fd00::1]:7400': None})
+
+
+class Producers(unittest.TestCase):
+    duplicate = 200, '{"message_ids":["1"],"copies":1,"duplicates":[0]}'
+
+    def test_a_producer_is_not_reused_after_a_pause_as_in_a_snapshot(self):
+        node = Server(STORED)
+        client = connect(node)
+        for now in 100, 109, 118, 129, 50:
+            with mock.patch('time.time', return_value=now):
+                client.publish('a', {})
+        self.assertEqual([each['sequence'] for each in node.requests], [0, 1, 2, 0, 0])
+
+    def test_a_duplicate_of_a_new_producer_or_after_a_retry_is_the_own_message(self):
+        node = Server(self.duplicate, cut, self.duplicate)
+        client = connect(node)
+        self.assertEqual([client.publish('a', {}).duplicate for _ in range(2)], [False, False])
+        self.assertEqual(attempts(node), [3])
+
+    def test_a_batch_that_a_copy_has_stored_in_part_has_an_unknown_outcome(self):
+        node = Server(STORED, (200, '{"message_ids":["1","2"],"copies":1,"duplicates":[0]}'), error(503, 'draining'))
+        client = connect(node)
+        client.publish('a', {})
+        with self.assertRaises(carillon.UnknownOutcomeError) as caught:
+            client.publish_batch([('a', {})] * 2, timeout=0)
+        _, old, new = [each['producer'] for each in node.requests]
+        self.assertEqual(caught.exception.keys, [f'carillon:{new}:0', f'carillon:{old}:2'])
+
+
+@only('blocking')
+class Signals(unittest.TestCase):
+    def test_the_exception_of_a_signal_handler_reaches_the_program(self):
+        def named(number, frame):
+            raise own
+
+        def starred(*args):
+            raise own
+
+        with socket.create_server(('127.0.0.1', 0)) as mute:
+            address = f'127.0.0.1:{mute.getsockname()[1]}'
+            for handler, kind in (named, TimeoutError), (starred, OSError):
+                signal.signal(signal.SIGALRM, handler)
+                for call in [connect(Server(EMPTY, hang, error(400, 'bad_cursor')), poll_wait=1).subscribe('a').get,
+                             lambda: Client(f'http://{address}').publish('a', {'text': 'x' * 10_000_000}, timeout=5),
+                             lambda: Client(f'https://{address}', ssl_context=create_tls()[1]).history('a', timeout=5),
+                             lambda: Client(f'http://{address}', token=lambda: time.sleep(5)).history('a', timeout=5)]:
+                    own = kind('the limit of the program')
+                    with self.assertRaises(kind) as caught:
+                        signal.setitimer(signal.ITIMER_REAL, 0.3)
+                        call()
+                    self.assertIs(caught.exception, own)
+
+    def test_a_call_that_handles_such_an_exception_still_retries(self):
+        signal.signal(signal.SIGALRM, lambda *_: 1 / 0)
+        try:
+            signal.raise_signal(signal.SIGALRM)
+        except ZeroDivisionError:
+            published = connect(Server(cut, STORED)).publish('a', {})
+        self.assertEqual(published.message_id, '1')
+
 
 class Arguments(unittest.TestCase):
     def test_values_that_are_not_a_json_object_are_not_sent(self):
@@ -374,6 +447,26 @@ class Subscriptions(unittest.TestCase):
         with connect(node, draining).subscribe('a') as subscription:
             self.assertEqual(next(subscription).id, 'd')
         self.assertEqual(node.requests[0]['subscriptions'], [{'channels': ['a'], 'subscription': 0, 'from': 'c'}])
+
+    @only('asyncio')
+    def test_polls_wait_neither_behind_publishes_nor_behind_reads(self):
+        frames = [{'type': 'message', 'channel': 'a', 'message': {'message_id': 'd'}}, {'type': 'heartbeat', 'cursor': 'd'}]
+        shared = json.dumps({'frames': [{'subscription': 0, **frame} for frame in frames]})
+
+        def respond(handler):
+            if 'subscriptions' not in handler.body and handler.body.get('cursor') != 'now':
+                return hang(handler)
+            handler.wfile.write(f'HTTP/1.0 200 OK\r\n\r\n{EMPTY[1] if "cursor" in handler.body else shared}'.encode())
+
+        async def main():
+            bus = connect(Server(respond), attempt_timeout=3600).inner
+            calls = [bus.publish('a', {}, timeout=3600) for _ in range(20)] + [bus.subscribe('a').get(30)]
+            tasks = [asyncio.ensure_future(each) for each in calls]
+            await asyncio.sleep(0)
+            tasks += [asyncio.ensure_future(bus.history('a', timeout=3600)) for _ in range(20)]
+            return await tasks[20]
+
+        self.assertEqual(asyncio.run(main()).id, 'd')
 
     @only('blocking')
     def test_presence_compares_lists_and_starts_again_after_a_gap(self):

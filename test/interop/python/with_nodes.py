@@ -1,8 +1,10 @@
 """The module with three real nodes that keep five messages of a channel."""
 import asyncio
 import base64
+import copy
 import datetime
 import functools
+import gc
 import json
 import logging
 import os
@@ -12,8 +14,10 @@ import threading
 import time
 import unittest
 import uuid
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
+from unittest import mock
 
 import carillon
 from carillon.aio import AsyncClient
@@ -122,6 +126,25 @@ class Publish(unittest.TestCase):
                     os._exit(1)
             release.set()
         self.assertEqual(os.waitpid(child, 0)[1], 0)
+
+
+class Snapshots(unittest.TestCase):
+    def restore(self, count):
+        """Returns clients with the producers that the copies of one process would have."""
+        original, *copies = [Client(SERVERS, token=sign()) for _ in range(1 + count)]
+        original.publish('before the snapshot', {})
+        for each in copies:
+            each._producers.update(copy.deepcopy(original._producers))
+        return copies
+
+    def test_each_copy_of_a_process_stores_its_message(self):
+        ids = [each.publish('copies', {'n': n}, timeout=0).message_id for each, n in zip(self.restore(4), [1, 1, 2, 3])]
+        self.assertEqual([each.id for each in client.history('copies').messages], ids)
+
+    def test_a_copy_repeats_only_the_dropped_part_of_a_batch(self):
+        first, second = self.restore(2)
+        results = [first.publish('parts', {}), *second.publish_batch([('parts', {}), ('parts', {}, 'part'), ('parts', {})])]
+        self.assertCountEqual([each.id for each in client.history('parts').messages], [each.message_id for each in results])
 
 
 class Subscribe(unittest.TestCase):
@@ -364,6 +387,123 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
         async with AsyncClient(SERVERS, token=asyncio.Event().wait) as bus:
             with self.assertRaisesRegex(carillon.UnreachableError, 'token'):
                 await bus.publish('a', {}, timeout=0.3)
+
+    async def test_close_ends_a_subscription_at_any_moment_of_its_opening(self):
+        async def read():
+            return [event async for event in self.bus.subscribe('quiet')]
+
+        before = asyncio.all_tasks()
+        for turns in range(1, 40):
+            reading = asyncio.ensure_future(read())
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await self.bus.close()
+            self.assertEqual(await asyncio.wait_for(reading, 30), [])
+        self.assertEqual(asyncio.all_tasks() - before, set())
+
+    async def test_close_fails_unfinished_publishes_and_tells_which_may_be_stored(self):
+        calls = [asyncio.ensure_future(self.bus.publish(f'closed.{n}', {})) for n in range(200)]
+        await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)
+        await self.bus.close()
+        results = await asyncio.gather(*calls, return_exceptions=True)
+        self.assertEqual(self.bus._resources, {})
+        self.assertEqual(str(results[-1]), 'no node took the request: the client was closed')
+        unsent = [f'closed.{n}' for n, each in enumerate(results) if isinstance(each, carillon.UnreachableError)]
+        self.assertEqual((await self.bus.history(unsent)).messages, [])
+
+    async def test_a_subscription_goes_on_after_the_tasks_of_the_client_were_cancelled(self):
+        for n in range(30):
+            subscription = self.bus.subscribe(f'swept.{n}', 'earliest')
+            before = asyncio.all_tasks()
+            waiting = asyncio.ensure_future(subscription.get(30))
+            await asyncio.sleep(n / 3000)
+            for task in asyncio.all_tasks() - before - {waiting}:
+                task.cancel()
+            await self.bus.publish(f'swept.{n}', {'n': n})
+            self.assertEqual((await waiting).message['n'], n)
+            await self.bus.close()
+
+    async def test_a_subscription_that_failed_to_open_can_be_opened_again(self):
+        subscription, self.rights = self.bus.subscribe('second try'), []
+        with self.assertRaises(carillon.RefusedError):
+            await subscription
+        self.rights = ['*']
+        await subscription
+        await self.bus.publish('second try', {'n': 1})
+        self.assertEqual((await subscription.get(30)).message['n'], 1)
+
+
+@only('asyncio')
+class Loops(unittest.TestCase):
+    def setUp(self):
+        self.bus = AsyncClient(SERVERS, token=sign(sub='ann'))
+
+    def wait_for_count(self, room, count):
+        """Fails before the minute after which a member that has sent no leave expires."""
+        with carillon.Client(SERVERS, token=sign()).presence(room) as watcher:
+            while watcher.count != count:
+                watcher.get(30)
+
+    def test_a_subscription_goes_on_in_the_next_loop(self):
+        subscription = asyncio.run(self.bus.subscribe('loops').__aenter__())
+        for n in range(3):
+            client.publish('loops', {'n': n})
+            self.assertEqual(asyncio.run(subscription.get(30)).message['n'], n)
+        subscription.close()
+
+    def test_a_subscription_of_a_loop_that_has_not_ended_raises_in_another(self):
+        loop = asyncio.new_event_loop()
+        subscription = loop.run_until_complete(self.bus.subscribe('quiet'))
+        self.assertRaisesRegex(RuntimeError, 'another event loop', asyncio.run, subscription.get(30))
+        loop.run_until_complete(self.bus.close())
+
+    def test_short_loops_leave_nothing_open(self):
+        gc.collect()
+        with warnings.catch_warnings(record=True) as caught, ThreadPoolExecutor(4) as pool:
+            warnings.simplefilter('always', ResourceWarning)
+            list(pool.map(lambda _: asyncio.run(self.bus.publish('short', {})), range(40)))
+            asyncio.run(self.bus.presence('short', 'ann').get())
+            gc.collect()
+        self.assertEqual([str(each.message) for each in caught], [])
+        self.assertEqual(self.bus._resources, {})
+
+    def test_the_next_call_cleans_up_after_a_loop_that_was_closed_without_a_shutdown(self):
+        loop = asyncio.new_event_loop()
+        loop.run_until_complete(self.bus.publish('short', {}))
+        session = self.bus._resources[loop]
+        loop.close()
+        asyncio.run(self.bus.publish('short', {}))
+        self.assertTrue(session.http.closed)
+
+    # Without a shared poll, no node sees a connection close, so only a leave can remove the member in time.
+    without_polls = mock.patch('carillon.aio._Feed._run', lambda feed: asyncio.Event().wait())
+
+    @without_polls
+    def test_a_member_leaves_with_its_loop_and_joins_again_in_the_next(self):
+        async def visit(closes):
+            await room
+            self.wait_for_count('visited', 1)
+            if closes:
+                room.close()
+
+        room = self.bus.presence('visited', 'ann')
+        for closes in False, True:
+            asyncio.run(visit(closes))
+            self.wait_for_count('visited', 0)
+
+    @without_polls
+    def test_a_join_that_is_cancelled_after_the_node_has_received_it_leaves(self):
+        async def main():
+            def cancel(page):
+                self.wait_for_count('cancelled', 1)
+                joining.cancel()
+
+            room = self.bus.presence('cancelled', 'ann')
+            room._receive, joining = cancel, asyncio.ensure_future(room)
+            await asyncio.wait([joining])
+            await asyncio.get_running_loop().run_in_executor(None, self.wait_for_count, 'cancelled', 0)
+
+        asyncio.run(main())
 
 
 unittest.main()

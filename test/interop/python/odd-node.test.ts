@@ -1,0 +1,22 @@
+import tap, { test } from 'tap'
+import { TestProcesses } from '../../support/node-processes.js'
+import { startProxy } from '../proxies/proxy.js'
+import { Site } from '../tryton/site.js'
+import { clients, pythons, runCases } from './python.js'
+
+tap.setTimeout(600_000)
+
+test('one node has another secret for tokens: without a proxy, behind nginx and behind HAProxy', async (t) => {
+  const SECRET = 'the secret that signs the tokens of this test'
+  const cluster = await TestProcesses.launch(3, ['--auth', 'jwt'], [], { CARILLON_JWT_SECRET: SECRET })
+  t.teardown(() => cluster.stop())
+  await cluster.nodes[2]?.stop()
+  cluster.nodes[2]?.start({ CARILLON_JWT_SECRET: 'an old secret that only one node still has' })
+  await cluster.joined()
+  const routes = [cluster.urls.join(',')]
+  for (const proxy of ['nginx', 'haproxy'] as const) routes.push(await startProxy(Site.bare(t), proxy, cluster.urls))
+  for (const CLIENT of clients)
+    await t.test(CLIENT, (t) =>
+      runCases(t, pythons.Debian(), 'odd_node.py', { ROUTES: routes.join(' '), SECRET, CLIENT }),
+    )
+})
