@@ -37,6 +37,7 @@ const codeOf = (error: unknown): string => {
 
 /**
  * True if the server closed the connection without sending anything, as a TLS port does when it receives plain HTTP.
+ * nginx does the same when it has run out of connections.
  */
 const isClosedUnread = (cause: unknown): boolean => {
   const { message, socket } = cause as { message?: string; socket?: { bytesRead?: number } }
@@ -48,7 +49,8 @@ export const wordsFor = (server: string, error: unknown): string => {
   const cause = causeOf(error)
   if (!(cause instanceof Error)) return String(cause)
   if (/SSL routines.*wrong version number/.test(cause.message)) return speaksHttp
-  const hint = /^(http|ws):/.test(server) && isClosedUnread(cause) ? '; perhaps this port speaks https' : ''
+  const hint =
+    /^(http|ws):/.test(server) && isClosedUnread(cause) ? '; perhaps this port speaks https, or a proxy is full' : ''
   return (notSent.get(codeOf(error)) ?? cause.message) + hint
 }
 

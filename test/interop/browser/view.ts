@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import axe from 'axe-core'
@@ -52,6 +52,21 @@ export const launchPlain = async (t: Pick<Test, 'teardown'>): Promise<BrowserCon
   })
   const address = await until('Chromium listens', () => /DevTools listening on (\S+)\n/.exec(output)?.[1], 60_000)
   return (await chromium.connectOverCDP(address, { noDefaults: true })).contexts()[0] as BrowserContext
+}
+
+/** Shows a page in Firefox until the test ends. Playwright cannot drive Debian's build, so the page must report by itself. */
+export const showInFirefox = (t: Pick<Test, 'teardown'>, url: string): void => {
+  const folder = mkdtempSync(join(tmpdir(), 'carillon-browser-'))
+  // Firefox's own requests go nowhere without DNS.
+  writeFileSync(join(folder, 'user.js'), 'user_pref("network.dns.disabled", true);\n')
+  const args = ['--headless', '--no-remote', '--profile', folder, url]
+  const child = spawn(requirePackage('firefox-esr'), args, { stdio: 'ignore', env: { HOME: folder } })
+  const exited = once(child, 'exit')
+  t.teardown(async () => {
+    child.kill()
+    await exited
+    rmSync(folder, { recursive: true, force: true, maxRetries: 10 })
+  })
 }
 
 const patience = 15_000

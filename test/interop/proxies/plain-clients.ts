@@ -11,10 +11,10 @@ export interface PlainClient {
 }
 
 /** An EventSource reconnects after a lost connection, but never after an answer that is no event stream. */
-export const eventSource = (url: string, channel: string): PlainClient => {
+export const eventSource = (url: string, channel: string, from = 'now'): PlainClient => {
   const seen: string[] = []
   const errors: string[] = []
-  const source = new EventSource(`${url}/main/bus/events?channel=${encodeURIComponent(channel)}`)
+  const source = new EventSource(`${url}/main/bus/events?channel=${encodeURIComponent(channel)}&from=${from}`)
   source.addEventListener('message', ({ data }) => seen.push(JSON.parse(data).message.n))
   source.addEventListener('gap', ({ data }) => errors.push(data))
   source.addEventListener('error', ({ code, message }) => {

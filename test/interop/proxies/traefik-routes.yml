@@ -5,7 +5,7 @@ http:
     event-source:
       priority: 5
       rule: Method(`GET`) && PathRegexp(`/bus/events$`)
-      middlewares: [as-stream, no-error, repeat]
+      middlewares: [no-error, repeat]
       service: carillon
     # The library opens its streams with POST. No stream is compressed.
     streams:
@@ -55,11 +55,15 @@ http:
         maxRequestBodyBytes: 8388608
     # While no node answers: an EventSource reconnects after an empty stream, but never after an error status.
     no-error:
-      errors: { status: ["500-504"], statusRewrites: { "500-504": 200 }, service: noop@internal }
+      errors: { status: ["500-504"], statusRewrites: { "500-504": 200 }, service: empty-stream }
     as-stream:
-      headers: { customResponseHeaders: { Content-Type: text/event-stream } }
+      headers:
+        customResponseHeaders: { Content-Type: text/event-stream, Access-Control-Allow-Origin: "*", Cache-Control: no-store }
 
   services:
+    empty-stream:
+      middlewares: [as-stream]
+      weighted: { services: [{ name: noop@internal }] }
     carillon:
       loadBalancer:
         # The less busy of two random nodes.

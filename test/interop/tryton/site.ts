@@ -93,11 +93,16 @@ export class Site {
     return { url: `http://${host}:${port}`, service, file }
   }
 
-  /** nginx with the configuration of docs/tryton.md, but for the ports, or with another one. */
-  async nginx(nodes: readonly string[], trytond: string, text = proxyFile('nginx.conf')): Promise<string> {
+  /** nginx with the configuration of docs/tryton.md, but for the ports, or with another one. `main` precedes `http`. */
+  async nginx(
+    nodes: readonly string[],
+    trytond: string,
+    text = proxyFile('nginx.conf'),
+    main = 'events { worker_connections 16000; }',
+  ): Promise<string> {
     const port = await freePort()
     const server = adapted(text, port, nodes, trytond)
-    const events = `pid ${this.folder}/nginx.pid;\nerror_log stderr;\nevents { worker_connections 16000; }\n`
+    const events = `pid ${this.folder}/nginx.pid;\nerror_log stderr;\n${main}\n`
     const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
       .map((kind) => `${kind}_temp_path ${this.folder}/nginx-${kind};`)
       .join('\n')

@@ -1,0 +1,45 @@
+// nginx with the limits and the site of docs/proxies.md, and with the two workers that it has on a small machine.
+import tap, { test } from 'tap'
+import { connect } from '../../src/client/index.js'
+import { eventSource, type PlainClient } from '../interop/proxies/plain-clients.js'
+import { Site } from '../interop/tryton/site.js'
+import { TestProcesses } from '../support/node-processes.js'
+import { readText } from '../support/paths.js'
+import { until } from '../support/until.js'
+
+tap.setTimeout(900_000)
+
+const users = 10_000
+/** Users that connect at the same moment. */
+const wave = 100
+
+test('the documented nginx holds 10,000 users, also through a restart of a node', { timeout: 890_000 }, async (t) => {
+  const cluster = await TestProcesses.launch(3, ['--trust-proxy', '127.0.0.1'])
+  t.teardown(() => cluster.stop())
+  const site = Site.bare(t)
+  const limits = /^worker_rlimit_nofile[^`]*/m.exec(readText('docs/proxies.md'))?.[0]
+  const server = readText('test/interop/proxies/nginx.conf')
+  const url = await site.nginx(cluster.urls, '', server, `worker_processes 2;\n${limits}`)
+  const bus = connect({ servers: [url] })
+  const clients: PlainClient[] = []
+  t.teardown(async () => {
+    for (const client of clients) client.close()
+    await bus.close()
+  })
+  const untilAllHave = (n: string) =>
+    until(`${clients.length} users have "${n}"`, () => clients.every(({ seen }) => seen.includes(n)), 120_000)
+
+  await bus.publish('news', { n: 'first' })
+  while (clients.length < users) {
+    clients.push(...Array.from({ length: wave }, () => eventSource(url, 'news', 'earliest')))
+    await untilAllHave('first')
+  }
+  t.notMatch(site.said, /worker_connections|open files/, 'nginx has reached no limit')
+  await cluster.nodes[0]?.stop()
+  cluster.nodes[0]?.start()
+  await cluster.joined()
+  await bus.publish('news', { n: 'last' })
+  await untilAllHave('last')
+  t.equal(clients.filter(({ seen }) => seen.join() === 'first,last').length, users, 'each message once')
+  t.strictSame(clients.flatMap(({ errors }) => errors).slice(0, 3), [])
+})
