@@ -43,7 +43,7 @@ class BaseClient:
         return Call(self._servers, self._tokens, self._path + path, body, expect, timeout, **terms)
 
     def _prepare_publish(self, messages: Iterable[BatchItem], timeout: float, min_copies: int, ttl: float | None,
-                         traceparent: str | None, field: bytes = b'message', **member: object) -> Call | None:
+                         traceparent: str | None, field: bytes = b'message', **member: object) -> PublishCall | None:
         """Return the call that publishes `messages`, or None if there are none.
 
         For a presence request, `field` is `state` or `leave`, and `member` identifies the room member. Such requests use

@@ -38,7 +38,7 @@ class Client(BaseClient):
         Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish().
         """
         call = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent)
-        return list(self._run(call)['results']) if call else []
+        return call.read_results(self._run(call)) if call else []
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> Subscription:
@@ -217,7 +217,7 @@ class Presence(RoomReader, _Iterator[Change]):
 
     def _send(self, field: bytes, value: object, timeout: float, version: int | None = None) -> int:
         call = self._client._prepare_presence(self._interest, field, value, timeout, version)
-        return int(self._client._run(call)['results'][0].message_id)
+        return int(call.read_results(self._client._run(call))[0].message_id)
 
     def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
         with contextlib.suppress(CarillonError):

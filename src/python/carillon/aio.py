@@ -45,7 +45,7 @@ class AsyncClient(BaseClient):
     async def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_copies: int = 1, *,
                             ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
         call, session = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent), await self._get_session()
-        return list((await session.run(call, session.publish_turns))['results']) if call else []
+        return call.read_results(await session.run(call, session.publish_turns)) if call else []
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> AsyncSubscription:
@@ -245,7 +245,7 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
         """
         call = self._client._prepare_presence(self._interest, b'state', state, timeout, None)
         response = await (await self._client._get_session()).run(call)
-        self._state = int(response['results'][0].message_id), self._client._to_plain(state)
+        self._state = int(call.read_results(response)[0].message_id), self._client._to_plain(state)
 
     def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
         if session := self._session:
@@ -317,7 +317,8 @@ class _Session:
     async def leave(self, room: JsonObject) -> None:
         """Take a member out of its room. If this is cancelled, it is repeated at the end of the session."""
         with contextlib.suppress(CarillonError):
-            await self._retry(self.client._prepare_presence(room, b'leave', True, LEAVE_SECONDS, None), self._turns)
+            call = self.client._prepare_presence(room, b'leave', True, LEAVE_SECONDS, None)
+            call.read_results(await self._retry(call, self._turns))
         del self.leaving[room['session']]
 
     async def run(self, call: Call, turns: asyncio.Semaphore | None = None) -> JsonObject:

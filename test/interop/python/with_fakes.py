@@ -323,30 +323,24 @@ class Lines(unittest.TestCase):
 
 
 class Producers(unittest.TestCase):
-    duplicate = 200, '{"message_ids":["1"],"copies":1,"duplicates":[0]}'
-
     def test_a_producer_is_not_reused_after_a_pause_as_in_a_snapshot(self):
         node = Server(STORED)
         client = connect(node)
-        for now in 100, 109, 118, 129, 50:
+        for now in 100, 100.9, 101.8, 103, 50:
             with mock.patch('time.time', return_value=now):
                 client.publish('a', {})
         self.assertEqual([each['sequence'] for each in node.requests], [0, 1, 2, 0, 0])
 
-    def test_a_duplicate_of_a_new_producer_or_after_a_retry_is_the_own_message(self):
-        node = Server(self.duplicate, cut, self.duplicate)
-        client = connect(node)
-        self.assertEqual([client.publish('a', {}).duplicate for _ in range(2)], [False, False])
-        self.assertEqual(attempts(node), [3])
-
-    def test_a_batch_that_a_copy_has_stored_in_part_has_an_unknown_outcome(self):
-        node = Server(STORED, (200, '{"message_ids":["1","2"],"copies":1,"duplicates":[0]}'), error(503, 'draining'))
-        client = connect(node)
-        client.publish('a', {})
-        with self.assertRaises(carillon.UnknownOutcomeError) as caught:
-            client.publish_batch([('a', {})] * 2, timeout=0)
-        _, old, new = [each['producer'] for each in node.requests]
-        self.assertEqual(caught.exception.keys, [f'carillon:{new}:0', f'carillon:{old}:2'])
+    @mock.patch('carillon._publishing._PAUSE_SECONDS', 3600)
+    def test_a_conflict_is_tried_once_with_new_numbers_unless_the_message_may_be_stored(self):
+        conflict = error(409, 'key_conflict')
+        for first, kind, sequences in (conflict, carillon.RefusedError, [0, 1, 0]), \
+                                      (cut, carillon.UnknownOutcomeError, [0, 1, 1]):
+            node = Server(STORED, first, conflict)
+            client = connect(node)
+            client.publish('a', {})
+            self.assertRaises(kind, client.publish, 'a', {})
+            self.assertEqual([each['sequence'] for each in node.requests], sequences)
 
 
 @only('blocking')
@@ -359,12 +353,12 @@ class Signals(unittest.TestCase):
             raise own
 
         with socket.create_server(('127.0.0.1', 0)) as mute:
-            address = f'127.0.0.1:{mute.getsockname()[1]}'
+            address, trusting = f'127.0.0.1:{mute.getsockname()[1]}', create_tls()[1]
             for handler, kind in (named, TimeoutError), (starred, OSError):
                 signal.signal(signal.SIGALRM, handler)
                 for call in [connect(Server(EMPTY, hang, error(400, 'bad_cursor')), poll_wait=1).subscribe('a').get,
                              lambda: Client(f'http://{address}').publish('a', {'text': 'x' * 10_000_000}, timeout=5),
-                             lambda: Client(f'https://{address}', ssl_context=create_tls()[1]).history('a', timeout=5),
+                             lambda: Client(f'https://{address}', ssl_context=trusting).history('a', timeout=5),
                              lambda: Client(f'http://{address}', token=lambda: time.sleep(5)).history('a', timeout=5)]:
                     own = kind('the limit of the program')
                     with self.assertRaises(kind) as caught:

@@ -1,7 +1,6 @@
 """The module with three real nodes that keep five messages of a channel."""
 import asyncio
 import base64
-import copy
 import datetime
 import functools
 import gc
@@ -128,23 +127,28 @@ class Publish(unittest.TestCase):
         self.assertEqual(os.waitpid(child, 0)[1], 0)
 
 
+@only('blocking')
 class Snapshots(unittest.TestCase):
-    def restore(self, count):
-        """Returns clients with the producers that the copies of one process would have."""
-        original, *copies = [Client(SERVERS, token=sign()) for _ in range(1 + count)]
-        original.publish('before the snapshot', {})
-        for each in copies:
-            each._producers.update(copy.deepcopy(original._producers))
-        return copies
+    @mock.patch('carillon._base.identify_process', lambda: 'the same in each copy')
+    @mock.patch('carillon._publishing._PAUSE_SECONDS', 3600)
+    def publish_from_copies(self, channel, values):
+        """Returns what is stored after one copy of this process for each value has published it."""
+        client.publish('before the snapshot', {})
+        for n in values:
+            if (child := os.fork()) == 0:
+                try:
+                    client.publish(channel, {'n': n})
+                finally:
+                    os._exit(0)
+            os.waitpid(child, 0)
+        return [each.message['n'] for each in client.history(channel).messages]
 
     def test_each_copy_of_a_process_stores_its_message(self):
-        ids = [each.publish('copies', {'n': n}, timeout=0).message_id for each, n in zip(self.restore(4), [1, 1, 2, 3])]
-        self.assertEqual([each.id for each in client.history('copies').messages], ids)
+        self.assertEqual(self.publish_from_copies('copies', [1, 1, 2, 3]), [1, 1, 2, 3])
 
-    def test_a_copy_repeats_only_the_dropped_part_of_a_batch(self):
-        first, second = self.restore(2)
-        results = [first.publish('parts', {}), *second.publish_batch([('parts', {}), ('parts', {}, 'part'), ('parts', {})])]
-        self.assertCountEqual([each.id for each in client.history('parts').messages], [each.message_id for each in results])
+    @mock.patch('time.process_time', lambda: 0)
+    def test_a_copy_that_no_clock_reveals_recovers_from_the_conflict(self):
+        self.assertEqual(self.publish_from_copies('hidden copies', [1, 2, 3]), [1, 2, 3])
 
 
 class Subscribe(unittest.TestCase):
