@@ -1,0 +1,67 @@
+"""Numbers the messages of a publish, so that the cluster stores each once however often the request is repeated."""
+from __future__ import annotations
+
+import time
+import uuid
+from typing import Any, Mapping
+
+from ._failover import Call
+from ._json import JsonObject, encode
+from ._types import Published
+
+# A producer id that has been idle for this long is not used again.
+_PAUSE_SECONDS = 1
+
+
+class PublishCall(Call):
+    """A call that publishes `items`, each the JSON of a message with the application's idempotency key or None."""
+
+    def __init__(self, items: list[tuple[bytes, str | None]], fields: JsonObject, idle: list[Producer], *terms: Any) -> None:
+        super().__init__(*terms)
+        # `fields` are the request's other fields. `idle` holds the producers that no call is using; threads share it.
+        self._items, self._fields, self._idle = items, fields, idle
+        try:
+            producer = idle.pop()
+        except IndexError:
+            producer = Producer()
+        self._is_reused = producer.is_reusable()
+        self._number(producer if self._is_reused else Producer())
+
+    def _number(self, producer: Producer) -> None:
+        head = encode({**self._fields, 'producer': producer.id, 'sequence': producer.sequence})
+        self.body = b'%s,"messages":[%s]}' % (head[:-1], b','.join(item for item, _ in self._items))
+        self._producer, self._keys = producer, []
+        for _, key in self._items:
+            self._keys.append(f'carillon:{producer.id}:{producer.sequence}' if key is None else key)
+            producer.sequence += key is None
+
+    def finish(self, status: int, headers: Mapping[str, str], data: bytes) -> JsonObject | None:
+        # A conflict may mean that an unnoticed copy of this process has taken the numbers, so try once with new ones.
+        if status == 409 and self._is_reused and not self._in_doubt:
+            self._is_reused = False
+            self._number(Producer())
+            return None
+        return super().finish(status, headers, data)
+
+    def read_results(self, response: JsonObject) -> list[Published]:
+        # Release the producer id for reuse only now, after a success. The id of a failed call is never reused, so the
+        # cluster keeps its sequence numbers and can deduplicate a later retry.
+        self._producer.wall_time, self._producer.cpu_time = time.time(), time.process_time()
+        self._idle.append(self._producer)
+        # Report a duplicate only if the application gave an idempotency key. Any other comes from a retry.
+        duplicates = {i for i in response.get('duplicates', ()) if self._items[i][1] is not None}
+        return [Published(each, response['copies'], i in duplicates) for i, each in enumerate(response['message_ids'])]
+
+
+class Producer:
+    """A producer id with its next sequence number, and the readings of two clocks at its last success."""
+
+    def __init__(self) -> None:
+        self.id, self.sequence = uuid.uuid4().hex, 0
+        self.wall_time = self.cpu_time = 0.0
+
+    def is_reusable(self) -> bool:
+        # If the copies of a snapshot (Lambda SnapStart, CRIU) shared an id, the cluster would drop the messages of one as
+        # repeats of another's. A response cannot reveal that, because a request that a proxy has repeated gets the same.
+        # But a restored machine sees a pause on the wall clock, and a copied process counts its CPU time from zero.
+        return abs(time.time() - self.wall_time) < _PAUSE_SECONDS and time.process_time() >= self.cpu_time
