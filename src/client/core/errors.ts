@@ -13,7 +13,7 @@ export class CarillonError extends Error {
 }
 
 /**
- * The request itself is invalid or forbidden, so other nodes would refuse it, too. `code` comes from the server.
+ * The request itself is invalid or forbidden, and repeating it cannot help. `code` comes from the server.
  * Nothing was changed.
  */
 export class RefusedError extends CarillonError {

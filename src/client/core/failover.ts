@@ -8,6 +8,22 @@ import type { Tokens } from './tokens.js'
 const attemptMinMs = 50
 
 /**
+ * The most refusals of access that a request takes before it fails. Behind a proxy, the client cannot choose the node,
+ * and can only repeat the request in the hope of reaching another.
+ */
+export const refusalsMax = {
+  /** The token is valid but lacks a permission, or the node does not accept the host name. */
+  permission: 2,
+  /** The token is invalid, and the client has not been served yet. */
+  newClient: 4,
+  /** The token is invalid although the client was being served, which suggests that the node is at fault. */
+  servedClient: 12,
+}
+
+/** The statuses of refusals that depend on a node's access settings, which differ between nodes during a rollout. */
+const accessStatuses = new Set([401, 403, 421])
+
+/**
  * Decides when and at which node a failed request is retried, and which failures are final. Publishes and subscriptions
  * both follow these rules:
  * 1. After a failure, the other nodes are tried immediately. Each time all nodes have failed, the delay doubles.
@@ -15,6 +31,7 @@ const attemptMinMs = 50
  *    one.
  * 3. An invalid token is replaced once before the refusal is final. A valid token that only lacks a permission is not
  *    discarded.
+ * 4. A refusal of access is final when two nodes agree and no healthy node is left to ask, or after `refusalsMax`.
  */
 export class Failover {
   /** When the next attempt may begin. */
@@ -24,6 +41,7 @@ export class Failover {
   readonly #tried = new Set<string>()
   readonly #failures = new Map<string, Failure>()
   #hasRenewed = false
+  #refusals = 0
   /**
    * Calls of the application's token function are numbered. The next attempt waits until the call with this number has
    * finished.
@@ -57,9 +75,17 @@ export class Failover {
     return true
   }
 
+  /** Records that a node has served a request. */
+  worked(server: string): void {
+    this.network.pool.worked(server)
+    this.tokens.wasAccepted = true
+    this.reset()
+  }
+
   /** Forgets the failures so far. */
   reset(): void {
     this.rounds = 0
+    this.#refusals = 0
     this.#tried.clear()
     this.#failures.clear()
     this.#hasRenewed = false
@@ -80,7 +106,10 @@ export class Failover {
       return undefined
     }
     this.#failures.set(server, failure)
+    const isAboutAccess = isFromNode && accessStatuses.has(status)
+    if (isAboutAccess && this.#asksAnotherNode(server, isAboutToken)) return undefined
     if (isRefusal && (isFromNode || pool.urls.every((url) => this.#failures.get(url)?.isRefusal))) {
+      if (isAboutToken) tokens.wasAccepted = false
       const needsToken = why.startsWith('a token is needed') && network.options.token === undefined
       return new RefusedError(code, needsToken ? 'a token is needed: pass `token` to connect()' : why, status, server)
     }
@@ -101,6 +130,21 @@ export class Failover {
     const leftMs = endMs - now.ms
     this.retryMs = leftMs < attemptMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
     return undefined
+  }
+
+  /** Records that a node has refused access. Returns true, and schedules the next attempt, unless that is final. */
+  #asksAnotherNode(server: string, isAboutToken: boolean): boolean {
+    const { network } = this
+    const { pool, now } = network
+    const kind = !isAboutToken ? 'permission' : this.tokens.wasAccepted ? 'servedClient' : 'newClient'
+    pool.failed(server, now.ms)
+    this.#tried.add(server)
+    const hasUnasked = pool.hasHealthy(now.ms, this.#tried)
+    const refusers = [...this.#failures.values()].filter(({ isRefusal }) => isRefusal).length
+    if (++this.#refusals >= refusalsMax[kind] || (refusers > 1 && !hasUnasked)) return false
+    // Pause before a server is asked again, so that a proxy's health check has time to take the node out.
+    if (kind === 'servedClient' && !hasUnasked) this.retryMs = now.ms + network.backoffMs(0)
+    return true
   }
 
   get why(): string {

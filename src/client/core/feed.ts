@@ -85,6 +85,10 @@ interface FeedEntry {
    * cookie.
    */
   hasRenewed: boolean
+  /** True once any node has accepted the subscription. */
+  wasServed?: true
+  /** True if a node refused the subscription as `forbidden`, and the client is asking a second node. */
+  hasAppealed?: boolean
   /** How many times the token function had been called when the subscription was created. */
   readonly callsBefore: number
   /**
@@ -506,13 +510,12 @@ export class Feed {
   }
 
   #worked(connection: FeedConnection): void {
-    const { now, pool } = this.network
+    const { now } = this.network
     const { firstMs, maxMs } = feedLimits.upgrade
     const { rounds } = this.#failover
     connection.isLive = true
-    pool.worked(connection.server)
-    this.#failover.reset()
-    // Restore the back-off count that `reset` has just cleared. The count is kept until the connection has lasted a
+    this.#failover.worked(connection.server)
+    // Restore the back-off count that `worked` has just cleared. The count is kept until the connection has lasted a
     // while; otherwise a node that accepts connections and then fails at once would be retried without a pause.
     this.#failover.rounds = rounds
     this.#steadyFromMs = Math.min(this.#steadyFromMs, now.ms + feedLimits.steadyMs)
@@ -527,6 +530,7 @@ export class Feed {
     if (entry.state === 'pending') entry.state = 'on'
     if (entry.server !== server) this.#tell(entry, { type: 'connected', server, transport })
     Object.assign(entry, { server, why: '', connectByMs: Number.POSITIVE_INFINITY, failures: 0, hasRenewed: false })
+    Object.assign(entry, { wasServed: true, hasAppealed: false })
     if (this.#connection) this.#limitSilence(this.#connection)
     this.review()
   }
@@ -555,13 +559,20 @@ export class Feed {
     // Check whether this is a WebSocket that authenticates by cookie. It keeps the cookies with which it was opened, so
     // it must be reopened in case the user has logged in since.
     const hasOldCookies = connection.transport === 'ws' && connection.token === ''
+    const servesOthers = [...connection.entries.values()].some((other) => other.server === server)
     if (code === 'forbidden' && (tokens.canRenew || hasOldCookies) && !entry.hasRenewed) {
       entry.hasRenewed = true
       entry.awaitedCall = tokens.askForNewer(entry.callsBefore)
       if (hasOldCookies) this.#disconnect(server)
+    } else if (code === 'forbidden' && !entry.hasAppealed && (entry.wasServed || !servesOthers)) {
+      // Ask a second node, where an API key may have other rights. The whole connection must move for that, so a new
+      // subscription may not disturb those that this node serves.
+      for (const each of [entry, ...connection.entries.values()]) each.hasAppealed = true
+      network.pool.failed(server, network.now.ms)
+      this.#disconnect(undefined)
     } else if (failure.isRefusal)
       this.#end(entry, new RefusedError(code, why, code === 'forbidden' ? 403 : 400, server))
-    else if (isBusy && [...connection.entries.values()].some((other) => other.server === server)) {
+    else if (isBusy && servesOthers) {
       const ms = network.backoffMs(entry.failures++, hintMs)
       entry.retryMs = network.now.ms + ms
       this.#wait(entry, server, why, ms)
@@ -620,6 +631,8 @@ export class Feed {
       if (!failover.retriesWithNewerToken(refusal, [...this.#entries.values()])) this.#endRefused(connection, refusal)
       return
     }
+    // Tell the subscriptions nothing while a refusal is being checked with another node or a newer token.
+    if (!refusal && failure.isRefusal && failure.isFromNode) return
     if (refusal) {
       // Report the refused token only once, and keep retrying: the token may be signed with a new key that the nodes do
       // not know yet.

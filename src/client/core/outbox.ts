@@ -322,8 +322,7 @@ export class Outbox {
     const { message_ids: ids, copies, duplicates } = response
     const repeated = new Set(duplicates)
     this.#requests = this.#requests.filter((each) => each !== request)
-    this.network.pool.worked(attempt.server)
-    this.#failover.reset()
+    this.#failover.worked(attempt.server)
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount
     const open = batch.map(({ publish }) => this.#items.delete(publish))

@@ -7,7 +7,10 @@ export interface ReportedMember {
   readonly state?: string
   readonly ready?: boolean
   readonly subscribers?: number
-  /** The number of the node's processes that serve clients. A node's load is its subscribers divided by this weight. */
+  /**
+   * The node's capacity for clients. A node's load is its subscribers divided by this weight. A node with weight 0 wants
+   * no more clients, because it is full or its access settings differ.
+   */
   readonly weight?: number
   /**
    * True if the node is an observer (a read-only replica). Subscribers prefer observers, which leaves the other nodes
@@ -34,6 +37,8 @@ interface PoolNode {
   load: number | undefined
   /** True if the cluster considers this node ready. */
   available: boolean
+  /** False if the node has weight 0. It is then chosen only if no other node is healthy. */
+  wantsClients: boolean
   observes: boolean
   failures: number
   avoidUntilMs: number
@@ -51,11 +56,14 @@ export const normal = (url: string): string | undefined => {
   }
 }
 
-/** Returns only the observers among these nodes, or all nodes if none is an observer. */
-const preferred = (nodes: readonly PoolNode[]): readonly PoolNode[] => {
-  const observers = nodes.filter(({ observes }) => observes)
-  return observers.length > 0 ? observers : nodes
-}
+/** Returns the nodes that pass the test, or all nodes if none does. */
+const narrow = (nodes: readonly PoolNode[], test: (node: PoolNode) => boolean): readonly PoolNode[] =>
+  nodes.some(test) ? nodes.filter(test) : nodes
+
+const isHealthy = (node: PoolNode, nowMs: number): boolean =>
+  node.proven && node.available && node.avoidUntilMs <= nowMs
+
+const isOpenObserver = ({ observes, wantsClients }: PoolNode): boolean => observes && wantsClients
 
 /**
  * The nodes that a client knows, and the choice of the node to use.
@@ -110,11 +118,16 @@ export class Pool {
 
   #choose(nowMs: number, besides: ReadonlySet<string>): string {
     const proven = [...this.#nodes.values()].filter((node) => node.proven)
-    const others = proven.filter(({ url }) => !besides.has(url))
-    const nodes = others.length > 0 ? others : proven
-    const good = nodes.filter((node) => node.available && node.avoidUntilMs <= nowMs)
-    if (good.length > 0) return this.#twoChoices(preferred(good)).url
+    const nodes = narrow(proven, ({ url }) => !besides.has(url))
+    const healthy = nodes.filter((node) => isHealthy(node, nowMs))
+    const open = narrow(healthy, ({ wantsClients }) => wantsClients)
+    if (open.length > 0) return this.#twoChoices(narrow(open, isOpenObserver)).url
     return nodes.reduce((a, b) => (b.avoidUntilMs < a.avoidUntilMs ? b : a)).url
+  }
+
+  /** True if some node that is not in `besides` is ready and has not failed lately. */
+  hasHealthy(nowMs: number, besides: ReadonlySet<string>): boolean {
+    return [...this.#nodes.values()].some((node) => isHealthy(node, nowMs) && !besides.has(node.url))
   }
 
   worked(url: string): void {
@@ -153,6 +166,7 @@ export class Pool {
       if (!node) continue
       node.available = member.ready !== false && !/^(down|left|suspect)$/.test(member.state ?? '')
       node.load = node.available ? member.subscribers && member.subscribers / (member.weight || 1) : undefined
+      node.wantsClients = member.weight !== 0
       node.observes = member.observes === true
     }
     for (const node of this.#nodes.values()) {
@@ -161,6 +175,7 @@ export class Pool {
       if (!node.given && node.url !== this.#home) this.#nodes.delete(node.url)
       node.load = undefined
       node.available = true
+      node.wantsClients = true
     }
     return [...this.#nodes.values()].filter((node) => !node.proven && node.available).map(({ url }) => url)
   }
@@ -170,17 +185,18 @@ export class Pool {
    * observer, and a usable observer exists.
    */
   hasObserverFor(url: string, nowMs: number): boolean {
-    const isUsable = (node: PoolNode): boolean => node.proven && node.available && node.avoidUntilMs <= nowMs
-    const nodes = [...this.#nodes.values()].filter(isUsable)
+    const nodes = [...this.#nodes.values()].filter((node) => isHealthy(node, nowMs))
     // Require a reported load. A URL without one belongs to a proxy rather than a node, and the client must not bypass
     // its proxy.
-    return nodes.some((node) => node.url === url && node.load !== undefined && !preferred(nodes).includes(node))
+    return (
+      nodes.some((node) => node.url === url && node.load !== undefined && !node.observes) && nodes.some(isOpenObserver)
+    )
   }
 
   #add(url: string, given: boolean): PoolNode | undefined {
     if (!given && this.#nodes.size >= poolSettings.nodesMax) return undefined
     const isNew = { load: undefined, available: true, observes: false, failures: 0, avoidUntilMs: 0 }
-    const node = { url, given, proven: given, ...isNew }
+    const node = { url, given, proven: given, wantsClients: true, ...isNew }
     this.#nodes.set(url, node)
     return node
   }

@@ -47,6 +47,8 @@ export class Tokens {
    * True if the application gave a token function rather than a fixed token, so that a refused token can be replaced.
    */
   readonly canRenew: boolean
+  /** True from when a node serves this client until the cluster finally refuses its token. */
+  wasAccepted = false
   #token: string | undefined
   #refreshMs = Number.POSITIVE_INFINITY
   #expiresMs = Number.POSITIVE_INFINITY
