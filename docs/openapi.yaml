@@ -14,6 +14,7 @@ paths:
       summary: Publish one message, or a batch that is accepted or refused as a whole
       parameters:
         - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/cluster'
         - $ref: '#/components/parameters/idempotencyKey'
         - $ref: '#/components/parameters/traceparent'
       requestBody:
@@ -70,6 +71,10 @@ paths:
     post:
       summary: Follow many subscriptions with server-sent events
       parameters:
+        - $ref: '#/components/parameters/ping'
+        - $ref: '#/components/parameters/known'
+        - $ref: '#/components/parameters/server'
+        - $ref: '#/components/parameters/cluster'
         - $ref: '#/components/parameters/resumes'
         - $ref: '#/components/parameters/database'
       requestBody:
@@ -86,6 +91,10 @@ paths:
     get:
       summary: Subscribe and publish over a WebSocket
       parameters:
+        - $ref: '#/components/parameters/ping'
+        - $ref: '#/components/parameters/known'
+        - $ref: '#/components/parameters/server'
+        - $ref: '#/components/parameters/cluster'
         - $ref: '#/components/parameters/resumes'
         - $ref: '#/components/parameters/database'
         - $ref: '#/components/parameters/channel'
@@ -165,7 +174,8 @@ paths:
     get:
       summary: The state of the cluster
       parameters:
-        - { name: server, in: query, schema: { type: string }, description: The URL by which the client reaches this node. }
+        - $ref: '#/components/parameters/server'
+        - $ref: '#/components/parameters/cluster'
       responses:
         '200':
           description: What this node knows about itself and the others.
@@ -253,6 +263,23 @@ components:
       in: query
       schema: { const: '1' }
       description: The client reconnects with its cursors, so a crowded node may end the stream with the error `moved`.
+    ping:
+      name: ping
+      in: query
+      schema: { type: number }
+      description: Asks for a `NodesFrame` or a `PingFrame` every this many milliseconds, but at most once a second.
+    known:
+      name: known
+      in: query
+      schema: { type: integer }
+      description: How many URLs the client knows. A client that may not see the list of nodes gets pings only if it knows several.
+    server:
+      { name: server, in: query, schema: { type: string }, description: The URL by which the client reaches this node. }
+    cluster:
+      name: cluster
+      in: query
+      schema: { type: string }
+      description: The `cluster` of a list of nodes. On every path, a node of another cluster answers `wrong_cluster`.
     idempotencyKey:
       { name: Idempotency-Key, in: header, schema: { $ref: '#/components/schemas/Key' }, description: The same as `key`. }
     traceparent:
@@ -283,7 +310,7 @@ components:
     Unavailable:
       description: |
         Try another node, or try again after `Retry-After`. The codes:
-        - 503: not_ready, draining, auth_unavailable, overloaded, too_few_copies, outcome_unknown, moved
+        - 503: not_ready, draining, auth_unavailable, overloaded, too_few_copies, outcome_unknown, moved, wrong_cluster
       content: { application/json: { schema: { $ref: '#/components/schemas/Error' } } }
 
   schemas:
@@ -442,6 +469,8 @@ components:
         - $ref: '#/components/schemas/GapFrame'
         - $ref: '#/components/schemas/HeartbeatFrame'
         - $ref: '#/components/schemas/CaughtUpFrame'
+        - $ref: '#/components/schemas/NodesFrame'
+        - $ref: '#/components/schemas/PingFrame'
         - $ref: '#/components/schemas/ErrorFrame'
     Polled:
       anyOf: [{ $ref: '#/components/schemas/Page' }, { $ref: '#/components/schemas/Frames' }]
@@ -581,6 +610,18 @@ components:
         type: { const: caught_up }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         cursor: { $ref: '#/components/schemas/Cursor' }
+    NodesFrame:
+      description: The list of nodes. Its other fields are those of `/cluster`, and may change like them.
+      type: object
+      required: [type]
+      properties:
+        type: { const: nodes }
+    PingFrame:
+      type: object
+      additionalProperties: false
+      required: [type]
+      properties:
+        type: { const: ping }
     ErrorFrame:
       type: object
       additionalProperties: false
@@ -634,6 +675,18 @@ components:
             code: { type: string }
             message: { type: string }
             limit: { type: string, description: The limit that was reached. }
+            faults:
+              description: The messages for which a batch is refused.
+              type: array
+              items:
+                type: object
+                additionalProperties: false
+                required: [index, code, message, status]
+                properties:
+                  index: { type: integer, description: 'The position in `messages`, from 0.' }
+                  code: { type: string }
+                  message: { type: string }
+                  status: { type: integer }
         outcome: { const: unknown, description: The message may still be delivered. Retry with the same key. }
         retry_after: { type: number, description: 'Seconds, as in the header `Retry-After`.' }
     Ticket:

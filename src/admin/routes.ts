@@ -7,6 +7,7 @@ import type { ObserverStatus, Status } from '../core/status.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
 import { isForwarded } from '../http/access/client-address.js'
 import { isSameOrigin } from '../http/access/cors.js'
+import { Directory, identify } from '../http/directory.js'
 import { toErrorResponse } from '../http/errors.js'
 import type { HttpRequest, RequestContext, Route } from '../http/request.js'
 import { json } from '../http/response.js'
@@ -54,6 +55,7 @@ export class Admin {
   /** Makes all nodes forget the crashed node with this id. */
   removeNode: (id: NodeId) => void = () => {}
   readonly metrics: Metrics
+  readonly directory: Directory
 
   /**
    * Creates the routes. `context` belongs to the client port, and `snapshot` returns the state of the whole node,
@@ -64,6 +66,7 @@ export class Admin {
     private readonly snapshot: () => Snapshot,
   ) {
     this.metrics = new Metrics(snapshot)
+    this.directory = new Directory(() => snapshot().status, context.options)
   }
 
   /**
@@ -159,11 +162,12 @@ export class Admin {
   }
 
   #cluster(request: HttpRequest, isAdmin: boolean): PageView {
-    const { status } = this.snapshot()
-    if (!isAdmin) {
-      const shown = knowsAddresses(request, status) ? status : { ...status, members: [], observers: [] }
-      return asJson({ ...directory(shown), ...identify(status) })
+    // A client library names its server. It needs only the list, even if its key is that of an admin.
+    if (!isAdmin || request.query.startsWith('server=')) {
+      const { withLoads, hidden } = this.directory.at()
+      return { headers: json, body: isAdmin || this.directory.isShownTo(request) ? withLoads : hidden }
     }
+    const { status } = this.snapshot()
     const { connectionsMax, streamsMax } = this.context.options
     // Each worker enforces the limits separately, so the node's limits are multiplied by the number of workers.
     const processes = status.workers?.length || 1
@@ -220,27 +224,6 @@ export class Admin {
   }
 }
 
-/**
- * Returns the part of the status that client libraries need for failover and balancing: the URLs and loads of the
- * nodes.
- */
-const directory = ({ ready, members, observers = [] }: Status): object => ({
-  ready,
-  observers: observers.map(({ url, ready, subscribers, weight }) => ({ url, ready, subscribers, weight })),
-  members: members.map(({ url, state, ready, inView, subscribers, weight }) => {
-    return { url, state, ready, inView, subscribers, weight }
-  }),
-})
-
-/**
- * Returns fields that identify the cluster without revealing an address, so that `carillon doctor` can detect separate
- * clusters behind one proxy. The node id in them is not secret, because every cursor contains node ids.
- */
-const identify = ({ members, log, observer }: Status): object => {
-  const ids = members.filter(({ inView }) => inView).map(({ id }) => id)
-  return { oldest: ids.sort()[0], isAlone: members.length === 1 && log.kind === 'mesh' && !observer }
-}
-
 /** A `JSON.stringify` replacer that leaves out the fields that only peers may see, such as the digests of settings. */
 const withoutPeerFields = (name: string, value: unknown): unknown =>
   name === 'settings' || name === 'removed' ? undefined : value
@@ -271,19 +254,6 @@ const isLocal = (request: HttpRequest): boolean =>
  */
 const knowsReason = (request: HttpRequest): boolean =>
   request.context.authenticator ? isLocal(request) : !isForwarded(request.headers)
-
-const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
-
-/**
- * True if the client may learn the nodes' addresses. Behind a proxy they are private, and useless to the client. With
- * access control, the client must prove with `?server=URL` that it already knows one node's own address.
- */
-const knowsAddresses = (request: HttpRequest, { members, observers = [] }: Status): boolean => {
-  if (isForwarded(request.headers)) return false
-  if (!request.context.authenticator) return true
-  const server = sameUrl(new URLSearchParams(request.query).get('server') ?? '')
-  return [...members, ...observers].some(({ url }) => url !== '' && sameUrl(url) === server)
-}
 
 /**
  * Answers a browser's unauthorized request with the status page, keeping the 401 or 403 status code. A browser cannot

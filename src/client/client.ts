@@ -115,7 +115,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const page = (globalThis as { readonly location?: { readonly href: string } }).location?.href
     const servers = options.servers.map((server) => (isPath(server) ? new URL(server, page ?? noPage).href : server))
     this.#lacksPage = page === undefined && options.servers.some(isPath)
-    this.#machine = new ClientMachine({ ...options, servers }, Math.random, randomText, given.onPublishTrouble)
+    const resolved = { ...options, servers, isInPage: page !== undefined }
+    this.#machine = new ClientMachine(resolved, Math.random, randomText, given.onPublishTrouble)
     this.#options = given
     this.#openIo = open
     this.#owner = {

@@ -11,10 +11,20 @@ const irrelevant = 0
 
 /**
  * Hashes a setting to 16 bits. That is enough to detect a difference in all but one of 65,535 cases, and far too little
- * to recover a secret. Even so, the digests are sent only to other nodes, and never appear in the status.
+ * to recover a secret. Even so, the digests of settings are sent only to other nodes, and never appear in the status.
  */
 const digest = (value: unknown): number =>
   1 + (createHash('sha256').update(JSON.stringify(value)).digest().readUInt32BE() % 0xffff)
+
+/**
+ * Returns the ids by which a client tells this cluster from another that has taken over one of its addresses. They derive
+ * from what makes nodes one cluster, so they outlast every restart. There is one for each accepted secret, so they also
+ * outlast a rotation. An id reveals only the 16 bits of a `digest`, and guards against accidents rather than attackers.
+ */
+export const identifyCluster = ({ cluster, jetstream, jetstreamPrefix }: Options, { secrets }: Secrets): string[] => {
+  if (jetstream !== '') return [`${digest(jetstreamPrefix)}`]
+  return (secrets.length > 0 ? secrets : [[]]).map((secret) => `${digest(cluster)}-${digest([...secret])}`)
+}
 
 /**
  * Returns the lines of a file or, if there is no file, of the option value `variable`. The lines are sorted and

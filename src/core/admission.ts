@@ -223,7 +223,7 @@ export class Publishing {
     let refusal: Refusal | undefined = internalError
     try {
       repeats = publish.messages.map((message) => claims.find(message, results.nowMs))
-      const conflict = repeats.find((repeat) => repeat?.conflict)?.conflict
+      const conflict = findConflict(repeats)
       refusal = this.#context.refusal() ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
       results.contain(error)
@@ -302,6 +302,16 @@ export class Publishing {
     for (const { request, sinceMs } of due) this.publish(request as Publish, sinceMs)
     return due.length > 0
   }
+}
+
+/** Returns a refusal if messages reuse the keys or numbers of other messages. For a batch, it names all of them. */
+const findConflict = (repeats: readonly (Repeat | undefined)[]): Refusal | undefined => {
+  const first = repeats.find((repeat) => repeat?.conflict)?.conflict
+  if (!first || repeats.length === 1) return first
+  const faults = repeats.flatMap((repeat, index) =>
+    repeat?.conflict ? { index, code: repeat.conflict.code, message: repeat.conflict.reason } : [],
+  )
+  return { ...first, faults }
 }
 
 interface QueuedRequest {

@@ -28,6 +28,7 @@ export type Code =
   | 'too_few_copies'
   | 'outcome_unknown'
   | 'moved'
+  | 'wrong_cluster'
   | 'node_running'
   | 'bad_option'
   | 'internal'
@@ -53,11 +54,19 @@ export type Limit =
   | 'request_memory'
   | 'outbound_total_bytes'
 
+/** Why one message of a batch is refused. `index` is its position in the request, from 0. */
+export interface MessageFault {
+  readonly index: number
+  readonly code: Code
+  readonly message: string
+}
+
 /** Optional details of an error, which are passed on to the client. */
 export interface Circumstances {
   readonly limit?: Limit | undefined
   /** The number of seconds after which a retry may succeed. It becomes the header `Retry-After`. */
   readonly retryAfterSeconds?: number | undefined
+  readonly faults?: readonly MessageFault[] | undefined
 }
 
 /**
@@ -96,6 +105,8 @@ export interface Refusal {
   readonly code: (typeof refusalCodes)[number]
   readonly reason: string
   readonly limit?: (typeof refusalLimits)[number]
+  /** The messages of a batch that have caused the refusal. Peers do not pass this on. */
+  readonly faults?: readonly MessageFault[]
 }
 
 /** The result of a publish: the ids of its messages, or why it failed. */
@@ -135,6 +146,7 @@ export class BusError extends Error {
   override readonly name = 'BusError'
   readonly limit: Limit | undefined
   readonly retryAfterSeconds: number | undefined
+  declare faults?: readonly MessageFault[]
   constructor(
     readonly code: Code,
     message: string,

@@ -99,9 +99,10 @@ export class Results {
     this.emit({ type: 'hangup', peer, code: 4400, reason })
   }
 
-  refuse(request: Poll | Publish, { code, reason, limit }: Refusal): void {
+  refuse(request: Poll | Publish, { code, reason, limit, faults }: Refusal): void {
     if (request.type === 'poll') this.emit({ type: 'refuse', subscriber: request.subscriber, code, reason, limit })
-    else this.published(request.publisher, { ok: false, code, reason, unknown: false, limit })
+    else
+      this.published(request.publisher, { ok: false, code, reason, unknown: false, limit, ...(faults && { faults }) })
   }
 
   /** Sends a publisher its outcome. `sinceMs` is when the publish was received, for the latency histogram. */

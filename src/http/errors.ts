@@ -32,6 +32,7 @@ export const statuses = {
   too_few_copies: 503,
   outcome_unknown: 503,
   moved: 503,
+  wrong_cluster: 503,
   node_running: 409,
   bad_option: 500,
   internal: 500,
@@ -89,7 +90,7 @@ export const createErrorResponse = (code: Code, message: string, more: More = {}
   const { unknown = false, limit, retryAfterSeconds } = more
   const status = statuses[code]
   const body = {
-    error: { code, message, limit },
+    error: { code, message, limit, faults: more.faults?.map((each) => ({ ...each, status: statuses[each.code] })) },
     ...(unknown ? { outcome: 'unknown' } : {}),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),
   }
@@ -108,7 +109,7 @@ export const createErrorResponse = (code: Code, message: string, more: More = {}
  */
 export const toErrorResponse = (error: unknown): ErrorResponse => {
   if (error instanceof ErrorWithHeaders) {
-    const response = createErrorResponse(error.code, error.message)
+    const response = createErrorResponse(error.code, error.message, error)
     return { ...response, headers: error.headers, body: error.isBare ? '' : response.body }
   }
   if (error instanceof BusError) return createErrorResponse(error.code, error.message, error)

@@ -20,7 +20,7 @@ const letterP = 0x50
 
 /** The longest head that the fast path handles. Common heads are shorter, and node:http parses longer ones. */
 export const textMax = 2048
-const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+) HTTP\/1\.1$/
+const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+(?:\?cluster=[\d-]+)?) HTTP\/1\.1$/
 const headerLine = /^([A-Za-z\d-]+): ([!-~](?:[ -~]*[!-~])?)$/
 const hosts = /^[\w.:[\]-]+$/
 const upgradeLine = /^GET (\/\w[\w.~-]*\/[\w/]+(?:\?[\w.~%&=:*+,/@-]*)?) HTTP\/1\.1$/

@@ -191,6 +191,8 @@ export const httpDefaults = {
   fastPath: true,
   /** If true, client connections use only documented functions of Node.js, which is slower. */
   standardSockets: false,
+  /** The ids under which clients may know this node's cluster. The node announces the first. See `identifyCluster`. */
+  clusterIds: [] as readonly string[],
   /** The origins whose pages may use this node, such as `https://example.org`, or `*` for all. */
   corsOrigins: [] as readonly string[],
   /** The host names under which a node answers requests without a token, or `*` for any. Other names get status 421. */

@@ -147,6 +147,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.#target = target
       this.database = database
       if (!hasRoom) throw new BusError('overloaded', 'the memory for requests is full', { limit: 'request_memory' })
+      if (target.query !== '') this.#checkCluster(target)
       // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
       if (route.right) this.#admit(route.right, target, before)
       const bodyLimit = this.#bodyLimit
@@ -179,6 +180,16 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     const allow = [...methods, 'OPTIONS'].join(', ')
     if (method === 'OPTIONS') return void this.respond(204, cors.preflight(allow, headers), '')
     throw new ErrorWithHeaders('method_not_allowed', `this path takes ${allow}`, ['Allow', allow])
+  }
+
+  /** Throws BusError if the query names another cluster, as it does if this node has inherited a foreign address. */
+  #checkCluster({ query, route }: RouteMatch<Route>): void {
+    const id = /(?:^|&)cluster=([^&]*)/.exec(query)?.[1]
+    if (id === undefined) return
+    // Close the connection after a library's probe. Browsers cannot ask for that, and would keep it open for a minute.
+    this.#isLast ||= route.path === '/readyz'
+    if (!this.context.options.clusterIds.includes(id))
+      throw new BusError('wrong_cluster', 'this address now belongs to another cluster: ask another node')
   }
 
   #admit(right: Right, { route, query }: RouteMatch<Route>, before: Identity): void {

@@ -11,6 +11,7 @@ import type { Identity } from './access/authenticator.js'
 import type { NodeHandle, ResultHandler } from './bus.js'
 import type { Authorized } from './bus-request.js'
 import { readingMs } from './connections/connection.js'
+import type { Directory, DirectoryWatch } from './directory.js'
 import { createErrorResponse, type ErrorResponse, toErrorResponse } from './errors.js'
 import type { HttpOptions } from './limits.js'
 import type { HttpRequest, RequestContext } from './request.js'
@@ -97,6 +98,8 @@ export class Stream implements ResultHandler {
   skippedBytes = 0
   /** True while a call of `resume`, which reads missed messages, is waiting in the work queue. */
   isDue = false
+  /** Set if the client gets pings and the list of nodes. */
+  watch: DirectoryWatch | undefined
   readonly request: HttpRequest
   readonly owner: StreamTransport
   /**
@@ -138,7 +141,18 @@ export class Stream implements ResultHandler {
     return this.owner.resumes === true && this.identity.ticketKey === undefined
   }
 
+  /** Starts to send pings and the list of nodes in the transport's frames, if the client has asked for them. */
+  watchNodes(directory: Directory, frames: { one(type: string, none: undefined, object: string): Output }): void {
+    this.watch = directory.watch(this.request, (type, object) => {
+      // These frames must not postpone heartbeats, or the node would never check whether the client is still there.
+      const { writtenMs } = this
+      this.write(frames.one(type, undefined, object))
+      this.writtenMs = writtenMs
+    })
+  }
+
   move(): void {
+    this.watch?.sendLoads()
     this.request.connection.isLeaving = true
     this.owner.end(moved)
   }
@@ -431,6 +445,7 @@ export class Streams {
     const due: Stream[] = []
     for (const stream of this.#all) {
       if (this.#isSlow(stream)) workQueue.defer(() => this.#endSlow(stream))
+      else if (stream.watch?.check(this.nowMs)) due.push(stream)
       else if (this.#hasExpired(stream) || this.#isStale(stream) || this.#isIdle(stream)) due.push(stream)
     }
     this.#attend(due.slice(0, checkedMax))
@@ -448,6 +463,7 @@ export class Streams {
     const current: Stream[] = []
     for (const stream of streams) {
       if (stream.isClosed) continue
+      stream.watch?.attend(this.nowMs)
       if (this.#hasExpired(stream)) {
         stream.request.reportAccess('connected', undefined, expired)
         stream.owner.end(toErrorResponse(expired))

@@ -46,7 +46,11 @@ export class ClientPort {
     this.server = new HttpServer({ bus, options, authenticator, tls })
     const { context, streams } = this.server
     this.admin = new Admin(context, () => this.state())
-    context.router.add([...nativeRoutes(streams), ...trytonRoutes, ...this.admin.clientPortRoutes])
+    context.router.add([
+      ...nativeRoutes(streams, this.admin.directory),
+      ...trytonRoutes,
+      ...this.admin.clientPortRoutes,
+    ])
     if (!adminListen) return
     const server = new HttpServer({
       bus,

@@ -13,7 +13,7 @@ import type { Backend, CreateBackend, Self } from '../backend/backend.js'
 import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
 import type { Options } from '../config/options.js'
 import { rereadSecrets } from '../config/secrets.js'
-import { digestSettings } from '../config/shared-settings.js'
+import { digestSettings, identifyCluster } from '../config/shared-settings.js'
 import { planReload, type Reload } from '../config/sources.js'
 import { checkAddress, isWildcard } from '../config/validate.js'
 import type { Engine } from '../core/engine.js'
@@ -164,7 +164,7 @@ export class NodeRuntime implements NodeHandle {
     this.http = new ClientPort({
       bus: this,
       authenticator: this.#authenticator,
-      options: http,
+      options: Object.assign(http, { clusterIds: identifyCluster(options, secrets) }),
       adminListen: parseAddress(options.adminListen),
       tls: secrets.tls,
     })
@@ -340,7 +340,8 @@ export class NodeRuntime implements NodeHandle {
     this.#log.level = options.logLevel
     this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
     this.#authenticator?.applyConfig(secrets)
-    this.http.applyConfig({ ...this.#budget.limits.http, ...accessSettingsFor(options) }, secrets.tls)
+    const clusterIds = identifyCluster(options, secrets)
+    this.http.applyConfig({ ...this.#budget.limits.http, ...accessSettingsFor(options), clusterIds }, secrets.tls)
     this.#log[left.length > 0 ? 'warn' : 'info']({ taken, changed_files: files, needs_restart: left }, 'reloaded')
     this.#reportCertificates()
   }

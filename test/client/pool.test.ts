@@ -149,3 +149,37 @@ test('subscribers leave members for observers, and spread over these', (t) => {
   t.equal(pool.pick(0), a, 'without observers, the member serves')
   t.end()
 })
+
+test('a dead node does not hide its successor at the same URL', (t) => {
+  const listed = [
+    { url: b, state: 'down' },
+    { url: b, state: 'alive' },
+  ]
+  for (const order of [listed, listed.toReversed()]) t.strictSame(new Pool([a], prng()).learn(order), [b])
+  t.end()
+})
+
+test('a node of weight 0 is chosen last, even if it is an empty observer', (t) => {
+  const pool = new Pool([a, b], () => 0.5)
+  pool.learn([
+    { url: a, subscribers: 1000, weight: 1 },
+    { url: b, subscribers: 0, weight: 0 },
+  ])
+  t.equal(pool.pick(0), a)
+  pool.learn([{ url: a }, { url: b, weight: 0, observes: true }])
+  t.equal(pool.hasObserverFor(a, 0), false)
+  pool.failed(a, 0)
+  t.equal(pool.pick(0), b)
+  t.end()
+})
+
+test('the partial list of a joining node, or an empty one, makes the client forget nothing', (t) => {
+  const pool = new Pool([a], prng())
+  pool.takeList({ ready: true, cluster: '1', members: members(0, 0, 0) })
+  pool.takeList({ ready: false, cluster: '2', members: members(0) })
+  pool.takeList({ ready: true, members: [] })
+  t.equal(pool.size, 3)
+  t.equal(pool.qualify(b, '/readyz'), '/readyz?cluster=1')
+  t.equal(pool.qualify(a, '/readyz'), '/readyz')
+  t.end()
+})

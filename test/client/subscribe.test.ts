@@ -183,7 +183,7 @@ test('discovery finds other nodes, goes to an emptier one when it is moved, and 
 })
 
 test('a check that began before an idle moment keeps its time limit', (t) => {
-  const world = new World({ discover: true })
+  const world = new World({ discover: true, transport: 'poll' })
   world.blocked.set('other', 'hangs')
   const first = world.subscribe(['a'])
   world.run(10)
@@ -198,7 +198,7 @@ test('a check that began before an idle moment keeps its time limit', (t) => {
 })
 
 test('behind a proxy, discovery asks only at the start', (t) => {
-  const world = new World({ servers: ['http://a'], discover: true })
+  const world = new World({ servers: ['http://a'], discover: true, transport: 'poll' })
   world.subscribe(['a'])
   world.run(1000)
   const { length } = world.of('other')
@@ -269,5 +269,62 @@ test('a backlog has caught up when the events before the first mark are processe
   t.same([backlog.hasReachedPresent, backlog.isCaughtUp], [true, false])
   backlog.processed()
   t.same([backlog.isCaughtUp, backlog.cursor], [true, 'c2'])
+  t.end()
+})
+
+const startWithOneUrl = (transport: (typeof transports)[number]): World =>
+  Object.assign(new World({ servers: ['http://a'], discover: true, transport }), {
+    loads: new Map(Object.entries({ 'http://a': 0, 'http://b': 0 })),
+  })
+
+for (const transport of transports) {
+  test(`${transport}: when its node dies, a client tries an address whose probe had failed`, (t) => {
+    const world = startWithOneUrl(transport)
+    world.set('http://b', 'dead')
+    const consumer = world.subscribe(['a'])
+    world.run(1000)
+    world.set('http://a', 'dead')
+    world.set('http://b', 'up')
+    tick(world, 1)
+    world.run(3000)
+    t.strictSame(consumer.numbers, [0])
+    t.end()
+  })
+
+  test(`${transport}: a silent node is left after checkMs and answerMs`, (t) => {
+    const world = startWithOneUrl(transport)
+    const consumer = world.subscribe(['a'])
+    world.run(300_000)
+    if (transport !== 'poll') t.equal(world.wires.length, 2, 'an idle client has made one connection and one probe')
+    world.set('http://a', 'paused')
+    tick(world, 1)
+    world.run((transport === 'poll' ? 15_500 : 10_500) + feedLimits.answerMs)
+    t.strictSame(consumer.numbers, [0])
+    t.end()
+  })
+
+  test(`${transport}: requests that failed during a navigation cause no back-off after the return`, (t) => {
+    const world = new World({ servers: ['http://a'], transport })
+    const consumer = world.subscribe(['a'])
+    world.run(100)
+    world.set('http://a', 'dead')
+    world.publish('a', 0, { timeoutMs: 600_000 })
+    world.run(60_000)
+    world.step({ type: 'page', state: 'left' })
+    world.set('http://a', 'up')
+    world.step({ type: 'page', state: 'active' })
+    world.run(200)
+    t.strictSame(consumer.numbers, [0])
+    t.end()
+  })
+}
+
+test('a client that knows only one node does not leave it for a missing ping', (t) => {
+  const world = Object.assign(startWithOneUrl('ws'), { loads: new Map([['http://a', 0]]) })
+  const consumer = world.subscribe(['a'])
+  world.run(100)
+  world.set('http://a', 'paused')
+  world.run(30_000)
+  t.equal(consumer.statuses.length, 1)
   t.end()
 })

@@ -35,6 +35,7 @@ export interface Wire {
   readonly kind: TransportName | 'publish' | 'other'
   readonly atMs: number
   readonly body: string
+  readonly query: URLSearchParams
   token: string
   /** When the last frame on it arrives. Later ones do not pass it. */
   lastMs: number
@@ -255,7 +256,7 @@ export class World {
       if (!connection) throw new Error('the client sends on a closed socket')
       this.#later(connection, () => this.#received(connection, JSON.parse(effect.text)))
     } else {
-      const { host, pathname } = new URL(effect.url)
+      const { host, pathname, searchParams } = new URL(effect.url)
       const token = effect.type === 'connect' ? effect.token : (effect.headers['authorization']?.slice(7) ?? '')
       const connection: Wire = {
         io: effect.io,
@@ -263,6 +264,7 @@ export class World {
         kind: kinds[pathname.split('/').at(-1) ?? ''] ?? 'other',
         atMs: this.ms,
         body: (effect.type === 'fetch' && effect.body) || '',
+        query: searchParams,
         token,
         lastMs: 0,
         isServed: false,
@@ -332,6 +334,10 @@ export class World {
     if (texts.length > 0) this.#tell(connection, { type: 'frames', io: connection.io, texts })
   }
 
+  get #list(): object {
+    return { members: [...(this.loads ?? [])].map(([url, subscribers]) => ({ url, subscribers })) }
+  }
+
   #arrived(connection: Wire): void {
     const health = this.health.get(connection.server) ?? 'up'
     const block = this.blocked.get(connection.kind)
@@ -339,8 +345,7 @@ export class World {
     if (health === 'dead') this.#fail(connection, 'connection refused', false)
     else if (block) this.#reply(connection, { status: 400, text: 'no' })
     else if (typeof health === 'object') this.#reply(connection, health)
-    else if (connection.kind === 'other')
-      this.#answer(connection, { members: [...(this.loads ?? [])].map(([url, subscribers]) => ({ url, subscribers })) })
+    else if (connection.kind === 'other') this.#answer(connection, this.#list)
     else if (!this.#isAdmitted(connection)) this.#reply(connection, errorReply(401, 'unauthorized'))
     else if (connection.kind === 'publish') this.#store(connection)
     else if (connection.kind === 'poll') this.#poll(connection)
@@ -463,6 +468,10 @@ export class World {
       this.after(1000, () => check(seconds + 1))
       this.#push(connection)
       if (!this.#isServing(connection)) return
+      const { query } = connection
+      const isPinged = query.has('ping') && (this.loads || query.get('known') !== '1')
+      if (isPinged && seconds % 10 === 1)
+        this.#send(connection, [seconds === 1 && this.loads ? { type: 'nodes', ...this.#list } : { type: 'ping' }])
       if (!this.#isAdmitted(connection)) {
         this.#send(connection, [{ error: { code: 'unauthorized', message: 'the token has expired' } }])
         this.#fail(connection, 'the stream ended')

@@ -124,9 +124,7 @@ class Person {
     const avatar = el('span', { class: 'avatar', 'aria-hidden': 'true' }, name.charAt(0))
     const title = el('div', { class: 'grow' }, el('h3', {}, name), this.#state)
     const head = el('div', { class: 'person-head' }, avatar, title, this.#stop)
-    // Set a very long `checkMs`, so that the client discovers the other nodes only once. Repeated discovery would
-    // rebalance the load, and could move both people of the chat to the same node.
-    this.#client = connect({ servers: [server], database, checkMs: 3_600_000, ...(token && { token }) })
+    this.#client = connect({ servers: [server], database, ...(token && { token }) })
     this.#company = new Company(this.#client, name)
     text.addEventListener('input', () => this.#company.signal())
     const parts = [head, this.#messages, this.#company.root, form]

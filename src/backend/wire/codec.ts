@@ -110,7 +110,7 @@ const accepted = struct<Omit<AcceptedOutcome, 'ok'>>({
   copies: count,
   duplicates: list(flag, messagesMax),
 })
-const refused = struct<Omit<Required<RefusedOutcome>, 'ok'>>({
+const refused = struct<Omit<Required<RefusedOutcome>, 'ok' | 'faults'>>({
   code: oneOf(...refusalCodes),
   reason: text(1024),
   unknown: flag,

@@ -42,6 +42,7 @@ export class Failover {
   readonly #failures = new Map<string, Failure>()
   #hasRenewed = false
   #refusals = 0
+  #pageReturns = 0
   /**
    * Calls of the application's token function are numbered. The next attempt waits until the call with this number has
    * finished.
@@ -58,6 +59,8 @@ export class Failover {
    */
   next(): Attempt | undefined {
     const { network } = this
+    if (this.#pageReturns !== network.pageReturns) Object.assign(this, { retryMs: 0, rounds: 0 })
+    this.#pageReturns = network.pageReturns
     const token = network.isDue(this.retryMs) ? this.tokens.get() : undefined
     if (token === undefined || this.tokens.settled < this.#awaitedCall) return undefined
     return { server: network.pool.pick(network.now.ms, this.#tried), token }

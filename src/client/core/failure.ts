@@ -16,6 +16,15 @@ export interface Failure {
   readonly status?: number
   /** How long the server asked the client to wait before retrying (`Retry-After`), in milliseconds. */
   readonly hintMs?: number
+  /** The messages for which a node has refused a batch. */
+  readonly faults?: readonly BatchFault[]
+}
+
+interface BatchFault {
+  readonly index: number
+  readonly code: string
+  readonly message: string
+  readonly status: number
 }
 
 /** The parts of an HTTP response that the client reads. */
@@ -50,7 +59,7 @@ export const tooFast = 'too_many_requests'
 const hintMaxMs = 3_600_000
 
 interface ErrorBody {
-  readonly error?: { readonly code?: unknown; readonly message?: string }
+  readonly error?: { readonly code?: unknown; readonly message?: string; readonly faults?: unknown }
   readonly outcome?: string
   /**
    * How many seconds to wait before retrying. The body repeats the `Retry-After` header, which browsers may hide from
@@ -99,7 +108,8 @@ export const parseErrorReply = (
     const isRefusal = status < 500 && !passingStatuses.has(status)
     const inDoubt = body.outcome === 'unknown' || (status >= 500 && status !== 503)
     const why = body.error?.message ?? `status ${status}`
-    return { why, code, status, hintMs, inDoubt, isRefusal, isFromNode: true }
+    const faults = Array.isArray(body.error?.faults) ? body.error.faults.filter((each) => isNodeCode(each?.code)) : []
+    return { why, code, status, hintMs, inDoubt, isRefusal, isFromNode: true, faults }
   }
   const isPeerPort = status === 426 && upgrade === 'websocket'
   const why = isPeerPort

@@ -116,6 +116,8 @@ interface FeedConnection extends Attempt {
   isOpen?: true
   /** True once a node has sent a frame on this connection, which proves that the transport works. */
   isLive?: true
+  /** True once the node has shown that it sends a ping or its list of nodes every `checkMs`. */
+  isPinged?: true
 }
 
 export const feedLimits = {
@@ -138,6 +140,8 @@ export const feedLimits = {
   steadyMs: 1000,
   /** The largest factor by which time limits are extended on a slow line. See `Feed.patience`. */
   patienceMax: 16,
+  /** How late a ping, or the response of `/cluster`, may be before the client fails over to another node. */
+  answerMs: 3000,
 }
 
 const noState: Gap = { type: 'gap', reason: 'empty' }
@@ -205,6 +209,11 @@ export class Feed {
     return this.#connection?.server
   }
 
+  /** True if no stream will bring the list of nodes: the client polls, or every node that it knows has failed. */
+  get lacksList(): boolean {
+    return this.#connection ? this.#connection.transport === 'poll' : this.#failover.rounds > 0
+  }
+
   add(subscriber: FeedSubscriber): void {
     const connectByMs = this.network.now.ms + (subscriber.connectMs ?? Number.POSITIVE_INFINITY)
     const unconnected = {
@@ -243,6 +252,11 @@ export class Feed {
    */
   setPage(state: PageState): void {
     const holdsMember = this.#connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
+    // WebKit fails every request while a navigation is pending, which says nothing about nodes or transports.
+    if (this.#page === 'left') {
+      this.network.pageReturns++
+      this.#level = this.#workingLevel
+    }
     this.#page = state
     if (state === 'left' || (state === 'frozen' && holdsMember)) this.#disconnect(this.#server)
     this.review()
@@ -391,8 +405,10 @@ export class Feed {
   /**
    * Sets how long the connection may be silent: briefly while a request is unanswered, and longer between heartbeats.
    */
-  #limitSilence({ exchange, entries, transport }: FeedConnection): void {
-    const { attemptMs, silenceMs } = this.network.options
+  #limitSilence({ exchange, entries, transport, isPinged }: FeedConnection): void {
+    const { attemptMs, checkMs, silenceMs: longMs } = this.network.options
+    // A missing ping is a reason to leave only if there is another node to go to.
+    const silenceMs = isPinged && this.network.pool.size > 1 ? Math.min(longMs, checkMs + feedLimits.answerMs) : longMs
     const states = [...entries.values()].map(({ state }) => state)
     if (transport === 'poll') return
     if (states.includes('pending')) exchange.limitMs = attemptMs * this.patience
@@ -401,7 +417,7 @@ export class Feed {
 
   #connect(wanted: ReadonlySet<FeedEntry>): void {
     const { network } = this
-    const { attemptMs, waitMs } = network.options
+    const { attemptMs, waitMs, checkMs, discover } = network.options
     const next = this.#failover.next()
     if (!next) return
     const attempt = { server: this.#server ?? next.server, token: next.token }
@@ -410,15 +426,17 @@ export class Feed {
     const subscriptions = transport === 'ws' ? [] : [...wanted].map((entry) => this.#request(numbering, entry))
     const failed = (failure: Failure): void => this.#failed(connection, failure)
     const frames = (texts: readonly string[]): void => this.#receive(connection, texts)
+    const watch = `&ping=${checkMs}&known=${network.pool.size}&server=${encodeURIComponent(attempt.server)}`
+    const query = `?resumes=1${discover ? watch : ''}`
     const open = (): Exchange => {
       if (transport === 'ws') {
         const opened = (): void => {
           connection.isOpen = true
           this.review()
         }
-        return network.connect(attempt, `${network.path}/socket?resumes=1`, { opened, frames, failed })
+        return network.connect(attempt, `${network.path}/socket${query}`, { opened, frames, failed })
       }
-      const path = `${network.path}/${transport === 'sse' ? 'events?resumes=1' : 'poll'}`
+      const path = `${network.path}/${transport === 'sse' ? `events${query}` : 'poll'}`
       if (transport === 'sse')
         return network.fetch(attempt, { path, body: JSON.stringify({ subscriptions }) }, attemptMs, { frames, failed })
       // Check whether this server has already accepted every subscription. If not, the poll must return immediately, so
@@ -470,12 +488,22 @@ export class Feed {
       const entry = connection.entries.get(frame?.subscription ?? -1)
       if (!frame) this.#failed(connection, { why: 'the response is not from a node', inDoubt: true })
       else if (frame.error && frame.subscription === undefined) this.#endedByNode(connection, frame)
+      else if (frame.type === 'ping' || frame.type === 'nodes') this.#pinged(connection, frame)
       else if (entry && this.#entries.get(entry.subscriber) === entry) {
         if (frame.error) this.#refused(connection, entry, parseErrorFrame(frame))
         else if (this.#feed(connection, entry, frame, text)) fed.add(entry)
       }
     }
     for (const { subscriber } of fed) this.network.notify(() => subscriber.received())
+  }
+
+  #pinged(connection: FeedConnection, frame: Frame): void {
+    const { pool, now } = this.network
+    if (frame.type === 'nodes') pool.takeList(frame as object)
+    connection.isPinged = true
+    if (!connection.isLive) return
+    this.#limitSilence(connection)
+    if (pool.hasObserverFor(connection.server, now.ms)) this.#move(connection.server)
   }
 
   /**

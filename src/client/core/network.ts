@@ -102,6 +102,8 @@ export class Network {
   wakeAt = Number.POSITIVE_INFINITY
   /** The estimated upload speed, in characters per millisecond. */
   uploadRate = assumedUploadRate
+  /** How often the user has come back to the page. Each return ends all back-offs. */
+  pageReturns = 0
   readonly pool: Pool
   /** The URL path of the bus in the client's database: `/{database}/bus`. */
   readonly path: string
@@ -139,7 +141,8 @@ export class Network {
   }
 
   fetch({ server, token }: Attempt, request: FetchRequest, limitMs: number, listener: ExchangeListener): Exchange {
-    const { path, body } = request
+    const { body } = request
+    const path = this.pool.qualify(server, request.path)
     const method = body === undefined ? 'GET' : 'POST'
     const size = body?.length ?? 0
     // Extend the timeout for a large body. The normal timeout allows half of `attemptMs` for the upload, so add
@@ -155,7 +158,8 @@ export class Network {
     return exchange
   }
 
-  connect({ server, token }: Attempt, path: string, listener: ExchangeListener): Exchange {
+  connect({ server, token }: Attempt, route: string, listener: ExchangeListener): Exchange {
+    const path = this.pool.qualify(server, route)
     const exchange = this.#add(path, this.options.attemptMs, listener)
     this.effects.push({ type: 'connect', io: exchange.io, url: server.replace(/^http/, 'ws') + path, token })
     return exchange

@@ -48,7 +48,10 @@ export interface ConnectOptions {
   readonly waitMs?: number | undefined
   /** The client reconnects if a WebSocket or event stream is silent for this long. Default: 40 s. */
   readonly silenceMs?: number | undefined
-  /** The approximate interval at which the client refreshes its list of nodes. Default: 10 s. */
+  /**
+   * The interval at which a node pings the client's WebSocket or event stream. A client without such a stream refreshes
+   * its list of nodes about as often, while it polls or publishes. Default: 10 s.
+   */
   readonly checkMs?: number | undefined
   /** The range of the random delay between retries. Default: from 250 ms up to 10 s. */
   readonly backoff?: BackoffOptions | undefined
@@ -75,7 +78,8 @@ const defaults = {
   backoff: { firstMs: 250, maxMs: 10_000 } as BackoffOptions,
 }
 
-export type ClientOptions = Readonly<typeof defaults> & Pick<ConnectOptions, 'servers' | 'token'>
+export type ClientOptions = Readonly<typeof defaults> &
+  Pick<ConnectOptions, 'servers' | 'token'> & { readonly isInPage?: boolean }
 
 /** For each value of the `transport` option, the transports that the client tries, in order. */
 export const transportsFor: { readonly [choice in ClientOptions['transport']]: readonly TransportName[] } = {

@@ -93,6 +93,8 @@ interface QueuedMessage {
   inDoubt: boolean
   /** True if a node refused the message as `forbidden`, and the client is trying once more with a newer token. */
   hasRenewed: boolean
+  /** True if the message's first sequence number was taken, and the client is trying once more as a new producer. */
+  isRenumbered?: true
 }
 
 /** The characters that a message adds to a request besides its `text` and payload, assuming a short idempotency key. */
@@ -110,6 +112,8 @@ export const outboxLimits = {
   batchMs: 1000,
   /** The maximum number of messages that may wait to be sent. Further publishes are refused. */
   queueCount: 100_000,
+  /** A client that has published nothing for this many milliseconds continues as a new producer. See `add`. */
+  pauseMs: 1000,
 }
 
 interface PublishResponse {
@@ -159,6 +163,8 @@ export class Outbox {
   /** A lower bound on the deadlines of all waiting messages, so that most steps need not scan them. */
   #firstEndMs = Number.POSITIVE_INFINITY
   #hasReported = false
+  /** The wall-clock time of the latest publish. The monotonic clock may stand still while a process is a snapshot. */
+  #addedWallMs = 0
 
   constructor(
     private readonly network: Network,
@@ -181,6 +187,12 @@ export class Outbox {
       network.notify(() => publish.reject(new CarillonError('queue_full', 'too many messages wait to be published')))
       return
     }
+    // After a pause, this process may be one of many copies of a snapshot (Lambda SnapStart, CRIU). If they shared a
+    // producer id, the cluster would drop the messages of one as repeats of another's. A response cannot reveal that,
+    // because a request that a proxy has repeated gets the same. Pages are never copied, and are too many to rotate.
+    const hasPaused = Math.abs(network.now.wall - this.#addedWallMs) > outboxLimits.pauseMs
+    if (hasPaused && !network.options.isInPage) this.#retireProducer()
+    this.#addedWallMs = network.now.wall
     const target = `${Array.isArray(channel) ? '"channels":' : '"channel":'}${JSON.stringify(channel) ?? null}`
     const { field = 'message', ...member } = publish.presence ?? {}
     const more =
@@ -240,7 +252,9 @@ export class Outbox {
       parts.push(start, item.text, item.publish.json, '}')
     }
     const [sequence, settled] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
-    if (sequence !== undefined) producer.id ||= this.createId()
+    // The id includes both clocks, because copies of a snapshot may also share the state of their random generator.
+    const { wall, ms } = network.now
+    if (sequence !== undefined) producer.id ||= `${this.createId()}-${Math.floor(wall)}-${Math.floor((ms % 1) * 1e6)}`
     const numbering = sequence === undefined ? '' : toMembers({ producer: producer.id, sequence, settled })
     parts[0] = `{"messages":[${parts[0]?.slice(1)}`
     parts.push(`]${batch[0]?.terms}${numbering}}`)
@@ -308,13 +322,33 @@ export class Outbox {
     if (!oldest || !request.open.has(oldest)) return
     const refusal = failover.failed(attempt, failure, Math.min(...batch.map(({ endMs }) => endMs)))
     if (refusal && failover.retriesWithNewerToken(refusal, batch)) return
-    if (refusal && batch.length > 1 && causedByOne.has(refusal.status)) this.#batchCount = batch.length >> 1
-    else if (refusal) for (const item of batch) this.#reject(item, refusal)
+    if (refusal) this.#refused(batch, refusal, failure)
     else if (failover.rounds > 0 && !this.#hasReported) {
       const { why } = failover
       this.#hasReported = true
       this.network.notify(() => this.onTrouble(why))
     }
+  }
+
+  /** Removes the messages that a node has named from a refused batch. If it has named none, searches for them. */
+  #refused(batch: readonly QueuedMessage[], refusal: RefusedError, { faults = [] }: Failure): void {
+    // A missing permission is final only if it was the reason for the refusal, and so was checked with a newer token.
+    const named = faults.filter(({ index, code }) => batch[index] && (code !== 'forbidden' || code === refusal.code))
+    for (const { index, code, message, status } of named)
+      this.#refuseOne(batch[index] as QueuedMessage, new RefusedError(code, message, status, refusal.server))
+    if (named.length > 0) return
+    if (batch.length > 1 && causedByOne.has(refusal.status)) this.#batchCount = batch.length >> 1
+    else for (const item of batch) this.#refuseOne(item, refusal)
+  }
+
+  #refuseOne(item: QueuedMessage, refusal: RefusedError): void {
+    this.#failover.reset()
+    // A conflict without a key of the application proves that a copy of this process has used the sequence number.
+    const isTaken = refusal.code === 'key_conflict' && item.publish.options.key === undefined
+    if (isTaken && !item.inDoubt && !item.isRenumbered) {
+      if (item.number !== undefined) this.#retireProducer()
+      Object.assign(item, { key: undefined, isRenumbered: true })
+    } else this.#reject(item, refusal)
   }
 
   #resolve(request: PublishRequest, response: PublishResponse): void {
@@ -355,10 +389,10 @@ export class Outbox {
   }
 
   /**
-   * Switches to a new producer id after giving up on a message that was sent with a sequence number and may have been
-   * stored. The application may retry that message much later, so the cluster must remember its number for
-   * deduplication. Further requests under the old id would let the cluster forget that number. The other pending
-   * messages get idempotency keys that encode their old producer id and number.
+   * Switches to a new producer id, because a copy of this process may share the old one, or after giving up on a message
+   * that was sent with a sequence number and may have been stored. The application may retry that message much later,
+   * so the cluster must remember its number for deduplication. Further requests under the old id would let the cluster
+   * forget that number. The other pending messages get idempotency keys that encode their old producer id and number.
    */
   #retireProducer(): void {
     for (const item of this.#items.values()) {

@@ -19,6 +19,20 @@ export interface ReportedMember {
   readonly observes?: boolean
 }
 
+/** The response of `/cluster`, or a `nodes` frame. It may also be anything that a proxy has answered. */
+interface NodeList {
+  readonly ready?: unknown
+  readonly cluster?: unknown
+  readonly members?: unknown
+  readonly observers?: unknown
+}
+
+const nodesIn = (list: unknown): readonly ReportedMember[] =>
+  Array.isArray(list) ? list.filter((each) => typeof each?.url === 'string') : []
+
+const isAvailable = ({ ready, state = '' }: ReportedMember): boolean =>
+  ready !== false && !/^(down|left|suspect)$/.test(state)
+
 export const poolSettings = {
   /** How long a failed node is avoided if others are available. */
   avoid: { firstMs: 1000, maxMs: 30_000 },
@@ -78,6 +92,10 @@ export class Pool {
   readonly #nodes = new Map<string, PoolNode>()
   readonly #random: () => number
   #home: string | undefined
+  /** The id of the cluster that has listed the discovered nodes. */
+  #cluster: string | undefined
+  /** The discovered nodes that `Discovery` should probe now. */
+  readonly toProbe = new Set<string>()
 
   constructor(servers: readonly string[], random: () => number) {
     this.#random = random
@@ -100,6 +118,20 @@ export class Pool {
    */
   get home(): string | undefined {
     return this.#home
+  }
+
+  /** The number of known nodes, including those that have not answered this client yet. */
+  get size(): number {
+    return this.#nodes.size
+  }
+
+  /**
+   * Adds the cluster's id to the path of a request for a discovered node. If another cluster has taken over the address,
+   * its node then refuses the request. A URL that the application listed means whichever cluster answers there.
+   */
+  qualify(url: string, path: string): string {
+    if (this.#cluster === undefined || this.#nodes.get(url)?.given) return path
+    return `${path}${path.includes('?') ? '&' : '?'}cluster=${this.#cluster}`
   }
 
   /** Returns the node to use now. Avoids those in `besides` if there are others. */
@@ -147,30 +179,42 @@ export class Pool {
     if (this.#home === url) this.#home = undefined
     const node = this.#nodes.get(url)
     if (!node) return
+    // The failed node may have been the only source of lists, so give every other known address a new chance.
+    for (const other of this.#nodes.values()) if (!other.proven) this.toProbe.add(other.url)
     const { firstMs, maxMs } = poolSettings.avoid
     const windowMs = Math.min(maxMs, firstMs * 2 ** Math.min(node.failures++, 30))
     node.avoidUntilMs = nowMs + Math.max(hintMs, windowMs * (0.5 + this.#random() / 2))
   }
 
+  /** Takes the list that a node has sent. Returns true if a ready node names nobody, as it does behind a proxy. */
+  takeList({ ready, cluster, members, observers }: NodeList): boolean {
+    const listed = [...nodesIn(members), ...nodesIn(observers).map((each) => ({ ...each, observes: true }))]
+    if (typeof cluster === 'string' && (ready !== false || !this.#cluster)) this.#cluster = cluster
+    // A node that is still joining knows only part of its cluster, and one behind a proxy reveals none of it.
+    for (const url of this.learn(listed, ready !== false && listed.length > 0)) this.toProbe.add(url)
+    return ready !== false && listed.length === 0
+  }
+
   /**
-   * Updates the list of nodes from the response of `/cluster`. Returns the URLs of the nodes that the caller must probe
-   * before they can be used.
+   * Updates the known nodes, and forgets the others if the list is complete. Returns the URLs of the nodes that must be
+   * probed before they can be used.
    */
-  learn(members: readonly ReportedMember[]): readonly string[] {
+  learn(members: readonly ReportedMember[], isComplete = true): readonly string[] {
     const reported = new Set<string>()
     for (const member of members) {
       const url = normal(member.url)
-      if (url === undefined) continue
+      // A crashed node stays listed beside its successor at the same URL, and must not hide it.
+      if (url === undefined || (reported.has(url) && !isAvailable(member))) continue
       reported.add(url)
       const node = this.#nodes.get(url) ?? (this.#isAllowed(url) ? this.#add(url, false) : undefined)
       if (!node) continue
-      node.available = member.ready !== false && !/^(down|left|suspect)$/.test(member.state ?? '')
-      node.load = node.available ? member.subscribers && member.subscribers / (member.weight || 1) : undefined
+      node.available = isAvailable(member)
+      node.load = node.available ? (member.subscribers ?? 0) / (member.weight || 1) : undefined
       node.wantsClients = member.weight !== 0
       node.observes = member.observes === true
     }
     for (const node of this.#nodes.values()) {
-      if (reported.has(node.url)) continue
+      if (!isComplete || reported.has(node.url)) continue
       // Forget a discovered node that the cluster no longer lists, unless the client is currently using it.
       if (!node.given && node.url !== this.#home) this.#nodes.delete(node.url)
       node.load = undefined

@@ -1,8 +1,14 @@
 // Parses a publish request of the native API. The request holds one message, a batch of messages, a room member's new
 // state, or a member's notice that it leaves the room.
 import type { IncomingHttpHeaders } from 'node:http'
-import { isLeaseDatabase, isPresenceName, joinPresenceName, leaseDatabaseOf } from '../../core/channels/names.js'
-import { BusError } from '../../core/errors.js'
+import {
+  isLeaseDatabase,
+  isPresenceName,
+  joinPresenceName,
+  leaseDatabaseOf,
+  namesIn,
+} from '../../core/channels/names.js'
+import { BusError, type MessageFault } from '../../core/errors.js'
 import { parseCursor } from '../../core/log/cursor.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { computeVersion } from '../../core/presence/states.js'
@@ -46,11 +52,15 @@ export const nativeItemFields = new Fields(nativeReaders)
 
 type NativeItem = PublishItem & Omit<ReturnType<typeof nativeItemFields.read>, keyof PublishItem>
 
+/** One message of a batch, or the reason why it could not be parsed. */
+type BatchItem = NativeItem | BusError
+
 /**
  * Converts one item of a publish request to a message for the core. An item with `state` or `leave` is addressed to the
  * hidden database that records who is present in rooms.
  */
-const toMessage = (item: NativeItem, source: ClaimSource, defaults: Defaults): NewMessage => {
+const toMessage = (item: BatchItem, source: ClaimSource, defaults: Defaults): NewMessage => {
+  if (item instanceof BusError) throw item
   const { channel: room = '', member, session, state, state_version: version, leave, key } = item
   if (version !== undefined && state === undefined) refuse('state_version needs state')
   if ((state ?? leave) === undefined) return toNewMessage(item, source, defaults)
@@ -74,16 +84,35 @@ const toMessage = (item: NativeItem, source: ClaimSource, defaults: Defaults): N
   return toNewMessage(record, { options, subject, database: leaseDatabaseOf(source.database) }, defaults)
 }
 
-const readItems = (reader: JsonReader, source: ClaimSource): readonly NativeItem[] => {
+const readItems = (reader: JsonReader, source: ClaimSource): readonly BatchItem[] => {
   const { messagesPerRequest } = source.options
   if (reader.kind !== 'array') wrongType(reader, 'messages must be a list')
-  const items: NativeItem[] = []
+  const items: BatchItem[] = []
+  const read = (): BatchItem => nativeItemFields.read(reader, 'each of messages', source)
+  const skip = (error: unknown): BatchItem => {
+    if (!(error instanceof BusError)) throw error
+    reader.skip()
+    return error
+  }
   for (reader.open(); reader.nextItem(); ) {
     if (items.length === messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
-    items.push(nativeItemFields.read(reader, 'each of messages', source))
+    items.push(reader.attempt(read, skip))
   }
   return items.length > 0 ? items : refuse('messages must hold at least one message')
 }
+
+/** Checks each message of a refused batch alone, so that the client can send all good ones in its next request. */
+const findFaults = (items: readonly BatchItem[], source: ClaimSource, { identity }: BusRequest): MessageFault[] =>
+  items.flatMap((item, index) => {
+    try {
+      const { database, channel } = toMessage(item, source, {})
+      if (!isLeaseDatabase(database)) for (const name of namesIn(channel)) identity.checkPublish?.(name)
+      return []
+    } catch (error) {
+      if (!(error instanceof BusError)) throw error
+      return { index, code: error.code, message: error.message }
+    }
+  })
 
 /**
  * The range of sequence numbers with which a producer (a client) may number its messages. They must fit into 15 digits,
@@ -171,13 +200,18 @@ export const publish = (
     if (header !== undefined) {
       throw new BusError('bad_key', 'an Idempotency-Key is for one message: give each of messages its own key')
     }
-    const messages = items.map((each) => toMessage(each, source, defaults))
-    if (messages.some(({ database }) => database !== messages[0]?.database))
-      refuse('send states and leaves in a request of their own, without other messages')
-    const { messagesPerRequest } = source.options
-    if (countNames(messages) > messagesPerRequest)
-      refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
-    send(messages, publishedMany)
+    try {
+      const messages = items.map((each) => toMessage(each, source, defaults))
+      if (messages.some(({ database }) => database !== messages[0]?.database))
+        refuse('send states and leaves in a request of their own, without other messages')
+      const { messagesPerRequest } = source.options
+      if (countNames(messages) > messagesPerRequest)
+        refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
+      send(messages, publishedMany)
+    } catch (error) {
+      if (error instanceof BusError && !error.limit) error.faults = findFaults(items, source, request)
+      throw error
+    }
     return
   }
   if (header !== undefined && item.key !== undefined && item.key !== header) {

@@ -1,5 +1,6 @@
 // The routes of the native API below `/{database}/bus`.
 import { BusError } from '../../core/errors.js'
+import type { Directory } from '../../http/directory.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { json } from '../../http/response.js'
 import type { Streams } from '../../http/stream.js'
@@ -22,7 +23,7 @@ const issueTicket = async (request: HttpRequest): Promise<void> => {
 const methods = ['POST']
 
 /** Returns the routes of Carillon's own protocol: publish, long poll, event stream and WebSocket. */
-export const nativeRoutes = (streams: Streams): readonly Route[] => [
+export const nativeRoutes = (streams: Streams, directory: Directory): readonly Route[] => [
   { path: '/{database}/bus/publish', methods, right: 'publish', bodyLimit: 'batchBytes', handle: publish },
   { path: '/{database}/bus/poll', methods, right: 'subscribe', bodyLimit: 'bodyBytes', handle: poll },
   {
@@ -30,6 +31,6 @@ export const nativeRoutes = (streams: Streams): readonly Route[] => [
     methods,
     handle: (request) => void issueTicket(request).catch((error) => request.fail(error)),
   },
-  eventsRoute(streams),
-  socketRoute(streams),
+  eventsRoute(streams, directory),
+  socketRoute(streams, directory),
 ]

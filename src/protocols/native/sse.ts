@@ -1,6 +1,7 @@
 // Server-sent events (HTML Standard, section 9.2) at `/{database}/bus/events`. Each event's id is a cursor, so a plain
 // `EventSource` resumes at any node without losing a message.
 import type { Answer } from '../../core/step.js'
+import type { Directory } from '../../http/directory.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { headerList, LastResult } from '../../http/response.js'
@@ -140,7 +141,7 @@ export const eventsFields = new Fields({ subscriptions: readSubscriptions })
  * Returns the route for event streams. A GET names its channels in the query, because `EventSource` cannot send a body.
  * A POST lists subscriptions in its body.
  */
-export const eventsRoute = (streams: Streams): Route => {
+export const eventsRoute = (streams: Streams, directory: Directory): Route => {
   const counts = streams.countsOf('sse')
   const handle: Route['handle'] = (request, body) => {
     const { method } = request.head
@@ -159,6 +160,7 @@ export const eventsRoute = (streams: Streams): Route => {
       const response = new ResponseStream(request, streams, format, counts)
       response.resumes = promisesToResume(request)
       response.begin('')
+      response.stream.watchNodes(directory, format.frames)
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
       // Start the subscriptions through the work queue, one at a time, because each may have many retained messages to
       // read.

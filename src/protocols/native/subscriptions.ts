@@ -297,7 +297,7 @@ const frameStart = (type: string, subscription: number | undefined): string =>
 
 /** Appends a frame that begins with `start` and continues with the members of the JSON object `object`. */
 const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
-  framing.add(builder, start, '', object.slice(1))
+  framing.add(builder, object === '{}' ? start.slice(0, -1) : start, '', object.slice(1))
 
 const encodeJson = (members: object): string => toByteString(JSON.stringify(members))
 

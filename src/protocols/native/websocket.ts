@@ -7,6 +7,7 @@ import { isPatternName, plainName } from '../../core/channels/names.js'
 import { BusError, type Code } from '../../core/errors.js'
 import { isSameOrigin } from '../../http/access/cors.js'
 import { BusRequest } from '../../http/bus-request.js'
+import type { Directory } from '../../http/directory.js'
 import { createErrorResponse, type ErrorResponse, toErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
@@ -194,9 +195,10 @@ class WebSocketSession implements StreamTransport, FrameListener {
   }
 
   /** Starts the session, and subscribes to the channels in the URL's query if there are any. */
-  begin(query: StreamQuery): void {
+  begin(query: StreamQuery, directory: Directory): void {
     try {
       this.streams.add(this.#stream)
+      this.#stream.watchNodes(directory, frames)
       if (query.channels?.length || query.patterns || query.member !== undefined)
         this.#stream.follow(authorize(this.request, query), query.from)
     } catch (error) {
@@ -416,7 +418,7 @@ const closeMs = 2000
  * Returns the WebSocket route. Compression is turned off, because it would cost memory for each client and time for
  * each message.
  */
-export const socketRoute = (streams: Streams): Route => {
+export const socketRoute = (streams: Streams, directory: Directory): Route => {
   const counts = streams.countsOf('ws')
   const options: ServerOptions & { readonly closeTimeout: number } = {
     noServer: true,
@@ -446,7 +448,7 @@ export const socketRoute = (streams: Streams): Route => {
       server.handleUpgrade(request.head as unknown as IncomingMessage, link, Buffer.alloc(0), (ws) => {
         const session = new WebSocketSession(request, ws, streams, counts)
         request.connection.protocol = new FrameReader(request, link, ws, session)
-        session.begin(query)
+        session.begin(query, directory)
         request.connection.proceed()
       })
     } finally {

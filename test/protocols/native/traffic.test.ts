@@ -127,6 +127,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     ['/publish', { channel: 'a', message, min_copies: 2 }, 503],
     ['/publish', { channel: '', message }, 400],
     ['/publish', { channel: 'a' }, 400],
+    ['/publish', { messages: [{ channel: '', message }] }, 400],
     ['/publish', { messages: [] }, 400],
     ['/poll', { channels: ['a'], cursor: 'earliest', timeout: 0, limit: 1 }, 200],
     ['/poll', { channels: ['nothing'], cursor: null, timeout: 0 }, 200],
@@ -165,7 +166,7 @@ test('events and frames match the OpenAPI document', async (t) => {
   const first = await server.publish('a', { n: 0 })
   for (let n = 0; n < 5; n++) await server.publish('a', { n })
   const reader = server.events(`channel=a&from=${first}`)
-  const client = server.socket(`?channel=a&from=${first}`)
+  const client = server.socket(`?ping=1&channel=a&from=${first}`)
   const requests: readonly { readonly type: string; readonly [member: string]: unknown }[] = [
     { type: 'publish', id: 'p', channel: 'b', message: { n: 1 }, key: 'k' },
     { type: 'publish', id: 'again', channel: 'b', message: { n: 1 }, key: 'k' },
@@ -179,6 +180,7 @@ test('events and frames match the OpenAPI document', async (t) => {
     await client.send(request)
   }
   await client.frames.find(({ type }) => type === 'heartbeat')
+  await client.frames.find(({ type }) => type === 'ping')
   await reader.events.find(({ type }) => type === 'heartbeat')
   await server.node.close()
   await Promise.all([client.closed, reader.closed])
@@ -193,6 +195,8 @@ test('events and frames match the OpenAPI document', async (t) => {
     'gap',
     'heartbeat',
     'message',
+    'nodes',
+    'ping',
     'published',
     'subscribed',
     'unsubscribed',

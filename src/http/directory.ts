@@ -1,0 +1,127 @@
+// The list of nodes that client libraries use for failover and balancing. `/cluster` returns it on request, and an open
+// stream receives it whenever it changes, so that an idle subscriber never has to ask.
+import type { Status } from '../core/status.js'
+import { toByteString } from '../json/latin1.js'
+import { isForwarded } from './access/client-address.js'
+import type { HttpOptions } from './limits.js'
+import type { HttpRequest } from './request.js'
+
+/**
+ * The most streams that get a changed list in one periodic check, ahead of their next ping. Each client probes a node
+ * that is new to it, so telling all clients together would flood that node.
+ */
+export const earlyListsMax = 200
+
+/** One edition of the list. Each text is a JSON object, with one character for each byte. */
+interface Listing {
+  readonly builtMs: number
+  readonly urls: readonly string[]
+  readonly withLoads: string
+  /** Changes only when a node does. Loads change every second, and an old load would mislead a client. */
+  readonly withoutLoads: string
+  /** For clients that may not learn the nodes' addresses. */
+  readonly hidden: string
+  earlyListsLeft: number
+}
+
+/** Builds the list at most once in `streamCheckMs`, however many clients want it. */
+export class Directory {
+  #listing: Listing | undefined
+
+  constructor(
+    private readonly status: () => Status,
+    private readonly options: HttpOptions,
+  ) {}
+
+  /** Returns the list as of this time. Throws BusError while the node is starting. */
+  at(nowMs = performance.now()): Listing {
+    if (this.#listing && nowMs - this.#listing.builtMs < this.options.streamCheckMs) return this.#listing
+    const status = this.status()
+    const { ready, members, observers = [] } = status
+    const list = { ready, cluster: this.options.clusterIds[0], members, observers, ...identify(status) }
+    this.#listing = {
+      builtMs: nowMs,
+      urls: [...members, ...observers].flatMap(({ url }) => sameUrl(url) || []),
+      withLoads: toByteString(JSON.stringify(list, [...publicFields, 'inView', 'subscribers', 'oldest', 'isAlone'])),
+      withoutLoads: toByteString(JSON.stringify(list, publicFields)),
+      hidden: JSON.stringify({ ready, observers: [], members: [], ...identify(status) }),
+      earlyListsLeft: earlyListsMax,
+    }
+    return this.#listing
+  }
+
+  /**
+   * True if the client may learn the nodes' addresses. Behind a proxy they are private, and useless to the client. With
+   * access control, the client must prove with `?server=URL` that it already knows one node's own address.
+   */
+  isShownTo({ headers, context, query }: HttpRequest): boolean {
+    if (isForwarded(headers)) return false
+    return !context.authenticator || this.at().urls.includes(sameUrl(new URLSearchParams(query).get('server') ?? ''))
+  }
+
+  /**
+   * Starts to send pings and lists on a stream whose query has `ping=MILLISECONDS`. Returns undefined, and sends nothing,
+   * if the client has no other server to turn to, as behind a single proxy.
+   */
+  watch(request: HttpRequest, send: SendFrame): DirectoryWatch | undefined {
+    const query = new URLSearchParams(request.query)
+    const intervalMs = Number(query.get('ping'))
+    if (!(intervalMs > 0)) return undefined
+    const isShown = this.isShownTo(request)
+    if (!isShown && !(Number(query.get('known')) > 1)) return undefined
+    // A ping waits for the next periodic check, so it must be due that much earlier.
+    return new DirectoryWatch(isShown ? this : undefined, intervalMs - this.options.streamCheckMs, send)
+  }
+}
+
+/** Sends a frame of this type with the properties of a JSON object. */
+type SendFrame = (type: 'nodes' | 'ping', object: string) => void
+
+/** Gives the client of one stream a regular sign of life: the list of nodes if that has changed, and otherwise a ping. */
+export class DirectoryWatch {
+  #dueMs = 0
+  #sent: string | undefined
+
+  constructor(
+    private readonly directory: Directory | undefined,
+    private readonly intervalMs: number,
+    private readonly send: SendFrame,
+  ) {
+    this.attend(Math.floor(performance.now()))
+  }
+
+  /** Brings the next frame forward if the list has changed, and returns true if a frame is due. */
+  check(nowMs: number): boolean {
+    const listing = this.directory?.at(nowMs)
+    if (listing && listing.withoutLoads !== this.#sent && listing.earlyListsLeft-- > 0) this.#dueMs = 0
+    return nowMs >= this.#dueMs
+  }
+
+  attend(nowMs: number): void {
+    if (nowMs < this.#dueMs) return
+    const list = this.directory?.at(nowMs).withoutLoads
+    if (list && list !== this.#sent) this.send('nodes', list)
+    else this.send('ping', '{}')
+    this.#sent = list
+    this.#dueMs = nowMs + this.intervalMs
+  }
+
+  /** Sends the current loads to a client that is about to be moved, so that it can choose an emptier node. */
+  sendLoads(): void {
+    if (this.directory) this.send('nodes', this.directory.at().withLoads)
+  }
+}
+
+/** The properties of the list and of its nodes that every edition has. */
+const publicFields = ['ready', 'cluster', 'observers', 'members', 'url', 'state', 'weight']
+
+const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
+
+/**
+ * Returns fields that identify the cluster without revealing an address, so that `carillon doctor` can detect separate
+ * clusters behind one proxy. The node id in them is not secret, because every cursor contains node ids.
+ */
+export const identify = ({ members, log, observer }: Status): object => {
+  const ids = members.filter(({ inView }) => inView).map(({ id }) => id)
+  return { oldest: ids.sort()[0], isAlone: members.length === 1 && log.kind === 'mesh' && !observer }
+}
