@@ -7,7 +7,10 @@ export interface ReportedMember {
   readonly state?: string
   readonly ready?: boolean
   readonly subscribers?: number
-  /** The number of the node's processes that serve clients. A node's load is its subscribers divided by this weight. */
+  /**
+   * The node's capacity for clients. A node's load is its subscribers divided by this weight. A node with weight 0 wants
+   * no more clients, because it is full or its access settings differ.
+   */
   readonly weight?: number
   /**
    * True if the node is an observer (a read-only replica). Subscribers prefer observers, which leaves the other nodes
@@ -15,6 +18,20 @@ export interface ReportedMember {
    */
   readonly observes?: boolean
 }
+
+/** The response of `/cluster`, or a `nodes` frame. It may also be anything that a proxy has answered. */
+interface NodeList {
+  readonly ready?: unknown
+  readonly cluster?: unknown
+  readonly members?: unknown
+  readonly observers?: unknown
+}
+
+const nodesIn = (list: unknown): readonly ReportedMember[] =>
+  Array.isArray(list) ? list.filter((each) => typeof each?.url === 'string') : []
+
+const isAvailable = ({ ready, state = '' }: ReportedMember): boolean =>
+  ready !== false && !/^(down|left|suspect)$/.test(state)
 
 export const poolSettings = {
   /** How long a failed node is avoided if others are available. */
@@ -34,6 +51,8 @@ interface PoolNode {
   load: number | undefined
   /** True if the cluster considers this node ready. */
   available: boolean
+  /** False if the node has weight 0. It is then chosen only if no other node is healthy. */
+  wantsClients: boolean
   observes: boolean
   failures: number
   avoidUntilMs: number
@@ -51,11 +70,14 @@ export const normal = (url: string): string | undefined => {
   }
 }
 
-/** Returns only the observers among these nodes, or all nodes if none is an observer. */
-const preferred = (nodes: readonly PoolNode[]): readonly PoolNode[] => {
-  const observers = nodes.filter(({ observes }) => observes)
-  return observers.length > 0 ? observers : nodes
-}
+/** Returns the nodes that pass the test, or all nodes if none does. */
+const narrow = (nodes: readonly PoolNode[], test: (node: PoolNode) => boolean): readonly PoolNode[] =>
+  nodes.some(test) ? nodes.filter(test) : nodes
+
+const isHealthy = (node: PoolNode, nowMs: number): boolean =>
+  node.proven && node.available && node.avoidUntilMs <= nowMs
+
+const isOpenObserver = ({ observes, wantsClients }: PoolNode): boolean => observes && wantsClients
 
 /**
  * The nodes that a client knows, and the choice of the node to use.
@@ -70,6 +92,10 @@ export class Pool {
   readonly #nodes = new Map<string, PoolNode>()
   readonly #random: () => number
   #home: string | undefined
+  /** The id of the cluster that has listed the discovered nodes. */
+  #cluster: string | undefined
+  /** The discovered nodes that `Discovery` should probe now. */
+  readonly toProbe = new Set<string>()
 
   constructor(servers: readonly string[], random: () => number) {
     this.#random = random
@@ -94,6 +120,20 @@ export class Pool {
     return this.#home
   }
 
+  /** The number of known nodes, including those that have not answered this client yet. */
+  get size(): number {
+    return this.#nodes.size
+  }
+
+  /**
+   * Adds the cluster's id to the path of a request for a discovered node. If another cluster has taken over the address,
+   * its node then refuses the request. A URL that the application listed means whichever cluster answers there.
+   */
+  qualify(url: string, path: string): string {
+    if (this.#cluster === undefined || this.#nodes.get(url)?.given) return path
+    return `${path}${path.includes('?') ? '&' : '?'}cluster=${this.#cluster}`
+  }
+
   /** Returns the node to use now. Avoids those in `besides` if there are others. */
   pick(nowMs: number, besides: ReadonlySet<string> = new Set()): string {
     if (this.#home === undefined || besides.has(this.#home)) this.#home = this.#choose(nowMs, besides)
@@ -110,11 +150,16 @@ export class Pool {
 
   #choose(nowMs: number, besides: ReadonlySet<string>): string {
     const proven = [...this.#nodes.values()].filter((node) => node.proven)
-    const others = proven.filter(({ url }) => !besides.has(url))
-    const nodes = others.length > 0 ? others : proven
-    const good = nodes.filter((node) => node.available && node.avoidUntilMs <= nowMs)
-    if (good.length > 0) return this.#twoChoices(preferred(good)).url
+    const nodes = narrow(proven, ({ url }) => !besides.has(url))
+    const healthy = nodes.filter((node) => isHealthy(node, nowMs))
+    const open = narrow(healthy, ({ wantsClients }) => wantsClients)
+    if (open.length > 0) return this.#twoChoices(narrow(open, isOpenObserver)).url
     return nodes.reduce((a, b) => (b.avoidUntilMs < a.avoidUntilMs ? b : a)).url
+  }
+
+  /** True if some node that is not in `besides` is ready and has not failed lately. */
+  hasHealthy(nowMs: number, besides: ReadonlySet<string>): boolean {
+    return [...this.#nodes.values()].some((node) => isHealthy(node, nowMs) && !besides.has(node.url))
   }
 
   worked(url: string): void {
@@ -134,33 +179,47 @@ export class Pool {
     if (this.#home === url) this.#home = undefined
     const node = this.#nodes.get(url)
     if (!node) return
+    // The failed node may have been the only source of lists, so give every other known address a new chance.
+    for (const other of this.#nodes.values()) if (!other.proven) this.toProbe.add(other.url)
     const { firstMs, maxMs } = poolSettings.avoid
     const windowMs = Math.min(maxMs, firstMs * 2 ** Math.min(node.failures++, 30))
     node.avoidUntilMs = nowMs + Math.max(hintMs, windowMs * (0.5 + this.#random() / 2))
   }
 
+  /** Takes the list that a node has sent. Returns true if a ready node names nobody, as it does behind a proxy. */
+  takeList({ ready, cluster, members, observers }: NodeList): boolean {
+    const listed = [...nodesIn(members), ...nodesIn(observers).map((each) => ({ ...each, observes: true }))]
+    if (typeof cluster === 'string' && (ready !== false || !this.#cluster)) this.#cluster = cluster
+    // A node that is still joining knows only part of its cluster, and one behind a proxy reveals none of it.
+    for (const url of this.learn(listed, ready !== false && listed.length > 0)) this.toProbe.add(url)
+    return ready !== false && listed.length === 0
+  }
+
   /**
-   * Updates the list of nodes from the response of `/cluster`. Returns the URLs of the nodes that the caller must probe
-   * before they can be used.
+   * Updates the known nodes, and forgets the others if the list is complete. Returns the URLs of the nodes that must be
+   * probed before they can be used.
    */
-  learn(members: readonly ReportedMember[]): readonly string[] {
+  learn(members: readonly ReportedMember[], isComplete = true): readonly string[] {
     const reported = new Set<string>()
     for (const member of members) {
       const url = normal(member.url)
-      if (url === undefined) continue
+      // A crashed node stays listed beside its successor at the same URL, and must not hide it.
+      if (url === undefined || (reported.has(url) && !isAvailable(member))) continue
       reported.add(url)
       const node = this.#nodes.get(url) ?? (this.#isAllowed(url) ? this.#add(url, false) : undefined)
       if (!node) continue
-      node.available = member.ready !== false && !/^(down|left|suspect)$/.test(member.state ?? '')
-      node.load = node.available ? member.subscribers && member.subscribers / (member.weight || 1) : undefined
+      node.available = isAvailable(member)
+      node.load = node.available ? (member.subscribers ?? 0) / (member.weight || 1) : undefined
+      node.wantsClients = member.weight !== 0
       node.observes = member.observes === true
     }
     for (const node of this.#nodes.values()) {
-      if (reported.has(node.url)) continue
+      if (!isComplete || reported.has(node.url)) continue
       // Forget a discovered node that the cluster no longer lists, unless the client is currently using it.
       if (!node.given && node.url !== this.#home) this.#nodes.delete(node.url)
       node.load = undefined
       node.available = true
+      node.wantsClients = true
     }
     return [...this.#nodes.values()].filter((node) => !node.proven && node.available).map(({ url }) => url)
   }
@@ -170,17 +229,18 @@ export class Pool {
    * observer, and a usable observer exists.
    */
   hasObserverFor(url: string, nowMs: number): boolean {
-    const isUsable = (node: PoolNode): boolean => node.proven && node.available && node.avoidUntilMs <= nowMs
-    const nodes = [...this.#nodes.values()].filter(isUsable)
+    const nodes = [...this.#nodes.values()].filter((node) => isHealthy(node, nowMs))
     // Require a reported load. A URL without one belongs to a proxy rather than a node, and the client must not bypass
     // its proxy.
-    return nodes.some((node) => node.url === url && node.load !== undefined && !preferred(nodes).includes(node))
+    return (
+      nodes.some((node) => node.url === url && node.load !== undefined && !node.observes) && nodes.some(isOpenObserver)
+    )
   }
 
   #add(url: string, given: boolean): PoolNode | undefined {
     if (!given && this.#nodes.size >= poolSettings.nodesMax) return undefined
     const isNew = { load: undefined, available: true, observes: false, failures: 0, avoidUntilMs: 0 }
-    const node = { url, given, proven: given, ...isNew }
+    const node = { url, given, proven: given, wantsClients: true, ...isNew }
     this.#nodes.set(url, node)
     return node
   }
