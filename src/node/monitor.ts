@@ -22,8 +22,8 @@ interface MonitoredNode extends NodeHandle {
  * Returns the subscriber counts of the nodes with which this node balances its load. A cluster member is compared with
  * the other members, and an observer with the other observers.
  */
-const loadsIn = ({ members, observers = [], observer }: Status) => {
-  const nodes = observer ? observers : members.filter(({ state }) => state === 'alive')
+const loadsIn = ({ members, observers = [], observer }: Status, states = ['alive']) => {
+  const nodes = observer ? observers : members.filter(({ state }) => states.includes(state))
   return nodes.flatMap(({ id, name, ready, subscribers = 0, polls = 0, room = 0, processes = 0, settings }) =>
     ready && processes > 0 ? { id, name, subscribers, polls, room, weight: processes, access: accessOf(settings) } : [],
   )
@@ -137,7 +137,8 @@ export class Monitor {
   #assess(subscribers: number, isFull: boolean, nowMs: number): Standing {
     const status = this.node.status()
     const own = { id: status.id, access: accessOf([...this.node.settings.values()]) }
-    const others = loadsIn(status).filter(({ id }) => id !== own.id)
+    // Just after a view change, such as the one that admits this node, the other members still seem to be apart.
+    const others = loadsIn(status, ['alive', 'apart']).filter(({ id }) => id !== own.id)
     const prevailing = findPrevailing([own, ...others])
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
     const isSure = this.node.standing.isOutvoted || nowMs - this.reloadedMs >= this.limits.reloadGraceMs

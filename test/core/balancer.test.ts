@@ -166,10 +166,11 @@ test('nobody is moved for the sake of a node without room', (t) => {
   t.end()
 })
 
-test('full nodes give a small node no more than it can hold', (t) => {
-  const crowd = new Crowd([1000, 1000, 0], leastConnections, undefined, [1000, 1000, 100])
-  crowd.run(120)
-  t.ok(Math.abs((crowd.counts[2] ?? 0) - 100) <= 10, `${crowd.counts}`)
+test('full nodes fill a small node, and then stop moving', (t) => {
+  const triesNext: Route = ({ home }, { counts }) => (counts[2] === 100 ? home : 2)
+  const crowd = new Crowd([1000, 1000, 0], triesNext, undefined, [1000, 1000, 100])
+  t.ok(crowd.run(600) < 150, 'some more move than fit, because reported counts are late')
+  t.equal(crowd.counts[2], 100)
   t.end()
 })
 

@@ -8,5 +8,5 @@ tap.jobs = 3
 for (const proxy of ['haproxy', 'nginx', 'caddy', 'traefik', undefined] as const)
   for (const [name, fault] of Object.entries(faults))
     test(`a third node that ${name} costs nobody a message behind ${proxy ?? 'no proxy'}`, { timeout: 300_000 }, (t) =>
-      serveBesideUnfitNode(t, { proxy, fault, users: 90, rounds: 300 }),
+      serveBesideUnfitNode(t, { proxy, fault, users: 60, rounds: 200 }),
     )

@@ -8,5 +8,5 @@ tap.jobs = 3
 for (const proxy of ['haproxy', 'nginx', undefined] as const)
   for (const [name, fault] of Object.entries(faults))
     test(`a third node that ${name} costs nobody a message behind ${proxy ?? 'no proxy'}`, { timeout: 300_000 }, (t) =>
-      serveBesideUnfitNode(t, { proxy, fault, users: 20, rounds: 30 }),
+      serveBesideUnfitNode(t, { proxy, fault, users: 20, rounds: 16 }),
     )

@@ -33,7 +33,9 @@ export const serveBesideUnfitNode = async (t: Test, { proxy, fault, users, round
   const nodes = await startNodes(t, 2, shared)
   const listen = `${host}:${await freePort()}`
   const urls = [...nodes.map(({ url }) => url), `http://${listen}`]
-  const servers = proxy ? [await startProxy(Site.bare(t), proxy, urls)] : urls
+  // The nodes share this process with their clients, so on a busy machine they answer health checks late.
+  const bePatient = (text: string): string => text.replace('    mode http\n', '$&    timeout check 30s\n')
+  const servers = proxy ? [await startProxy(Site.bare(t), proxy, urls, bePatient)] : urls
   const tokenOf = (sub: string): Promise<string> => mint({ sub, subscribe: ['news'], publish: ['news'] })
   const failures: unknown[] = []
   const open = (options: Partial<Parameters<typeof connect>[0]>) => {

@@ -226,7 +226,7 @@ test('a client that closes its sending side and does not read is disconnected', 
 })
 
 test('with resumes=1, an EventSource gets a 503 as a status, but not a 429, which no proxy would repeat', async (t) => {
-  const server = await StreamingNode.set(t, { maxStreams: 1, publishRate: 1 })
+  const server = await StreamingNode.set(t, { maxStreams: 1, publishRate: 1, publishBurst: 1 })
   const open = (query: string): Promise<Response> =>
     fetch(`${server.url}/main/bus/events?resumes=1&${query}`, { headers: { Accept: 'text/event-stream' } })
   await server.events('channel=a').events.first(1)
