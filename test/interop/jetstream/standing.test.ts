@@ -10,7 +10,6 @@ test('on JetStream, a node with other access settings steps aside', async (t) =>
   await until('the first node is ready', () => older.ready)
   const newer = await startNode(t, { jetstream, name: 'newer' })
   await until('the second node is ready', () => newer.ready)
-  t.comment(JSON.stringify(newer.standing))
   await until('it steps aside', async () => (await askAnew(newer.http.port, '/readyz?balance')).status === 503)
   t.equal((await askAnew(older.http.port, '/readyz?balance')).status, 200)
 })
