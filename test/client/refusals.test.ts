@@ -78,3 +78,26 @@ test('a token that is wrong everywhere fails after a bounded number of requests'
   t.equal(countRequests(served), refusalsMax.newClient, 'the next publish fails sooner')
   t.end()
 })
+
+test("a proxy's refusal of the request and a node's refusal of the token do not confirm each other", (t) => {
+  for (const seed of seeds) {
+    const world = new World({ servers: servers.slice(0, 2) }, seed)
+    world.set('http://a', unauthorized)
+    world.set('http://b', { status: 400, text: 'no' })
+    world.onStep = () => world.wires.length > 2 && world.health.clear()
+    world.publish('a', 0)
+    world.run(5000)
+    t.equal(world.log.length, 1)
+  }
+  t.end()
+})
+
+test('a message whose number is taken gets one new number, and no more', (t) => {
+  const world = new World({ servers: [proxy] })
+  world.set(proxy, errorReply(409, 'key_conflict'))
+  const sent = world.publish('a', 0)
+  world.run(1000)
+  t.equal(sent.error?.code, 'key_conflict')
+  t.equal(world.wires.length, 2)
+  t.end()
+})

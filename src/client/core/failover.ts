@@ -23,6 +23,8 @@ export const refusalsMax = {
 /** The statuses of refusals that depend on a node's access settings, which differ between nodes during a rollout. */
 const accessStatuses = new Set([401, 403, 421])
 
+const isProxyRefusal = (failure?: Failure): boolean => failure?.isRefusal === true && !failure.isFromNode
+
 /**
  * Decides when and at which node a failed request is retried, and which failures are final. Publishes and subscriptions
  * both follow these rules:
@@ -111,7 +113,7 @@ export class Failover {
     this.#failures.set(server, failure)
     const isAboutAccess = isFromNode && accessStatuses.has(status)
     if (isAboutAccess && this.#asksAnotherNode(server, isAboutToken)) return undefined
-    if (isRefusal && (isFromNode || pool.urls.every((url) => this.#failures.get(url)?.isRefusal))) {
+    if (isRefusal && (isFromNode || pool.urls.every((url) => isProxyRefusal(this.#failures.get(url))))) {
       if (isAboutToken) tokens.wasAccepted = false
       const needsToken = why.startsWith('a token is needed') && network.options.token === undefined
       return new RefusedError(code, needsToken ? 'a token is needed: pass `token` to connect()' : why, status, server)
@@ -143,7 +145,7 @@ export class Failover {
     pool.failed(server, now.ms)
     this.#tried.add(server)
     const hasUnasked = pool.hasHealthy(now.ms, this.#tried)
-    const refusers = [...this.#failures.values()].filter(({ isRefusal }) => isRefusal).length
+    const refusers = [...this.#failures.values()].filter(({ status = 0 }) => accessStatuses.has(status)).length
     if (++this.#refusals >= refusalsMax[kind] || (refusers > 1 && !hasUnasked)) return false
     // Pause before a server is asked again, so that a proxy's health check has time to take the node out.
     if (kind === 'servedClient' && !hasUnasked) this.retryMs = now.ms + network.backoffMs(0)

@@ -239,7 +239,7 @@ test('too few nodes is not the same as none', async (t) => {
 
 test('a final refusal is not repeated', async (t) => {
   const server = await serve(t, () => ({ status: 409, body: refusal('key_conflict', 'another body has this key') }))
-  const { code, stdout, stderr } = await run(['publish', 'a', '{}', '--server', server.url])
+  const { code, stdout, stderr } = await run(['publish', 'a', '{}', '--key', 'k', '--server', server.url])
   t.match({ code, stdout }, { code: 1, stdout: '' })
   t.match(stderr, 'another body has this key')
   t.notMatch(stderr, 'undefined')
