@@ -1,6 +1,7 @@
 // Assembles the HTTP server that clients talk to from the routes of all protocols.
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { Admin } from '../admin/routes.js'
+import { roomMargin } from '../core/channels/usage.js'
 import type { Authenticator } from '../http/access/authenticator.js'
 import type { NodeHandle } from '../http/bus.js'
 import type { HttpOptions } from '../http/limits.js'
@@ -46,7 +47,11 @@ export class ClientPort {
     this.server = new HttpServer({ bus, options, authenticator, tls })
     const { context, streams } = this.server
     this.admin = new Admin(context, () => this.state())
-    context.router.add([...nativeRoutes(streams), ...trytonRoutes, ...this.admin.clientPortRoutes])
+    context.router.add([
+      ...nativeRoutes(streams, this.admin.directory),
+      ...trytonRoutes,
+      ...this.admin.clientPortRoutes,
+    ])
     if (!adminListen) return
     const server = new HttpServer({
       bus,
@@ -100,9 +105,10 @@ export class ClientPort {
 
   /** Returns the state of this process. Throws BusError while the node is starting. */
   snapshot(): Snapshot {
-    const { context, connections, streams } = this.server
+    const { context, connections, streams, subscribers } = this.server
     const { requests, refusals, cuts, limits } = context.counters
     const status = context.bus.status()
+    const connectionRoom = Math.ceil(context.options.connectionsMax * (1 - roomMargin)) - connections.size
     const byTransport = (name: keyof TransportCounts): Numbers =>
       Object.fromEntries([...streams.counts].map(([transport, counts]) => [transport, counts[name]]))
     return {
@@ -114,7 +120,9 @@ export class ClientPort {
         cuts,
         limits,
         connections: connections.size,
-        subscribers: this.server.subscribers,
+        subscribers,
+        polls: subscribers - streams.connections,
+        room: Math.max(0, Math.min(streams.room, connectionRoom, status.gauges.room ?? 0)),
         streams: byTransport('open'),
         delivered: byTransport('delivered'),
       },

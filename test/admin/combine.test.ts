@@ -31,6 +31,8 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
     limits: new Map(),
     connections: n,
     subscribers: n,
+    polls: 1,
+    room: 1,
     streams: { sse: n, ws: 0 },
     delivered: { sse: 0, ws: n },
   },
@@ -53,6 +55,8 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
     limits: new Map(),
     connections: 5,
     subscribers: 5,
+    polls: 3,
+    room: 3,
     streams: { sse: 5, ws: 0 },
     delivered: { sse: 0, ws: 5 },
   })

@@ -75,6 +75,9 @@ export const nodeInfo = struct<NodeInfo>({
   version: text(64),
   uptimeSeconds: count,
   subscribers: count,
+  polls: count,
+  room: count,
+  processes: count,
   weight: count,
   publishedPerSecond: count,
   deliveredPerSecond: count,
@@ -110,7 +113,7 @@ const accepted = struct<Omit<AcceptedOutcome, 'ok'>>({
   copies: count,
   duplicates: list(flag, messagesMax),
 })
-const refused = struct<Omit<Required<RefusedOutcome>, 'ok'>>({
+const refused = struct<Omit<Required<RefusedOutcome>, 'ok' | 'faults'>>({
   code: oneOf(...refusalCodes),
   reason: text(1024),
   unknown: flag,

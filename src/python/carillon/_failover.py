@@ -4,6 +4,8 @@ Nothing here waits or touches the network, so the blocking client and the asynci
 """
 from __future__ import annotations
 
+import contextlib
+import ipaddress
 import logging
 import math
 import random
@@ -12,7 +14,7 @@ import time
 import urllib.request
 from dataclasses import dataclass
 from typing import Callable, Iterable, Mapping, Sequence
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 from ._json import JsonObject, decode
 from ._tokens import Tokens, read_expiry
@@ -21,8 +23,14 @@ from ._types import CarillonError, RefusedError, UnknownOutcomeError, Unreachabl
 logger = logging.getLogger('carillon')
 
 # Error codes that are final, because every other node would refuse the request in the same way.
-_REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'unauthorized', 'forbidden',
-             'not_found', 'key_conflict', 'too_large', 'headers_too_large', 'wrong_host')
+_REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'not_found', 'key_conflict', 'too_large',
+             'headers_too_large')
+# Error codes that depend on a node's access settings, which differ between nodes during a rollout. Each has the number of
+# such denials after which a call fails. Behind a proxy, only repeating the request can lead to another node.
+_DENIALS = {'unauthorized': 4, 'forbidden': 2, 'wrong_host': 2}
+# If a client that was being served is told that its token is invalid, the node is probably at fault. So the call takes more
+# denials, and pauses before it asks a server again, which gives a proxy's health check time to take the node out.
+_SERVED_DENIALS, _DENIAL_PAUSE_SECONDS = 12, 0.1
 # Error codes with which a node says that it is temporarily unable to serve, and has stored nothing.
 _UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_copies', 'auth_unavailable')
 # Statuses with which a proxy rejects or permanently redirects a request. They are final if every server gives one.
@@ -43,16 +51,20 @@ class Call:
     """
 
     def __init__(self, servers: Servers, tokens: Tokens, path: str, body: bytes, expect: Sequence[str], timeout: float,
-                 wait: float = 0, keys: Sequence[str] = (), is_closed: Callable[[], bool] = lambda: False) -> None:
+                 wait: float = 0, is_closed: Callable[[], bool] = lambda: False) -> None:
         self.path, self.body, self.wait = path, body, wait
-        self._servers, self._tokens, self._expect, self._keys, self.is_closed = servers, tokens, expect, keys, is_closed
+        self._servers, self._tokens, self._expect, self.is_closed = servers, tokens, expect, is_closed
+        self._keys: list[str] = []  # Only a publish has idempotency keys.
         self._end = self._limit = time.monotonic() + (timeout or math.inf)
         # Start no retry in the last 0.25 s: if the deadline interrupted it, the client would not know whether it was
         # executed. A timeout of 0 allows no retry at all.
         self._last_retry = self._end - 0.25 if timeout else -math.inf
         self._retry_at = dict.fromkeys(servers.urls, -math.inf)
         self._failures: dict[str, _Failure] = {}
-        self._in_doubt = self._was_denied = self._is_refused = False
+        # The servers that have denied access, once for each denial, and the latest refusal of any kind with its server.
+        self._denied_by: list[str] = []
+        self._refusal: tuple[str, _Failure] | None = None
+        self._in_doubt = self._has_renewed = self._is_refused = False
         self._backoff = 0.1
 
     def time_left(self) -> float:
@@ -74,6 +86,8 @@ class Call:
         # Allow at most half of the remaining time for connecting, so that a host name's second address can still be tried.
         self.connect_timeout = max(0.001, min(self._servers.attempt_timeout, self.time_left() / 2))
         headers = {'Content-Type': 'application/json', 'Content-Length': str(len(self.body))}
+        if self._denied_by:  # Behind a TCP balancer, only a new connection can reach another node.
+            headers['Connection'] = 'close'
         return {**headers, 'Authorization': f'Bearer {self._token}'} if self._token else headers
 
     def sending(self) -> None:
@@ -99,7 +113,12 @@ class Call:
             if frame.get('error', {}).get('code') in ('not_ready', 'draining'):
                 status, body = 503, frame
         if status == 200 and all(name in body for name in self._expect):
+            # Only this success shows that the servers which denied access were at fault, and not the request.
+            for url in set(self._denied_by):
+                logger.warning('a node at %s has denied access that another node grants: run `carillon doctor`', url)
+                self._servers.avoid_until[url] = time.monotonic() + _AVOID_SECONDS
             self._servers.avoid_until[self.url] = -math.inf
+            self._tokens.was_accepted = True
             return body
         details = body['error'] if isinstance(body.get('error'), dict) else {}
         code, delay = str(details.get('code', '')), headers.get('Retry-After', '')
@@ -114,6 +133,8 @@ class Call:
     def fail(self, error: Exception) -> None:
         """Count an attempt that got no response, or that did not start because there was no token."""
         self._in_doubt |= self.is_sent
+        if self.is_closed():
+            return
         if not self.url:
             self.url = self._servers.urls[0]
             why = f'there is no token: {error!r}' if self.time_left() else 'other calls or the token took all the time'
@@ -125,15 +146,20 @@ class Call:
     def _record(self, failure: _Failure, retry_after: int = 0) -> None:
         """Record a failed attempt, and decide what follows: renew the token, give up, or back off from one or all servers.
         """
-        self._failures[self.url] = self._last = failure
-        if failure.code in ('unauthorized', 'forbidden') and self._tokens.can_renew and not self._was_denied:
+        self._failures[self.url] = failure
+        if self._servers.proxies[self.url] and not failure.code:
+            failure.why += ', through the proxy in HTTP_PROXY or HTTPS_PROXY (NO_PROXY can exempt this server)'
+        if failure.code in ('unauthorized', 'forbidden') and self._tokens.can_renew and not self._has_renewed:
             # Retry with a new token only once. A token that expired during the request does not use up that one retry.
-            self._was_denied = not self._started_at < read_expiry(self._token) <= time.time()
+            self._has_renewed = not self._started_at < read_expiry(self._token) <= time.time()
             self._tokens.renew(self._token, failure.code == 'unauthorized')
             return
+        if failure.code in _DENIALS:
+            self._record_denial(failure)
+            return
         rejections = sum(each.status in _REJECTIONS for each in self._failures.values())
-        self._is_refused = failure.code in _REFUSALS or rejections == len(self._retry_at)
-        if self._is_refused or self.is_closed():
+        if failure.code in _REFUSALS or rejections == len(self._retry_at):
+            self._is_refused, self._refusal = True, (self.url, failure)
             return
         logger.warning('an attempt at %s failed: %s', self.url, failure.why)
         resume_at = time.monotonic() + retry_after + self._backoff * random.uniform(0.5, 1)
@@ -144,14 +170,28 @@ class Call:
             self._retry_at[self.url] = resume_at
             self._servers.avoid_until[self.url] = time.monotonic() + _AVOID_SECONDS
 
+    def _record_denial(self, failure: _Failure) -> None:
+        """Ask another node, unless the limit is reached, or two servers agree and no healthy one is left to ask."""
+        now, is_invalid = time.monotonic(), failure.code == 'unauthorized'
+        was_served = is_invalid and self._tokens.was_accepted and time.time() < read_expiry(self._token)
+        self._denied_by.append(self.url)
+        self._refusal = self.url, failure
+        self._retry_at[self.url] = now + (_DENIAL_PAUSE_SECONDS if was_served else 0)
+        healthy = {url for url, until in self._servers.avoid_until.items() if until < now}
+        all_agree = len(set(self._denied_by)) > 1 and healthy.issubset(self._denied_by)
+        self._is_refused = all_agree or len(self._denied_by) >= (_SERVED_DENIALS if was_served else _DENIALS[failure.code])
+        if self._is_refused and is_invalid:
+            self._tokens.was_accepted = False
+
     def error(self) -> CarillonError:
         why = '; '.join(f'{url}: {failure.why}' for url, failure in self._failures.items())
-        status = self._last.status if self._is_refused else 0
+        why = 'the client was closed' if self.is_closed() else why
+        status = self._refusal[1].status if self._refusal else 0
         if self._in_doubt and self._keys:
             return UnknownOutcomeError(f'the outcome is unknown: {why}', 'outcome_unknown', status, self._keys)
-        if self._is_refused:
-            url = next(url for url, failure in self._failures.items() if failure is self._last)
-            return RefusedError(f'{url} refused: {self._last.why}', self._last.code or 'refused', status, self._keys)
+        if self._refusal:
+            url, failure = self._refusal
+            return RefusedError(f'{url} refused: {failure.why}', failure.code or 'refused', status, self._keys)
         lacks_copies = any(each.code == 'too_few_copies' for each in self._failures.values())
         code = 'too_few_copies' if lacks_copies else 'unreachable'
         return UnreachableError(f'no node took the request: {why}', code, keys=self._keys)
@@ -175,7 +215,7 @@ class Servers:
         parts = [urlsplit(url) for url in self.urls]
         if not parts or not all(url.scheme in ('http', 'https') and url.hostname and url.port != 0 for url in parts):
             raise ValueError('servers must be URLs like http://127.0.0.1:7400')
-        self.proxies = {url: _find_proxy(part.scheme, part.netloc) for url, part in zip(self.urls, parts)}
+        self.proxies = {url: _find_proxy(part) for url, part in zip(self.urls, parts)}
         self.attempt_timeout, self.avoid_until = attempt_timeout, dict.fromkeys(self.urls, -math.inf)
         random.shuffle(self.urls)
 
@@ -190,9 +230,14 @@ class Servers:
         self.urls = [*others, first]
 
 
-def _find_proxy(scheme: str, host: str) -> str | None:
-    """Return the proxy that HTTP_PROXY or HTTPS_PROXY names, unless NO_PROXY exempts the host."""
-    proxy = urllib.request.getproxies().get(scheme)
-    if not proxy or urllib.request.proxy_bypass(host):
+def _find_proxy(url: SplitResult) -> str | None:
+    """Return the proxy that HTTP_PROXY or HTTPS_PROXY names, unless NO_PROXY exempts the host or its network."""
+    settings = urllib.request.getproxies()
+    proxy = settings.get(url.scheme)
+    if not proxy or urllib.request.proxy_bypass(url.netloc):
         return None
+    for entry in settings.get('no', '').split(','):
+        with contextlib.suppress(ValueError):  # The host or the entry is a name, which urllib has compared already.
+            if ipaddress.ip_address(url.hostname or '') in ipaddress.ip_network(entry.strip(), strict=False):
+                return None
     return proxy if '://' in proxy else f'http://{proxy}'

@@ -5,7 +5,7 @@ http:
     event-source:
       priority: 5
       rule: Method(`GET`) && PathRegexp(`/bus/events$`)
-      middlewares: [as-stream, no-error, repeat]
+      middlewares: [no-error, repeat]
       service: carillon
     # The library opens its streams with POST. No stream is compressed.
     streams:
@@ -55,11 +55,15 @@ http:
         maxRequestBodyBytes: 8388608
     # While no node answers: an EventSource reconnects after an empty stream, but never after an error status.
     no-error:
-      errors: { status: ["500-504"], statusRewrites: { "500-504": 200 }, service: noop@internal }
+      errors: { status: ["500-504"], statusRewrites: { "500-504": 200 }, service: empty-stream }
     as-stream:
-      headers: { customResponseHeaders: { Content-Type: text/event-stream } }
+      headers:
+        customResponseHeaders: { Content-Type: text/event-stream, Access-Control-Allow-Origin: "*", Cache-Control: no-store }
 
   services:
+    empty-stream:
+      middlewares: [as-stream]
+      weighted: { services: [{ name: noop@internal }] }
     carillon:
       loadBalancer:
         # The less busy of two random nodes.
@@ -68,7 +72,7 @@ http:
           - url: http://127.0.0.1:7400
           - url: http://127.0.0.1:7401
           - url: http://127.0.0.1:7402
-        healthCheck: { path: /readyz, interval: 1s }
+        healthCheck: { path: "/readyz?balance", interval: 1s }
         serversTransport: nodes
         # Otherwise a 503 can arrive as 200. Events still pass immediately.
         responseForwarding: { flushInterval: 1h }

@@ -1,4 +1,5 @@
 """The module with servers that respond as a healthy node never does."""
+import asyncio
 import base64
 import contextlib
 import http.server
@@ -6,6 +7,7 @@ import json
 import logging
 import os
 import select
+import signal
 import socket
 import ssl
 import threading
@@ -49,7 +51,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         while len(body) < size and (piece := self.rfile.read(min(size - len(body), 4000))):
             body += piece
             time.sleep(server.read_pause)
-        server.requests.append(json.loads(body))
+        self.body = json.loads(body)
+        server.requests.append(self.body)
         server.handlers.append(self)
         response = server.responses[min(len(server.requests), len(server.responses)) - 1]
         if callable(response):
@@ -73,6 +76,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 class Server(http.server.ThreadingHTTPServer):
     """Gives these responses one after the other, and then repeats the last."""
+
+    request_queue_size = 64
 
     def __init__(self, *responses, tls=None, read_pause=0):
         super().__init__(('127.0.0.1', 0), Handler)
@@ -147,7 +152,7 @@ class Failover(unittest.TestCase):
         self.assertEqual(attempts(slow, node), [1, 1])
 
     def test_a_refusal_takes_one_attempt(self):
-        servers = Server(error(403, 'forbidden')), Server(STORED)
+        servers = Server(error(400, 'bad_channel')), Server(STORED)
         self.assertRaisesRegex(carillon.RefusedError, 'the text', connect(*servers).publish, 'a', {})
         self.assertEqual(attempts(*servers), [1, 0])
 
@@ -183,6 +188,49 @@ class Failover(unittest.TestCase):
         connect(node, ssl_context=trusting).publish('a', {'text': 'x' * 900_000})
         misnamed = Client(node.url.replace('127.0.0.1', 'localhost'), ssl_context=trusting)
         self.assertRaisesRegex(carillon.UnreachableError, 'certificate', misnamed.publish, 'a', {}, timeout=0)
+
+
+class Denials(unittest.TestCase):
+    invalid = error(401, 'unauthorized')
+
+    def test_a_node_that_alone_denies_access_is_avoided(self):
+        for denial in self.invalid, error(403, 'forbidden'), error(421, 'wrong_host'):
+            servers = Server(denial), Server(STORED)
+            client = connect(*servers)
+            for _ in range(4):
+                client.publish('a', {})
+            self.assertEqual(attempts(*servers), [1, 4])
+
+    def test_a_token_that_is_wrong_everywhere_takes_few_requests(self):
+        for denial, expected in (self.invalid, [4]), (self.invalid, [1, 1, 1]), (self.invalid, [1, 1, 1, 1, 0]), \
+                                (error(403, 'forbidden'), [1, 1, 0]), (error(421, 'wrong_host'), [2]):
+            servers = [Server(denial) for _ in expected]
+            self.assertRaises(carillon.RefusedError, connect(*servers).publish, 'a', {})
+            self.assertEqual(attempts(*servers), expected)
+
+    def test_a_client_that_was_served_insists_once_unless_its_token_has_expired(self):
+        for token, denials in ('key', 12), (carillon.sign_token({}, 'secret', -5), 4):
+            proxy = Server(STORED, self.invalid)
+            client = connect(proxy, token=token)
+            client.publish('a', {})
+            for expected in 1 + denials, 1 + denials + 4:
+                self.assertRaises(carillon.RefusedError, client.publish, 'a', {})
+                self.assertEqual(attempts(proxy), [expected])
+
+    def test_a_denial_is_reported_if_no_other_node_can_be_asked(self):
+        for timeout in 0, 30:
+            client = connect(Server(self.invalid), Server(error(503, 'not_ready')))
+            self.assertRaises(carillon.RefusedError, client.publish, 'a', {}, timeout=timeout)
+
+    def test_a_denied_client_leaves_the_connection_that_a_tcp_balancer_has_chosen(self):
+        def respond(handler):
+            status, body = self.invalid if handler is balancer.handlers[0] else STORED
+            handler.close_connection = handler.headers['Connection'] == 'close'
+            head = f'Connection: {handler.headers.get("Connection", "keep-alive")}\r\nContent-Length: {len(body)}'
+            handler.wfile.write(f'HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}'.encode())
+
+        balancer = Server(respond)
+        self.assertEqual(connect(balancer).publish('a', {}).message_id, '1')
 
 
 class Lines(unittest.TestCase):
@@ -264,6 +312,68 @@ class Lines(unittest.TestCase):
                          [(path, 'Basic YW5uOnBAc3M=') for path in (f'{node.url}/main/bus/publish', secure.url[8:])])
         self.assertEqual(attempts(node, secure), [1, 1])
 
+    def test_no_proxy_knows_networks_and_an_error_names_the_proxy(self):
+        proxy, node = Server((403, '')), Server(STORED)
+        for networks in '127.0.0.0/8', '.svc, fd00::/8, 127.0.0.9/24':
+            with mock.patch.dict(os.environ, HTTP_PROXY=proxy.url, NO_PROXY=networks):
+                connect(node).publish('a', {}, timeout=0)
+        with mock.patch.dict(os.environ, HTTP_PROXY=proxy.url, NO_PROXY='10.0.0.0/8,fd00::/8'):
+            self.assertRaisesRegex(carillon.UnreachableError, 'NO_PROXY', connect(node).publish, 'a', {}, timeout=0)
+            self.assertEqual(Client('http://[fd00::1]:7400')._servers.proxies, {'http://[fd00::1]:7400': None})
+
+
+class Producers(unittest.TestCase):
+    def test_a_producer_is_not_reused_after_a_pause_as_in_a_snapshot(self):
+        node = Server(STORED)
+        client = connect(node)
+        for now in 100, 100.9, 101.8, 103, 50:
+            with mock.patch('time.time', return_value=now):
+                client.publish('a', {})
+        self.assertEqual([each['sequence'] for each in node.requests], [0, 1, 2, 0, 0])
+
+    @mock.patch('carillon._publishing._PAUSE_SECONDS', 3600)
+    def test_a_conflict_is_tried_once_with_new_numbers_unless_the_message_may_be_stored(self):
+        conflict = error(409, 'key_conflict')
+        for first, kind, sequences in (conflict, carillon.RefusedError, [0, 1, 0]), \
+                                      (cut, carillon.UnknownOutcomeError, [0, 1, 1]):
+            node = Server(STORED, first, conflict)
+            client = connect(node)
+            client.publish('a', {})
+            self.assertRaises(kind, client.publish, 'a', {})
+            self.assertEqual([each['sequence'] for each in node.requests], sequences)
+
+
+@only('blocking')
+class Signals(unittest.TestCase):
+    def test_the_exception_of_a_signal_handler_reaches_the_program(self):
+        def named(number, frame):
+            raise own
+
+        def starred(*args):
+            raise own
+
+        with socket.create_server(('127.0.0.1', 0)) as mute:
+            address, trusting = f'127.0.0.1:{mute.getsockname()[1]}', create_tls()[1]
+            for handler, kind in (named, TimeoutError), (starred, OSError):
+                signal.signal(signal.SIGALRM, handler)
+                for call in [connect(Server(EMPTY, hang, error(400, 'bad_cursor')), poll_wait=1).subscribe('a').get,
+                             lambda: Client(f'http://{address}').publish('a', {'text': 'x' * 10_000_000}, timeout=5),
+                             lambda: Client(f'https://{address}', ssl_context=trusting).history('a', timeout=5),
+                             lambda: Client(f'http://{address}', token=lambda: time.sleep(5)).history('a', timeout=5)]:
+                    own = kind('the limit of the program')
+                    with self.assertRaises(kind) as caught:
+                        signal.setitimer(signal.ITIMER_REAL, 0.3)
+                        call()
+                    self.assertIs(caught.exception, own)
+
+    def test_a_call_that_handles_such_an_exception_still_retries(self):
+        signal.signal(signal.SIGALRM, lambda *_: 1 / 0)
+        try:
+            signal.raise_signal(signal.SIGALRM)
+        except ZeroDivisionError:
+            published = connect(Server(cut, STORED)).publish('a', {})
+        self.assertEqual(published.message_id, '1')
+
 
 class Arguments(unittest.TestCase):
     def test_values_that_are_not_a_json_object_are_not_sent(self):
@@ -331,6 +441,26 @@ class Subscriptions(unittest.TestCase):
         with connect(node, draining).subscribe('a') as subscription:
             self.assertEqual(next(subscription).id, 'd')
         self.assertEqual(node.requests[0]['subscriptions'], [{'channels': ['a'], 'subscription': 0, 'from': 'c'}])
+
+    @only('asyncio')
+    def test_polls_wait_neither_behind_publishes_nor_behind_reads(self):
+        frames = [{'type': 'message', 'channel': 'a', 'message': {'message_id': 'd'}}, {'type': 'heartbeat', 'cursor': 'd'}]
+        shared = json.dumps({'frames': [{'subscription': 0, **frame} for frame in frames]})
+
+        def respond(handler):
+            if 'subscriptions' not in handler.body and handler.body.get('cursor') != 'now':
+                return hang(handler)
+            handler.wfile.write(f'HTTP/1.0 200 OK\r\n\r\n{EMPTY[1] if "cursor" in handler.body else shared}'.encode())
+
+        async def main():
+            bus = connect(Server(respond), attempt_timeout=3600).inner
+            calls = [bus.publish('a', {}, timeout=3600) for _ in range(20)] + [bus.subscribe('a').get(30)]
+            tasks = [asyncio.ensure_future(each) for each in calls]
+            await asyncio.sleep(0)
+            tasks += [asyncio.ensure_future(bus.history('a', timeout=3600)) for _ in range(20)]
+            return await tasks[20]
+
+        self.assertEqual(asyncio.run(main()).id, 'd')
 
     @only('blocking')
     def test_presence_compares_lists_and_starts_again_after_a_gap(self):

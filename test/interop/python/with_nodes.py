@@ -3,6 +3,7 @@ import asyncio
 import base64
 import datetime
 import functools
+import gc
 import json
 import logging
 import os
@@ -12,8 +13,10 @@ import threading
 import time
 import unittest
 import uuid
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
+from unittest import mock
 
 import carillon
 from carillon.aio import AsyncClient
@@ -122,6 +125,30 @@ class Publish(unittest.TestCase):
                     os._exit(1)
             release.set()
         self.assertEqual(os.waitpid(child, 0)[1], 0)
+
+
+@only('blocking')
+class Snapshots(unittest.TestCase):
+    @mock.patch('carillon._base.identify_process', lambda: 'the same in each copy')
+    @mock.patch('carillon._publishing._PAUSE_SECONDS', 3600)
+    def publish_from_copies(self, channel, values):
+        """Returns what is stored after one copy of this process for each value has published it."""
+        client.publish('before the snapshot', {})
+        for n in values:
+            if (child := os.fork()) == 0:
+                try:
+                    client.publish(channel, {'n': n})
+                finally:
+                    os._exit(0)
+            os.waitpid(child, 0)
+        return [each.message['n'] for each in client.history(channel).messages]
+
+    def test_each_copy_of_a_process_stores_its_message(self):
+        self.assertEqual(self.publish_from_copies('copies', [1, 1, 2, 3]), [1, 1, 2, 3])
+
+    @mock.patch('time.process_time', lambda: 0)
+    def test_a_copy_that_no_clock_reveals_recovers_from_the_conflict(self):
+        self.assertEqual(self.publish_from_copies('hidden copies', [1, 2, 3]), [1, 2, 3])
 
 
 class Subscribe(unittest.TestCase):
@@ -364,6 +391,123 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
         async with AsyncClient(SERVERS, token=asyncio.Event().wait) as bus:
             with self.assertRaisesRegex(carillon.UnreachableError, 'token'):
                 await bus.publish('a', {}, timeout=0.3)
+
+    async def test_close_ends_a_subscription_at_any_moment_of_its_opening(self):
+        async def read():
+            return [event async for event in self.bus.subscribe('quiet')]
+
+        before = asyncio.all_tasks()
+        for turns in range(1, 40):
+            reading = asyncio.ensure_future(read())
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await self.bus.close()
+            self.assertEqual(await asyncio.wait_for(reading, 30), [])
+        self.assertEqual(asyncio.all_tasks() - before, set())
+
+    async def test_close_fails_unfinished_publishes_and_tells_which_may_be_stored(self):
+        calls = [asyncio.ensure_future(self.bus.publish(f'closed.{n}', {})) for n in range(200)]
+        await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)
+        await self.bus.close()
+        results = await asyncio.gather(*calls, return_exceptions=True)
+        self.assertEqual(self.bus._resources, {})
+        self.assertEqual(str(results[-1]), 'no node took the request: the client was closed')
+        unsent = [f'closed.{n}' for n, each in enumerate(results) if isinstance(each, carillon.UnreachableError)]
+        self.assertEqual((await self.bus.history(unsent)).messages, [])
+
+    async def test_a_subscription_goes_on_after_the_tasks_of_the_client_were_cancelled(self):
+        for n in range(30):
+            subscription = self.bus.subscribe(f'swept.{n}', 'earliest')
+            before = asyncio.all_tasks()
+            waiting = asyncio.ensure_future(subscription.get(30))
+            await asyncio.sleep(n / 3000)
+            for task in asyncio.all_tasks() - before - {waiting}:
+                task.cancel()
+            await self.bus.publish(f'swept.{n}', {'n': n})
+            self.assertEqual((await waiting).message['n'], n)
+            await self.bus.close()
+
+    async def test_a_subscription_that_failed_to_open_can_be_opened_again(self):
+        subscription, self.rights = self.bus.subscribe('second try'), []
+        with self.assertRaises(carillon.RefusedError):
+            await subscription
+        self.rights = ['*']
+        await subscription
+        await self.bus.publish('second try', {'n': 1})
+        self.assertEqual((await subscription.get(30)).message['n'], 1)
+
+
+@only('asyncio')
+class Loops(unittest.TestCase):
+    def setUp(self):
+        self.bus = AsyncClient(SERVERS, token=sign(sub='ann'))
+
+    def wait_for_count(self, room, count):
+        """Fails before the minute after which a member that has sent no leave expires."""
+        with carillon.Client(SERVERS, token=sign()).presence(room) as watcher:
+            while watcher.count != count:
+                watcher.get(30)
+
+    def test_a_subscription_goes_on_in_the_next_loop(self):
+        subscription = asyncio.run(self.bus.subscribe('loops').__aenter__())
+        for n in range(3):
+            client.publish('loops', {'n': n})
+            self.assertEqual(asyncio.run(subscription.get(30)).message['n'], n)
+        subscription.close()
+
+    def test_a_subscription_of_a_loop_that_has_not_ended_raises_in_another(self):
+        loop = asyncio.new_event_loop()
+        subscription = loop.run_until_complete(self.bus.subscribe('quiet'))
+        self.assertRaisesRegex(RuntimeError, 'another event loop', asyncio.run, subscription.get(30))
+        loop.run_until_complete(self.bus.close())
+
+    def test_short_loops_leave_nothing_open(self):
+        gc.collect()
+        with warnings.catch_warnings(record=True) as caught, ThreadPoolExecutor(4) as pool:
+            warnings.simplefilter('always', ResourceWarning)
+            list(pool.map(lambda _: asyncio.run(self.bus.publish('short', {})), range(40)))
+            asyncio.run(self.bus.presence('short', 'ann').get())
+            gc.collect()
+        self.assertEqual([str(each.message) for each in caught], [])
+        self.assertEqual(self.bus._resources, {})
+
+    def test_the_next_call_cleans_up_after_a_loop_that_was_closed_without_a_shutdown(self):
+        loop = asyncio.new_event_loop()
+        loop.run_until_complete(self.bus.publish('short', {}))
+        session = self.bus._resources[loop]
+        loop.close()
+        asyncio.run(self.bus.publish('short', {}))
+        self.assertTrue(session.http.closed)
+
+    # Without a shared poll, no node sees a connection close, so only a leave can remove the member in time.
+    without_polls = mock.patch('carillon.aio._Feed._run', lambda feed: asyncio.Event().wait())
+
+    @without_polls
+    def test_a_member_leaves_with_its_loop_and_joins_again_in_the_next(self):
+        async def visit(closes):
+            await room
+            self.wait_for_count('visited', 1)
+            if closes:
+                room.close()
+
+        room = self.bus.presence('visited', 'ann')
+        for closes in False, True:
+            asyncio.run(visit(closes))
+            self.wait_for_count('visited', 0)
+
+    @without_polls
+    def test_a_join_that_is_cancelled_after_the_node_has_received_it_leaves(self):
+        async def main():
+            def cancel(page):
+                self.wait_for_count('cancelled', 1)
+                joining.cancel()
+
+            room = self.bus.presence('cancelled', 'ann')
+            room._receive, joining = cancel, asyncio.ensure_future(room)
+            await asyncio.wait([joining])
+            await asyncio.get_running_loop().run_in_executor(None, self.wait_for_count, 'cancelled', 0)
+
+        asyncio.run(main())
 
 
 unittest.main()
