@@ -13,7 +13,7 @@ import type { Backend, CreateBackend, Self } from '../backend/backend.js'
 import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
 import type { Options } from '../config/options.js'
 import { rereadSecrets } from '../config/secrets.js'
-import { digestSettings } from '../config/shared-settings.js'
+import { digestSettings, identifyCluster } from '../config/shared-settings.js'
 import { planReload, type Reload } from '../config/sources.js'
 import { checkAddress, isWildcard } from '../config/validate.js'
 import type { Engine } from '../core/engine.js'
@@ -22,7 +22,7 @@ import type { NodeId } from '../core/log/node-id.js'
 import { detachMessage } from '../core/log/record-store.js'
 import type { ChannelList, Status } from '../core/status.js'
 import type { Effect, Input, Membership, Report } from '../core/step.js'
-import type { NodeHandle, ResultHandler } from '../http/bus.js'
+import type { NodeHandle, ResultHandler, Standing } from '../http/bus.js'
 import { parseTrytondUrl, TrytondAuthenticator } from '../protocols/tryton/authenticator.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
@@ -123,6 +123,8 @@ export class NodeRuntime implements NodeHandle {
   #url = ''
   readonly http: ClientPort
   readonly monitor: Monitor
+  /** Set by the monitor or, in a worker, by the main process. */
+  standing: Standing = {}
   readonly #role: ProcessRole | undefined
   readonly #hasOwnAuthentication: boolean
   /** True after the engine has thrown an error, which means a bug. The engine is not called again after that. */
@@ -164,7 +166,7 @@ export class NodeRuntime implements NodeHandle {
     this.http = new ClientPort({
       bus: this,
       authenticator: this.#authenticator,
-      options: http,
+      options: Object.assign(http, { clusterIds: identifyCluster(options, secrets) }),
       adminListen: parseAddress(options.adminListen),
       tls: secrets.tls,
     })
@@ -243,12 +245,8 @@ export class NodeRuntime implements NodeHandle {
     if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
     const now = clock.now()
     const engine = this.#engine.status(now)
-    const { skew, lastingSkew, warnings: differences } = this.monitor
-    const warnings = [
-      ...this.#backend.warnings,
-      ...certificateWarnings(this.#certificateEnds, now.wall),
-      ...differences,
-    ]
+    const { skew, lastingSkew, warnings: ofMonitor } = this.monitor
+    const warnings = [...this.#backend.warnings, ...certificateWarnings(this.#certificateEnds, now.wall), ...ofMonitor]
     const seconds = this.#certificateEnds.map(({ option, endMs }) => [
       gauges[option],
       Math.round((endMs - now.wall) / 1000),
@@ -336,11 +334,13 @@ export class NodeRuntime implements NodeHandle {
     )
     this.#options = options
     this.#take(secrets)
+    this.monitor.reloadedMs = performance.now()
     this.onChange?.()
     this.#log.level = options.logLevel
     this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
     this.#authenticator?.applyConfig(secrets)
-    this.http.applyConfig({ ...this.#budget.limits.http, ...accessSettingsFor(options) }, secrets.tls)
+    const clusterIds = identifyCluster(options, secrets)
+    this.http.applyConfig({ ...this.#budget.limits.http, ...accessSettingsFor(options), clusterIds }, secrets.tls)
     this.#log[left.length > 0 ? 'warn' : 'info']({ taken, changed_files: files, needs_restart: left }, 'reloaded')
     this.#reportCertificates()
   }
@@ -455,9 +455,11 @@ export class NodeRuntime implements NodeHandle {
       this.#stepping = false
       if (this.#queuedInputs.length > 0) this.#queuedInputs = []
     }
-    if (!this.onChange || engine.ready === this.#wasReady) return
+    if (engine.ready === this.#wasReady) return
     this.#wasReady = engine.ready
-    this.onChange()
+    // A node must know its standing before it answers its first client.
+    if (engine.ready && this.#role?.part !== 'worker') this.monitor.announce()
+    this.onChange?.()
   }
 
   #wake(): void {

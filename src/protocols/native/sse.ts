@@ -1,6 +1,7 @@
 // Server-sent events (HTML Standard, section 9.2) at `/{database}/bus/events`. Each event's id is a cursor, so a plain
 // `EventSource` resumes at any node without losing a message.
 import type { Answer } from '../../core/step.js'
+import type { Directory } from '../../http/directory.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { headerList, LastResult } from '../../http/response.js'
@@ -124,12 +125,12 @@ const isEventSource = ({ head, headers }: HttpRequest): boolean =>
 
 /**
  * Sends a temporary error (429 or 503) to an EventSource as a stream with a single event, instead of as an error
- * status. An EventSource gives up after an error status, but reconnects after an interrupted stream. Requests with
- * `resumes=1` promise to reconnect anyway, and get the real status.
+ * status. An EventSource gives up after an error status, but reconnects after an interrupted stream. A proxy adds
+ * `resumes=1` to get a 503 as a status, so that it can try the next node.
  */
 const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
-  const isTemporary = refusal.status === 429 || refusal.status === 503
-  if (!isTemporary || !isEventSource(request) || promisesToResume(request)) return undefined
+  const isHidden = refusal.status === 429 || (refusal.status === 503 && !promisesToResume(request))
+  if (!isHidden || !isEventSource(request)) return undefined
   const format = formatFor(request)
   return framed(streamHead(request, format), format.end(refusal, request.context.options))
 }
@@ -140,7 +141,7 @@ export const eventsFields = new Fields({ subscriptions: readSubscriptions })
  * Returns the route for event streams. A GET names its channels in the query, because `EventSource` cannot send a body.
  * A POST lists subscriptions in its body.
  */
-export const eventsRoute = (streams: Streams): Route => {
+export const eventsRoute = (streams: Streams, directory: Directory): Route => {
   const counts = streams.countsOf('sse')
   const handle: Route['handle'] = (request, body) => {
     const { method } = request.head
@@ -159,6 +160,7 @@ export const eventsRoute = (streams: Streams): Route => {
       const response = new ResponseStream(request, streams, format, counts)
       response.resumes = promisesToResume(request)
       response.begin('')
+      response.stream.watchNodes(directory, format.frames)
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
       // Start the subscriptions through the work queue, one at a time, because each may have many retained messages to
       // read.
