@@ -54,6 +54,7 @@ firefox.on('exit', () => process.exit())
 JS
 
 echo "$package"
+export MOZ_CRASHREPORTER_DISABLE=1
 output=$(HOME=$folder LD_LIBRARY_PATH=$(echo "$folder"/usr/lib/*-linux-gnu) node test.mjs)
 echo "$output"
 [ "$output" = 'own origin: still trying, other origin: closed' ] || { echo 'this has changed'; exit 1; }

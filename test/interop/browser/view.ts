@@ -1,6 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import axe from 'axe-core'
@@ -60,12 +61,14 @@ export const showInFirefox = (t: Pick<Test, 'teardown'>, url: string): void => {
   // Firefox's own requests go nowhere without DNS.
   writeFileSync(join(folder, 'user.js'), 'user_pref("network.dns.disabled", true);\n')
   const args = ['--headless', '--no-remote', '--profile', folder, url]
-  const child = spawn(requirePackage('firefox-esr'), args, { stdio: 'ignore', env: { HOME: folder } })
+  const env = { HOME: folder, MOZ_CRASHREPORTER_DISABLE: '1' }
+  const child = spawn(requirePackage('firefox-esr'), args, { stdio: 'ignore', env })
   const exited = once(child, 'exit')
   t.teardown(async () => {
-    child.kill()
+    child.kill('SIGKILL')
     await exited
-    rmSync(folder, { recursive: true, force: true, maxRetries: 10 })
+    // A child of Firefox may still write here. After an error, tap would skip the other teardowns, and the test would hang.
+    await rm(folder, { recursive: true, force: true, maxRetries: 10 }).catch(() => {})
   })
 }
 
