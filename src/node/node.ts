@@ -339,7 +339,10 @@ export class NodeRuntime implements NodeHandle {
     this.#log.level = options.logLevel
     this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
     this.#authenticator?.applyConfig(secrets)
-    const clusterIds = identifyCluster(options, secrets)
+    // Keep the former ids, because a client that was idle throughout a rotation of the secret knows no other.
+    const clusterIds = [
+      ...new Set(identifyCluster(options, secrets).concat(this.http.server.context.options.clusterIds)),
+    ]
     this.http.applyConfig({ ...this.#budget.limits.http, ...accessSettingsFor(options), clusterIds }, secrets.tls)
     this.#log[left.length > 0 ? 'warn' : 'info']({ taken, changed_files: files, needs_restart: left }, 'reloaded')
     this.#reportCertificates()

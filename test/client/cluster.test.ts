@@ -71,15 +71,26 @@ for (const [what, differs] of [
     t.equal(await count(own), 1)
   })
 
-test('the id of a cluster holds for as long as its secret is accepted', async (t) => {
-  const node = await startNode(t, quick)
-  const { cluster } = JSON.parse((await ask(node.url, 'GET', '/cluster?server=')).text)
+test('a publisher that has slept through a rotation of the secret can still use a discovered node', async (t) => {
+  const first = await startNode(t, quick)
+  const second = await join(t, first)
+  const bus = open(t, first, { checkMs: 20, publishMs: 10_000 })
+  await until('it knows both nodes', () => bus.publish('warm', {}).then(() => bus.servers.length === 2))
+  await first.close()
+  const folder = t.testdir({ both: `${'n'.repeat(32)}\n${secret}\n`, new: 'n'.repeat(32) })
+  for (const file of ['both', 'new']) await reload(second, { secretFile: `${folder}/${file}` })
+  await t.resolves(bus.publish('a', {}))
+})
+
+test('a node that starts during a rotation has the id of each secret that it accepts', async (t) => {
+  const { cluster } = JSON.parse((await ask((await startNode(t, quick)).url, 'GET', '/cluster?server=')).text)
   const folder = t.testdir({ both: `${'n'.repeat(32)}\n${secret}\n`, new: 'n'.repeat(32) })
   for (const [file, status] of [
     ['both', 200],
     ['new', 503],
   ] as const) {
-    await reload(node, { secretFile: `${folder}/${file}` })
+    const node = await startNode(t, { secretFile: `${folder}/${file}` })
+    await agreed([node])
     t.equal((await ask(node.url, 'GET', `/readyz?cluster=${cluster}`)).status, status)
   }
 })
@@ -136,4 +147,18 @@ test('the list is built once for all streams, and a change reaches only so many 
   for (const watch of watches) if (watch.check(laterMs)) watch.attend(laterMs)
   t.equal(lists - watches.length, earlyListsMax)
   t.equal(builds, 2)
+})
+
+test('observers that all give an API key fewer rights end no subscription and fail no publish', async (t) => {
+  const folder = t.testdir({ good: `${key} subscribe=* publish=*`, odd: `${key} subscribe=b publish=b` })
+  const member = await startNode(t, { ...quick, ...withTokens, tokenFile: `${folder}/good` })
+  const odd = { ...quick, ...withTokens, tokenFile: `${folder}/odd`, observe: [member.address] }
+  const observers = [await startNode(t, odd), await startNode(t, odd)]
+  await until('both are listed', () => member.status().observers?.filter(({ weight }) => weight).length === 2)
+  const bus = open(t, member, { token: key, checkMs: 300 })
+  const statuses = new Inbox<string>()
+  bus.subscribe('a', () => {}, { onStatus: ({ type }) => statuses.put(type) })
+  t.equal(await statuses.nth(1), 'connected', 'it has come back')
+  t.ok(observers.some(({ http }) => http.counters()['streams_opened']))
+  await t.resolves(bus.publish('a', {}))
 })

@@ -46,13 +46,15 @@ test('the error names bad messages of every kind', async (t) => {
     const { error } = JSON.parse(
       await (await fetch(`${node.url}/main/bus/publish`, { method: 'POST', headers, body })).text(),
     )
-    return error?.faults.map(({ index, code, status }: Record<string, unknown>) => `${index} ${code} ${status}`)
+    return error?.faults?.map(({ index, code, status }: Record<string, unknown>) => `${index} ${code} ${status}`)
   }
   t.strictSame(
     await findFaults({ channel: 'b' }, {}, { message: [1] }, { key: '' }, { message: { text: 'x'.repeat(1024) } }),
     ['0 forbidden 403', '2 bad_request 400', '3 bad_key 400', '4 too_large 413'],
   )
   t.strictSame(await findFaults({}, { channel: 'b' }), ['1 forbidden 403'])
+  const crowded = { channel: undefined, channels: numbers(600).map(String) }
+  t.equal(await findFaults(crowded, crowded), undefined, 'a batch with too many channels is not searched')
   await findFaults({ key: 'k', message: { n: 1 } })
   t.strictSame(await findFaults({}, { key: 'k' }), ['1 key_conflict 409'])
 
@@ -112,4 +114,13 @@ test('a page stays one producer however long it pauses', async (t) => {
   const publish = createCopy(node, true)
   for (const n of numbers(5)) await publish(n, n * 60_000)
   t.equal(node.status().gauges['producers'], 1)
+})
+
+test('in a burst with bad messages, only one request waits at the node for a refused predecessor', async (t) => {
+  const node = await startNode(t)
+  const bus = connect({ servers: [node.url], discover: false })
+  t.teardown(() => bus.close())
+  const outcomes = await Promise.all(numbers(12_000).map((n) => outcomeOf(bus.publish(n % 3000 ? 'a' : '', { n }))))
+  t.equal(outcomes.filter((outcome) => outcome === 'stored').length, 11_996)
+  t.equal(node.http.server.context.counters.limits.get('publish_queue'), 1)
 })

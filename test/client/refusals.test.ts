@@ -101,3 +101,16 @@ test('a message whose number is taken gets one new number, and no more', (t) => 
   t.equal(world.wires.length, 2)
   t.end()
 })
+
+for (const [what, token, channelOf] of [
+  ['one forbidden message', () => '', (n: number) => (n === 0 ? 'secret' : 'a')],
+  ['a stream of forbidden messages', 'fixed', (n: number) => (n % 100 ? 'secret' : 'a')],
+] as const)
+  test(`${what} does not hold up a program that keeps publishing`, (t) => {
+    const world = Object.assign(new World({ token, publishMs: 500 }), { forbidden: ['secret'], namesFaults: true })
+    const channels = Array.from({ length: 900 }, (_, n) => channelOf(n))
+    for (const [n, channel] of channels.entries()) world.after(2 * n, () => world.publish(channel, n))
+    world.run(5000)
+    t.equal(world.log.length, channels.filter((channel) => channel === 'a').length)
+    t.end()
+  })

@@ -127,6 +127,8 @@ export class World {
   tokenFunction: 'works' | 'fails' | 'hangs' | 'slow' | 'forges' = 'works'
   tokenSeconds = 3600
   forbidden: readonly string[] = []
+  /** Whether a refusal names the forbidden messages of a batch. If not, the client must search for them. */
+  namesFaults = false
   /** How far the client's calendar is ahead. */
   skewMs = 0
   readonly tokenCalls: boolean[] = []
@@ -358,8 +360,11 @@ export class World {
     const messages: readonly { channel: string; key: string; message: { n: number } }[] = given.map(
       (each: { key?: string }) => ({ ...each, key: each.key ?? `carillon:${producer}:${number++}` }),
     )
-    if (messages.some(({ channel }) => this.#claimsOf(connection).forbidden.includes(channel))) {
-      this.#reply(connection, errorReply(403, 'forbidden'))
+    const { forbidden } = this.#claimsOf(connection)
+    const error = { code: 'forbidden', message: 'because of forbidden', status: 403 }
+    const faults = messages.flatMap(({ channel }, index) => (forbidden.includes(channel) ? { ...error, index } : []))
+    if (faults.length > 0) {
+      this.#reply(connection, errorReply(403, 'forbidden', this.namesFaults ? { error: { ...error, faults } } : {}))
       return
     }
     const indexOf = (key: string): number => this.log.findIndex((stored) => stored.key === key)

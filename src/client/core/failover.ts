@@ -142,7 +142,7 @@ export class Failover {
     const { network } = this
     const { pool, now } = network
     const kind = !isAboutToken ? 'permission' : this.tokens.wasAccepted ? 'servedClient' : 'newClient'
-    pool.failed(server, now.ms)
+    pool.denied(server, now.ms)
     this.#tried.add(server)
     const hasUnasked = pool.hasHealthy(now.ms, this.#tried)
     const refusers = [...this.#failures.values()].filter(({ status = 0 }) => accessStatuses.has(status)).length

@@ -596,7 +596,7 @@ export class Feed {
       // Ask a second node, where an API key may have other rights. The whole connection must move for that, so a new
       // subscription may not disturb those that this node serves.
       for (const each of [entry, ...connection.entries.values()]) each.hasAppealed = true
-      network.pool.failed(server, network.now.ms)
+      network.pool.denied(server, network.now.ms)
       this.#disconnect(undefined)
     } else if (failure.isRefusal)
       this.#end(entry, new RefusedError(code, why, code === 'forbidden' ? 403 : 400, server))

@@ -154,6 +154,8 @@ export class Outbox {
    * batch has succeeded.
    */
   #mayOverlap = true
+  /** The messages of the latest batch that a server has refused. The set is cleared when no message is waiting. */
+  #refusedBatch = new Set<QueuedMessage>()
   readonly #failover: Failover
   /**
    * The current limit on messages per request. It is lowered while the client searches for the message that got a batch
@@ -220,6 +222,7 @@ export class Outbox {
     if (this.#firstEndMs <= network.now.ms) this.#expire()
     if (this.isEmpty) {
       failover.reset()
+      if (this.#refusedBatch.size > 0) this.#refusedBatch.clear()
       this.#firstEndMs = Number.POSITIVE_INFINITY
       return
     }
@@ -293,6 +296,8 @@ export class Outbox {
       const [first] = batch
       size += item.text.length + item.publish.json.length + itemOverhead
       if (first && (batch.length >= this.#batchCount || item.terms !== first.terms || size > sizeMax)) break
+      // A refused batch takes no new messages. Each of them might get it refused again, so that it would never pass.
+      if (first && this.#refusedBatch.has(first) && !this.#refusedBatch.has(item)) break
       // End the batch at a jump in sequence numbers, which must be consecutive in a request. Jumps occur when a later
       // request was confirmed before an earlier one.
       if (item.key === undefined) {
@@ -320,6 +325,7 @@ export class Outbox {
     // because an earlier one did, and its messages are sent again afterwards.
     const [oldest] = this.#items.values()
     if (!oldest || !request.open.has(oldest)) return
+    if (failure.isRefusal) this.#refusedBatch = request.open
     const refusal = failover.failed(attempt, failure, Math.min(...batch.map(({ endMs }) => endMs)))
     if (refusal && failover.retriesWithNewerToken(refusal, batch)) return
     if (refusal) this.#refused(batch, refusal, failure)
@@ -358,7 +364,8 @@ export class Outbox {
     this.#requests = this.#requests.filter((each) => each !== request)
     this.#failover.worked(attempt.server)
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
-    this.#mayOverlap = this.#batchCount === outboxLimits.batchCount
+    // More bad messages may follow a refusal, and a request behind a refused one waits at the node for a second in vain.
+    this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
     const open = batch.map(({ publish }) => this.#items.delete(publish))
     this.network.notify(() =>
       batch.forEach(({ publish }, i) => {

@@ -186,6 +186,19 @@ export class Pool {
     node.avoidUntilMs = nowMs + Math.max(hintMs, windowMs * (0.5 + this.#random() / 2))
   }
 
+  /**
+   * Records that a node has denied access. An observer counts for all observers, so that a member gives the second
+   * opinion: observers compare their access settings only with each other, and may all be out of date together.
+   */
+  denied(url: string, nowMs: number): void {
+    this.failed(url, nowMs)
+    const denier = this.#nodes.get(url)
+    if (!denier?.observes) return
+    // Avoid the others a little less, so that one of them is next if the client can reach no member.
+    for (const node of this.#nodes.values())
+      if (node.observes) node.avoidUntilMs = Math.max(node.avoidUntilMs, denier.avoidUntilMs - 1)
+  }
+
   /** Takes the list that a node has sent. Returns true if a ready node names nobody, as it does behind a proxy. */
   takeList({ ready, cluster, members, observers }: NodeList): boolean {
     const listed = [...nodesIn(members), ...nodesIn(observers).map((each) => ({ ...each, observes: true }))]

@@ -200,16 +200,19 @@ export const publish = (
     if (header !== undefined) {
       throw new BusError('bad_key', 'an Idempotency-Key is for one message: give each of messages its own key')
     }
+    const { messagesPerRequest } = source.options
     try {
       const messages = items.map((each) => toMessage(each, source, defaults))
       if (messages.some(({ database }) => database !== messages[0]?.database))
         refuse('send states and leaves in a request of their own, without other messages')
-      const { messagesPerRequest } = source.options
       if (countNames(messages) > messagesPerRequest)
         refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
       send(messages, publishedMany)
     } catch (error) {
-      if (error instanceof BusError && !error.limit) error.faults = findFaults(items, source, request)
+      // A batch with too many channels must be split anyway, and could make the node check half a million permissions.
+      const names = items.reduce((sum, each) => sum + (('channels' in each && each.channels?.length) || 1), 0)
+      if (error instanceof BusError && !error.limit && names <= messagesPerRequest)
+        error.faults = findFaults(items, source, request)
       throw error
     }
     return
