@@ -34,7 +34,8 @@ test('a name that leads to this node may lead to another one later', async (t) =
 
 test('a node looks for others at its own name, but not at its own IP address', (t) => {
   const founds = (address: string): boolean => {
-    const options = { cluster: 'test', join: [address], observe: [], listen: undefined, limits: peerDefaults }
+    const listen = { host: '127.0.0.1', port: 7500 }
+    const options = { cluster: 'test', join: [address], observe: [], listen, limits: peerDefaults }
     const self = { id: idOf(1), name: 'a', address }
     return new Mesh(options, { self, secrets: [], tls: undefined, step: () => {}, report: () => {} }).founds
   }
