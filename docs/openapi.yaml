@@ -267,7 +267,9 @@ components:
       name: resumes
       in: query
       schema: { const: '1' }
-      description: The client reconnects with its cursors, so a crowded node may end the stream with the error `moved`.
+      description: >-
+        The client reconnects with its cursors, so a crowded node may end the stream with the error `moved`.
+        A proxy adds it to the request of an `EventSource` to get status 503 in place of an `end` event.
     ping:
       name: ping
       in: query

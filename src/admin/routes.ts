@@ -153,7 +153,8 @@ export class Admin {
     const refusal = this.othersUnready ?? this.unready
     if (refusal)
       throw new BusError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
-    // Only proxies ask this. If plain readiness failed, a rolling update that changes a key would stop at its first node.
+    // Only proxies add `?balance`. If plain `/readyz` failed too, a rolling update that changes a key would stop at its
+    // first node.
     if (this.context.bus.standing?.stepsAside && new URLSearchParams(query).has('balance'))
       throw new BusError('not_ready', 'this node leaves new clients to the other nodes; `carillon doctor` says why')
     return asJson({ status: 'ready' })
@@ -165,7 +166,7 @@ export class Admin {
   }
 
   #cluster(request: HttpRequest, isAdmin: boolean): PageView {
-    // A client library names its server. It needs only the list, even if its key is that of an admin.
+    // Only client libraries send `?server=`. They need just the list of nodes, even if they have admin rights.
     if (!isAdmin || request.query.startsWith('server=')) {
       const { withLoads, hidden } = this.directory.at()
       return { headers: json, body: isAdmin || this.directory.isShownTo(request) ? withLoads : hidden }

@@ -70,7 +70,10 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
  */
 const accessPositions = [0, 1, 2, 3, 5, 6]
 
-/** Returns a text that is equal for nodes that admit the same clients, or '' if the program of a node decides that. */
+/**
+ * Returns a string that is equal for nodes with the same access settings. It is empty if the node does not apply those
+ * settings, as when an embedding program authenticates the clients.
+ */
 export const accessOf = (digests: readonly number[] = []): string =>
   digests[0] ? String(accessPositions.map((i) => digests[i])) : ''
 

@@ -14,7 +14,7 @@ export interface Load {
    * positive.
    */
   readonly weight: number
-  /** How many more subscribers this node or worker would accept. Its share never needs more room than that. */
+  /** How many more subscribers this node or worker would accept. Its share is capped at `subscribers + room`. */
   readonly room: number
 }
 

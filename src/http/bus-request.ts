@@ -50,7 +50,10 @@ export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'pa
   readonly format: PublishFormat
 }
 
-/** True for a 401 that other keys might have avoided. A revoked token, which has an identity, or an expired one is final. */
+/**
+ * True for a 401 about credentials that a node with other keys might accept. That excludes an expired token, and a
+ * revoked token, whose error carries an identity.
+ */
 const isUnrecognized = (error: unknown): error is ErrorWithHeaders =>
   error instanceof ErrorWithHeaders && error.code === 'unauthorized' && !error.identity && error.message !== hasExpired
 

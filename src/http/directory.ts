@@ -12,12 +12,14 @@ import type { HttpRequest } from './request.js'
  */
 export const earlyListsMax = 200
 
-/** One edition of the list. Each text is a JSON object, with one character for each byte. */
+/** A snapshot of the list of nodes, in three variants. Each is JSON text with one character for each byte. */
 interface Listing {
   readonly builtMs: number
   readonly urls: readonly string[]
   readonly withLoads: string
-  /** Changes only when a node does. Loads change every second, and an old load would mislead a client. */
+  /**
+   * The variant that streams receive. It omits the loads, which change every second and would soon mislead a client.
+   */
   readonly withoutLoads: string
   /** For clients that may not learn the nodes' addresses. */
   readonly hidden: string
@@ -112,7 +114,7 @@ export class DirectoryWatch {
   }
 }
 
-/** The properties of the list and of its nodes that every edition has. */
+/** The properties of the list and of its nodes that both `withLoads` and `withoutLoads` include. */
 const publicFields = ['ready', 'cluster', 'observers', 'members', 'url', 'state', 'weight']
 
 const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')

@@ -69,7 +69,7 @@ export class HttpSession implements ConnectionHandler {
   #isNew = true
   /** True if the latest request on this connection was a long poll. */
   hasPolled = false
-  /** True if a browser, and no HTTP proxy, is at the other end of the connection. The first request tells. */
+  /** True if the first request's headers show that a browser is connected directly, without an HTTP proxy. */
   #isOfBrowser: boolean | undefined
   readonly #connectedMs = this.#sinceMs
 

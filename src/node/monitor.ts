@@ -74,7 +74,7 @@ export class Monitor {
     private readonly limits: MonitorLimits,
   ) {}
 
-  /** What the operator should mend at this node. */
+  /** The warnings about this node that `carillon status` and `carillon doctor` show. */
   get warnings(): readonly string[] {
     const { isFull, isOutvoted } = this.node.standing
     return [...this.#differences, ...(isOutvoted ? [outvoted] : []), ...(isFull ? [full] : [])]
@@ -143,8 +143,9 @@ export class Monitor {
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
     const isSure = this.node.standing.isOutvoted || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
     const isOutvoted = isSure && differs(own)
-    // A proxy sends no polls or publishes either to a node that steps aside. So the remaining nodes must have room for
-    // the subscribers of all nodes that do, or else one free place in a full cluster would draw all requests.
+    // A node that steps aside gets no requests at all from the proxy, not even polls or publishes. So the remaining
+    // nodes must have room for the subscribers of all full or outvoted nodes. Otherwise, in a nearly full cluster, the
+    // one node with a free place would receive every request.
     const spare = others.reduce(
       (sum, load) => sum + (load.room === 0 || differs(load) ? -load.subscribers : load.room),
       0,

@@ -8,8 +8,8 @@ import type { Tokens } from './tokens.js'
 const attemptMinMs = 50
 
 /**
- * The most refusals of access that a request takes before it fails. Behind a proxy, the client cannot choose the node,
- * and can only repeat the request in the hope of reaching another.
+ * The number of refusals of access after which a request fails. Behind a proxy, the client cannot choose the node, and
+ * can only repeat the request in the hope of reaching another node.
  */
 export const refusalsMax = {
   /** The token is valid but lacks a permission, or the node does not accept the host name. */
@@ -137,7 +137,7 @@ export class Failover {
     return undefined
   }
 
-  /** Records that a node has refused access. Returns true, and schedules the next attempt, unless that is final. */
+  /** Records that a node has refused access. Returns false if the refusal is final, and otherwise schedules a retry. */
   #asksAnotherNode(server: string, isAboutToken: boolean): boolean {
     const { network } = this
     const { pool, now } = network

@@ -187,9 +187,11 @@ export class Outbox {
       network.notify(() => publish.reject(new CarillonError('queue_full', 'too many messages wait to be published')))
       return
     }
-    // After a pause, this process may be one of many copies of a snapshot (Lambda SnapStart, CRIU). If they shared a
-    // producer id, the cluster would drop the messages of one as repeats of another's. A response cannot reveal that,
-    // because a request that a proxy has repeated gets the same. Pages are never copied, and are too many to rotate.
+    // After a pause, this process may be one of many copies of a snapshot (Lambda SnapStart, CRIU). If the copies
+    // shared a producer id, the cluster would drop the messages of one copy as duplicates of another's. The client
+    // could not detect that, because a request that a proxy has repeated is also reported as a duplicate. Web pages
+    // keep their id: they are never copied, and are so numerous that new ids would fill the nodes' memory for
+    // producers.
     const hasPaused = Math.abs(network.now.wall - this.#addedWallMs) > outboxLimits.pauseMs
     if (hasPaused && !network.options.isInPage) this.#retireProducer()
     this.#addedWallMs = network.now.wall
@@ -330,7 +332,10 @@ export class Outbox {
     }
   }
 
-  /** Removes the messages that a node has named from a refused batch. If it has named none, searches for them. */
+  /**
+   * Handles a refused batch by removing the messages that the node has listed as faults. If the node has listed none,
+   * halves the batch size until the bad message is sent alone.
+   */
   #refused(batch: readonly QueuedMessage[], refusal: RefusedError, { faults = [] }: Failure): void {
     // A missing permission is final only if it was the reason for the refusal, and so was checked with a newer token.
     const named = faults.filter(({ index, code }) => batch[index] && (code !== 'forbidden' || code === refusal.code))

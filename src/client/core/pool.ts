@@ -186,7 +186,7 @@ export class Pool {
     node.avoidUntilMs = nowMs + Math.max(hintMs, windowMs * (0.5 + this.#random() / 2))
   }
 
-  /** Takes the list that a node has sent. Returns true if a ready node names nobody, as it does behind a proxy. */
+  /** Updates the pool from a list of nodes. Returns true if a ready node has sent an empty list, as behind a proxy. */
   takeList({ ready, cluster, members, observers }: NodeList): boolean {
     const listed = [...nodesIn(members), ...nodesIn(observers).map((each) => ({ ...each, observes: true }))]
     if (typeof cluster === 'string' && (ready !== false || !this.#cluster)) this.#cluster = cluster

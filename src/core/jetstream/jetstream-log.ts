@@ -468,7 +468,7 @@ interface Other {
  * and to choose which node publishes each database's member lists.
  */
 class KnownNodes {
-  /** For each database, since when all announcements of this node have offered to publish its member lists. */
+  /** For each database, the time since which this node has continuously offered to publish the member lists. */
   candidateSinceMs: ReadonlyMap<string, number> = new Map()
   readonly #others = new Map<NodeId, Other>()
   #announcedMs = Number.NEGATIVE_INFINITY

@@ -163,8 +163,9 @@ def _transfer(sock: socket.socket, operation: Callable[[Any], int], buffer: Any)
 def raise_if_from_signal(error: BaseException) -> None:
     """Raise `error` again if a signal handler of the application has raised it, as for a time limit with signal.alarm().
 
-    The type does not tell, because a socket raises TimeoutError, too. But Python passes a handler the frame that it has
-    interrupted, so the traceback has a function with its caller's frame among its arguments, by name or in `*args`.
+    The error's type does not show its source, because a socket raises TimeoutError, too. But Python passes the interrupted
+    frame to a signal handler. So a handler is a function in the traceback that has its caller's frame among its
+    arguments, by name or in `*args`.
     """
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     for caller, frame in zip(frames, frames[1:]):

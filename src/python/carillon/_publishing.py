@@ -61,7 +61,8 @@ class Producer:
         self.wall_time = self.cpu_time = 0.0
 
     def is_reusable(self) -> bool:
-        # If the copies of a snapshot (Lambda SnapStart, CRIU) shared an id, the cluster would drop the messages of one as
-        # repeats of another's. A response cannot reveal that, because a request that a proxy has repeated gets the same.
-        # But a restored machine sees a pause on the wall clock, and a copied process counts its CPU time from zero.
+        # If the copies of a snapshot (Lambda SnapStart, CRIU) shared an id, the cluster would drop the messages of one
+        # copy as duplicates of another's. A response cannot reveal that, because a request that a proxy has repeated is
+        # also reported as a duplicate. But a restored machine sees a pause on the wall clock, and a copied process
+        # counts its CPU time from zero.
         return abs(time.time() - self.wall_time) < _PAUSE_SECONDS and time.process_time() >= self.cpu_time

@@ -262,7 +262,8 @@ class _Done:
 class _Body:
     """The body of a request. aiohttp asks for it when the connection is open, which the call needs to know.
 
-    This is no asynchronous generator, because a loop that shuts down closes those while the last leaves are being sent.
+    This is not an asynchronous generator, because a loop that shuts down closes all such generators while the last
+    leaves are still being sent.
     """
 
     def __init__(self, call: Call) -> None:
