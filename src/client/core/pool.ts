@@ -199,7 +199,7 @@ export class Pool {
       if (node.observes) node.avoidUntilMs = Math.max(node.avoidUntilMs, denier.avoidUntilMs - 1)
   }
 
-  /** Takes the list that a node has sent. Returns true if a ready node names nobody, as it does behind a proxy. */
+  /** Updates the pool from a list of nodes. Returns true if a ready node has sent an empty list, as behind a proxy. */
   takeList({ ready, cluster, members, observers }: NodeList): boolean {
     const listed = [...nodesIn(members), ...nodesIn(observers).map((each) => ({ ...each, observes: true }))]
     if (typeof cluster === 'string' && (ready !== false || !this.#cluster)) this.#cluster = cluster
