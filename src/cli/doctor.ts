@@ -58,7 +58,8 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
     if (await isAdminPort(response)) return []
     if (!response.ok) return [wrong(`${url} refuses event streams with status ${response.status}.`)]
     const first = await response.body?.getReader().read()
-    if (/^event: ?end$/m.test(new TextDecoder().decode(first?.value)))
+    // A refusal has status 200, too: a node sends the event `end`, and the documented proxies send no event at all.
+    if (!/^event: ?position$/m.test(new TextDecoder().decode(first?.value)))
       return [wrong(`${url} is not ready, is full or has other access settings, so it refuses subscribers.`)]
     return [ok(`Events arrive without delay through ${url}.`)]
   } catch (error) {

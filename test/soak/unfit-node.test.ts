@@ -3,7 +3,6 @@ import tap, { test } from 'tap'
 import { faults, serveBesideUnfitNode } from '../interop/proxies/unfit-node.js'
 
 tap.setTimeout(1_190_000)
-tap.jobs = 3
 
 for (const proxy of ['haproxy', 'nginx', 'caddy', 'traefik', undefined] as const)
   for (const [name, fault] of Object.entries(faults))

@@ -189,3 +189,14 @@ test('status and the doctor give the reason of /readyz', async (t) => {
   t.match(message, '1 of the 2 members')
   for (const command of ['status', 'doctor']) t.match((await run([command, '--server', node.url])).stdout, message)
 })
+
+test('the empty stream with which a proxy hides a refusal does not count as events', async (t) => {
+  const node = await startNode(t)
+  const report = (await ask(node.url, 'GET', '/cluster')).text
+  const proxy = createServer((request, response) => response.end(request.url === '/cluster' ? report : ''))
+  await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => proxy.close())
+  const url = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`
+  t.match(textOf(await examine(url)), /^wrong: .* so it refuses subscribers\.$/m)
+  t.match(textOf(await examine(node.url)), /^ok: Events arrive without delay/m)
+})
