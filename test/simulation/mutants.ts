@@ -125,6 +125,11 @@ export const mutants = {
     edits: [['const isHalfAhead = ', 'const isHalfAhead = false && ']],
     caughtBy: 'memberFallsBehind',
   },
+  /** Promise 5: the members agree to exclude a slow member even if it is older than the proposer. */
+  excludeOldest: {
+    edits: [['(id < from && !isLate)', 'id < from']],
+    caughtBy: 'oldestFallsBehind',
+  },
   /** R9: a member that returns to the view is not excluded again for its former silence. */
   cleanReturn: {
     edits: [['this.busyUntilMs = 0\n    this.excludedUntilMs = 0', '']],

@@ -56,6 +56,8 @@ export class PeerState {
    */
   excludedUntilMs = 0
   excludedMs = 0
+  /** The last time at which this node saw that the peer was late in confirming the records of some member. */
+  lateMs = Number.NEGATIVE_INFINITY
   /** The peer has rejected a proposal of this node, and is not asked again until this time. */
   busyUntilMs = 0
   busyMs = 0

@@ -377,6 +377,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     detector.noteOtherViews(viewChange.view.members, nowMs)
     this.#checkDepartures(nowMs)
     this.tombstones.findLaterRecords(nowMs)
+    const late = replication.findLate(nowMs - this.options.suspectMs / 2)
+    for (const peer of detector.all()) if (late.includes(peer.id)) peer.lateMs = nowMs
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectMs))
     this.catchUp.check()
     this.gossip.checkStanding()

@@ -258,6 +258,14 @@ export class Replication {
     this.replicator.retransmit(this.#row(), this.#mesh.now.ms, this.#send)
   }
 
+  /** Returns the other members that have not confirmed some record which this node has held since before this time. */
+  findLate(beforeMs: number): NodeId[] {
+    const isLate = (id: NodeId, origin: OriginLog): boolean =>
+      (origin.at(this.#matrixClock.of(id, origin.id) + 1)?.bornMs ?? beforeMs) < beforeMs
+    const others = this.#matrixClock.members.filter((id) => id !== this.#mesh.self)
+    return others.filter((id) => this.#origins.some((origin) => isLate(id, origin)))
+  }
+
   #row(): number[] {
     return this.#origins.map((origin) => origin.received)
   }

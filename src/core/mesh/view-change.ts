@@ -313,7 +313,8 @@ export class ViewChange {
    * True if this node rejects a proposal from the node `from`. It does so if:
    * - this node lags, and the proposal omits its leader or it is no longer current with that leader; or
    * - the proposer is temporarily excluded from views; or
-   * - the proposal omits a reachable member that is older than the proposer; or
+   * - the proposal omits a reachable member that is older than the proposer. This does not protect a member that
+   *   has just been late, unless the proposer has been late since; otherwise the healthy proposer would end up alone; or
    * - the proposer is still joining, and omits a reachable member that is ready.
    */
   #rejects(from: NodeId, members: readonly NodeId[]): boolean {
@@ -322,10 +323,12 @@ export class ViewChange {
     const peer = this.#mesh.detector.get(from)
     if (peer && this.#nowMs < peer.excludedUntilMs && this.tooFew === undefined) return true
     const isJoining = !peer?.state.ready && !this.view.members.includes(from)
+    const recentMs = Math.max(this.#nowMs - this.#mesh.options.suspectMs, peer?.lateMs ?? this.#nowMs)
     return this.view.members.some((id) => {
       const member = this.#mesh.detector.get(id)
+      const isLate = member !== undefined && member.lateMs > recentMs
       return (
-        (id < from || (isJoining && member?.state.ready)) &&
+        ((id < from && !isLate) || (isJoining && member?.state.ready)) &&
         !members.includes(id) &&
         member?.mayJoin(this.#nowMs) &&
         isMate(member, this.view, this.#mesh.self) &&

@@ -574,3 +574,18 @@ export const messageBeforeClock: Scenario = () => {
   if (behind.hangups.length > 0) return 'a member takes the first message for a forged one'
   return first.outcomes.get(publisher)?.ok ? undefined : 'the first message is not acknowledged'
 }
+
+/** The oldest member confirms ever later. Only one member takes publishes, and so only that one waits for it. */
+export const oldestFallsBehind: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start(['a', 'b', 'c']).sort((a, b) => (a.id < b.id ? -1 : 1))
+  const [slow, publisher, other] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const startMs = net.ms
+  net.delay = (_, to) => (to === slow ? net.ms - startMs : 0)
+  for (let ms = 0; ms < 15_000 && publisher.view === 'abc'; ms += 100) {
+    publisher.publish(message('a', ms))
+    net.pass(100)
+  }
+  const healthy = [publisher.name, other.name].sort().join('')
+  return publisher.view === healthy ? undefined : `the publishing member has the view ${publisher.view}, not ${healthy}`
+}
