@@ -3,6 +3,7 @@ import { test } from 'tap'
 import { leaseDatabaseOf } from '../../../src/core/channels/names.js'
 import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
+import type { Announcement } from '../../../src/core/jetstream-messages.js'
 import { sizeOf } from '../../../src/core/log/record-store.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { noInfo } from '../../../src/core/status.js'
@@ -146,8 +147,14 @@ test('of nodes that load the leases together, only the oldest publishes lists', 
     const site = new SimulatedCluster()
     const nodes = [site.seat('one'), site.seat('two'), site.seat('three')]
     site.pass(2000 + phaseMs, 25)
+    const deliver = site.log.onAnnouncement
+    const delayed: Announcement[] = []
+    site.log.onAnnouncement = (announcement) => delayed.push(announcement)
     for (const [i, node] of nodes.entries()) join(node, `user ${i}`)
-    site.pass(1000, 25)
+    for (let ms = 0; ms < 1600; ms += 400) {
+      site.pass(400, 25)
+      for (const announcement of delayed.splice(0)) deliver(announcement)
+    }
     const [oldest = ''] = nodes.map(({ engine }) => engine.id).sort()
     const writers = site.log.stream('main').messages.map(({ id }) => id.slice(0, oldest.length))
     t.strictSame(writers, [oldest])
