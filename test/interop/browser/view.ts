@@ -1,6 +1,6 @@
-import { spawn } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -36,17 +36,24 @@ export const launch = async (t: Pick<Test, 'teardown'>): Promise<Browser> => {
   return browser
 }
 
+/** Returns a function that stops a browser, and removes its profile folder as far as possible. */
+const createCleanup = (browser: ChildProcess, signal: NodeJS.Signals, folder: string): (() => Promise<void>) => {
+  const exited = once(browser, 'exit')
+  return async () => {
+    browser.kill(signal)
+    await exited
+    // The browser's child processes outlive it for a moment, and may still write to the folder. A leftover temporary
+    // file is no reason to fail the test.
+    await rm(folder, { recursive: true, force: true, maxRetries: 3 }).catch(() => {})
+  }
+}
+
 /** Opens a browser that Playwright only attaches to. Otherwise it keeps every page in focus, and no page can freeze. */
 export const launchPlain = async (t: Pick<Test, 'teardown'>): Promise<BrowserContext> => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-browser-'))
   const own = ['--headless', '--remote-debugging-port=0', `--user-data-dir=${folder}`, 'about:blank']
   const child = spawn(requirePackage('chromium'), [...flags, ...own], { stdio: ['ignore', 'ignore', 'pipe'] })
-  const exited = once(child, 'exit')
-  t.teardown(async () => {
-    child.kill()
-    await exited
-    rmSync(folder, { recursive: true, force: true, maxRetries: 10 })
-  })
+  t.teardown(createCleanup(child, 'SIGTERM', folder))
   let output = ''
   child.stderr.setEncoding('utf8').on('data', (text) => {
     output += text
@@ -63,13 +70,7 @@ export const showInFirefox = (t: Pick<Test, 'teardown'>, url: string): void => {
   const args = ['--headless', '--no-remote', '--profile', folder, url]
   const env = { HOME: folder, MOZ_CRASHREPORTER_DISABLE: '1' }
   const child = spawn(requirePackage('firefox-esr'), args, { stdio: 'ignore', env })
-  const exited = once(child, 'exit')
-  t.teardown(async () => {
-    child.kill('SIGKILL')
-    await exited
-    // A child of Firefox may still write here. After an error, tap would skip the other teardowns, and the test would hang.
-    await rm(folder, { recursive: true, force: true, maxRetries: 10 }).catch(() => {})
-  })
+  t.teardown(createCleanup(child, 'SIGKILL', folder))
 }
 
 const patience = 15_000
