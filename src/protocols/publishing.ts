@@ -79,6 +79,8 @@ export interface ClaimSource {
   readonly database: string
   /** The subject of the publisher's token. */
   readonly subject?: string | undefined
+  /** The subject in the short form that records store. */
+  readonly publisher?: string | undefined
   /**
    * The JSON text `,"sender":…` that tells subscribers who published the message. Set only if the publisher's token
    * asks for it.
@@ -90,6 +92,7 @@ export const createClaimSource = ({ context, database, identity }: BusRequest): 
   options: context.options,
   database,
   subject: identity.subject,
+  publisher: identity.subject && shorten(identity.subject, literalMax.subject),
   sender: identity.isSender ? `,"sender":${toByteString(JSON.stringify(identity.subject))}` : undefined,
 })
 
@@ -185,10 +188,11 @@ export const toNewMessage = (item: PublishItem, source: ClaimSource, defaults: D
   const { message, key, traceparent, ttl } = item
   const channel = isLeaseDatabase(source.database) ? item.channel : resolveChannel(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are needed')
-  const { database, options, sender } = source
+  const { database, options, sender, publisher } = source
   const { producer } = defaults
   const { head, tail, ownId } = message
   const newMessage: Mutable<NewMessage> = { database, channel, head, tail }
+  if (publisher) newMessage.publisher = publisher
   const givenKey = producer ? key : (key ?? ownId)
   if (givenKey !== undefined) {
     const [, id, number] = producerKey.exec(checkKey(givenKey, options)) ?? []

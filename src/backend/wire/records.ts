@@ -57,6 +57,8 @@ const has = {
   ttlMs: 2048,
   attributes: 4096,
   head: 8192,
+  /** The publisher differs from that of the previous record. The empty string stands for none. */
+  publisher: 16_384,
 }
 
 /** The optional integers of a claim, each with its largest value. */
@@ -85,6 +87,7 @@ const flagsOf = (record: ReplicatedRecord, before: ReplicatedRecord): number => 
   if (record.ttlMs !== undefined) flags |= has.ttlMs
   if (record.attributes !== undefined) flags |= has.attributes
   if (record.head !== '') flags |= has.head
+  if (record.publisher !== before.publisher) flags |= has.publisher
   return flags
 }
 
@@ -115,6 +118,7 @@ class RowWriter extends BinaryWriter {
     if (record.ttlMs !== undefined) this.integer(record.ttlMs)
     if (record.attributes !== undefined) this.text(record.attributes)
     if (flags & has.head) this.integer(record.head.length)
+    if (flags & has.publisher) this.text(record.publisher ?? '')
   }
 
   /**
@@ -149,7 +153,7 @@ class RowReader extends BinaryReader {
 
   /** Reads the record after `before`. Its payload begins at the offset `at` of `content`. */
   row(before: ReplicatedRecord, content: Buffer, at: number): ReplicatedRecord {
-    const flags = this.integer(2 * has.head - 1)
+    const flags = this.integer(2 * has.publisher - 1)
     const time = before.time + this.integer(Number.MAX_SAFE_INTEGER - before.time)
     const tail = new Piece(content, at, this.integer(content.length - at))
     const channel = this.#channels[this.integer(this.#channels.length)] ?? this.#newChannel()
@@ -165,6 +169,8 @@ class RowReader extends BinaryReader {
       if (before.number !== undefined) record.number = before.number + 1
     }
     if (flags >= has.batchRemaining) this.#rareFields(flags, record)
+    const publisher = flags & has.publisher ? this.text(nameBytes) : before.publisher
+    if (publisher) record.publisher = publisher
     const { claim, number, since = 0, run = 0 } = record
     if (time === before.time || record.database === '' || Math.max(record.seq, number ?? 0) > Number.MAX_SAFE_INTEGER)
       throw badFrame('a record with an invalid time, number or database')

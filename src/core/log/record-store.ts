@@ -48,6 +48,10 @@ export class Slab {
   /** The time to live of each record in milliseconds, or -1 if it has none. */
   readonly ttls = new Int32Array(slabCells)
   readonly batchRemainders = new Uint16Array(slabCells)
+  readonly publishers = new Array<string>(slabCells).fill('')
+  /** For each retained record, the cells of its neighbours in the list of its publisher's messages. See `Holding`. */
+  readonly older = new Int32Array(slabCells)
+  readonly newer = new Int32Array(slabCells)
   readonly claims = new Array<Claim | undefined>(slabCells).fill(undefined)
   /**
    * For each record, 1 if it is kept so that a retry with the same idempotency key or producer can be recognized. See
@@ -92,6 +96,7 @@ export class Slab {
     this.kept[index] = 0
     this.channelRefs[index] = undefined
     this.positionSources[index] = undefined
+    this.publishers[index] = ''
     this.claims[index] = undefined
     this.held[index] = 0
     if (this.attributes) this.attributes[index] = undefined
@@ -311,6 +316,15 @@ export class Entry {
     return { time: this.time, origins, seqs }
   }
 
+  /** The subject that published this message, or the empty string. */
+  get publisher(): string {
+    return this.slab.publishers[this.index] ?? ''
+  }
+
+  set publisher(publisher: string) {
+    this.slab.publishers[this.index] = publisher
+  }
+
   get attributes(): string | undefined {
     return this.slab.attributes?.[this.index]
   }
@@ -437,6 +451,7 @@ export class Entry {
     const { database, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining, slab, index } = this
     const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
     const record: Mutable<BorrowedRecord> = { database, channel, head, tail, seq, time }
+    if (this.publisher !== '') record.publisher = this.publisher
     if (claim) record.claim = claim
     if (claim && claim.digest === undefined) record.number = this.number
     if (attributes !== undefined) record.attributes = attributes
@@ -479,6 +494,7 @@ export const storeRecord = (
   slab.headLengths[index] = head.length
   slab.ttls[index] = ttlMs
   slab.batchRemainders[index] = batchRemaining
+  slab.publishers[index] = message.publisher ?? ''
   slab.claims[index] = claim
   if (number > 0) slab.numbers ??= new Float64Array(3 * slabCells)
   if (slab.numbers) slab.numbers[3 * index] = number

@@ -82,6 +82,11 @@ export interface NewMessage {
    */
   readonly head: string
   readonly tail: string | Piece
+  /**
+   * The subject of the publisher's token or API key, by which every node knows whose messages fill its memory. Messages
+   * without one count as those of a single publisher.
+   */
+  readonly publisher?: string
   /** Lets the cluster recognize the message if it is published again. */
   readonly claim?: Claim
   /** The sequence number of this message among those of the producer that `claim` names. */
