@@ -264,7 +264,7 @@ export class Publishing {
     const copies = this.#context.copies()
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
     const [bytes, max] = [sizeOfAll(messages), options.unacknowledgedBytes]
-    const room = max - this.#context.unconfirmedBytes()
+    const room = max - this.#context.unconfirmedBytes() - channels.usage.eviction.excess
     if (bytes > room || (room < max * reserve.share && bytes > max * reserve.smallShare))
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
     // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked

@@ -174,10 +174,10 @@ export class Engine {
   }
 
   /**
-   * How much work the last step did for subscribers, counted in records skipped and names compared. See `Results.work`.
+   * How much work the last step did for subscribers and on removals. See `Results.work` and `Eviction.work`.
    */
   get work(): number {
-    return this.#results.work
+    return this.#results.work + this.#usage.eviction.work
   }
 
   /** After the input `leave`, true once the other nodes no longer need this node's acknowledgements. */
@@ -187,6 +187,7 @@ export class Engine {
 
   /** When the engine next needs a `tick`, by the monotonic clock. */
   get wakeAt(): number {
+    if (this.#usage.eviction.isBehind) return this.#results.nowMs
     let wakeAt = Math.min(this.#log.nextMs, this.#sweptMs + sweepMs)
     if (this.#log.touchedStores) return wakeAt
     for (const { subscribers } of this.#log.stores) wakeAt = Math.min(wakeAt, subscribers.nextMs)
@@ -204,6 +205,7 @@ export class Engine {
     this.#effects = nothing
     this.#results.nowMs = now.ms
     this.#results.work = 0
+    this.#usage.eviction.work = 0
     this.#log.begin(now)
     this.#take(input, now.ms)
     for (const { orderedLog } of this.#log.touchedStores ?? this.#log.stores) orderedLog.records.endStep()
@@ -324,11 +326,19 @@ export class Engine {
     this.#log.tick()
     const isDue = nowMs >= this.#sweptMs + sweepMs
     if (isDue) this.#sweptMs = nowMs
-    for (const store of this.#log.stores) {
-      if (isDue) store.sweep(nowMs)
-      store.subscribers.expire(nowMs)
-    }
+    if (isDue || this.#usage.eviction.isBehind) this.#sweep(nowMs, isDue)
+    for (const { subscribers } of this.#log.stores) subscribers.expire(nowMs)
     if (isDue && (this.ready || this.#log.isStarting)) this.#publishPresence(nowMs)
+  }
+
+  /** Removes what has expired, and then what does not fit, as far as the work of one step allows. */
+  #sweep(nowMs: number, isNew: boolean): void {
+    const { eviction } = this.#usage
+    eviction.isBehind = false
+    for (const store of this.#log.stores) store.sweep(nowMs, isNew)
+    eviction.fitMessages()
+    eviction.fitChannels()
+    eviction.report(this.#results)
   }
 
   #publishPresence(nowMs: number): void {
@@ -358,8 +368,8 @@ export class Engine {
   }
 
   #gauges(): Status['gauges'] {
-    const { subscriptions, memory, messageHeap, budgets, room } = this.#usage
-    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + messageHeap, room }
+    const { subscriptions, memory, eviction, budgets, room } = this.#usage
+    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap, room }
     const claims = { keys: budgets.keys.holders, producers: budgets.producers.holders }
     const gauges = { ...kept, ...claims, streams: 0, channels: 0, retained_messages: 0, retained_bytes: 0 }
     for (const { subscribers, channels } of this.#log.stores) {

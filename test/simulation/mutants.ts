@@ -210,6 +210,21 @@ export const mutants = {
     edits: [['channel.raise(origin, seq, nowMs)', '']],
     caughtBy: ['tiny', 4],
   },
+  /** R8: the publisher who holds most gives way, at every node. */
+  publisherIsCopied: {
+    edits: [["if (this.publisher !== '') record.publisher = this.publisher", '']],
+    caughtBy: ['crowded', 4],
+  },
+  /** R8: the floors of a channel outlive its early removal. */
+  prefixFloors: {
+    edits: [['origin.prefixFloors.add(channel.database, channel.name, seq, origin.evictedUpTo)', '']],
+    caughtBy: ['crowded', 4],
+  },
+  /** R8: a node that copies learns of the floors of removed channels. */
+  prefixFloorsAreCopied: {
+    edits: [['origin.prefixFloors.highest, this.staging', 'this.staging']],
+    caughtBy: ['crowded', 4],
+  },
   /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
   keepReported: {
     edits: [["originStatus === 'beyond')", "originStatus === 'beyond' && mark !== gapReported)"]],
@@ -525,7 +540,7 @@ export const mutants = {
   },
   /** Each later eviction raises the floors of a pattern. */
   patternFollowsFloors: {
-    edits: [['if (hasLost) pattern.cover(channel)', '']],
+    edits: [['if (hasLost) for (const pattern of channel.patterns) pattern.cover(channel)', '']],
     caughtBy: ['features', 2],
   },
   /** A pattern learns of new channels. */
@@ -535,7 +550,7 @@ export const mutants = {
   },
   /** A message wakes the subscribers of its patterns. */
   patternWakes: {
-    edits: [['this.#touch(pattern)', '']],
+    edits: [['for (const pattern of channel.patterns) this.#touch(pattern)', '']],
     caughtBy: ['features', 1],
   },
   /** A poll whose search stops answers at once. */

@@ -4,6 +4,7 @@ import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Answer, Effect, From } from '../../src/core/step.js'
 import { Prng } from '../../src/verify/prng.js'
 import type { Given, Issued, RunFacts } from './chain.js'
+import { Crowding } from './crowding.js'
 import { Features } from './features.js'
 import { Follower } from './follower.js'
 import { Inject } from './inject.js'
@@ -124,6 +125,7 @@ export class Run {
     this.subscribers = Array.from({ length: scenario.load.subscribers }, (_, i) => new Subscriber(this, i))
     const followers = scenario.load.subscribers > 0 ? this.prng.fork('followers').whole(1, 2) : 0
     this.followers = Array.from({ length: followers }, (_, i) => new Follower(this, i))
+    if (scenario.load.hasCrowding) new Crowding(this, this.prng.fork('crowding'))
     const { hasFeatures, hasPresence } = scenario.load
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))
     this.presence =

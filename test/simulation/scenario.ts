@@ -31,6 +31,8 @@ export interface Load {
   readonly paddingMost: number
   /** Subscribers use patterns, and further clients use the other features. See `Features`. */
   readonly hasFeatures?: true
+  /** One publisher floods the nodes with messages and channels. See `Crowding`. */
+  readonly hasCrowding?: true
   /** Publishers number their messages, as the libraries do. */
   readonly hasProducers?: true
   /** Members come and go. See `Presence`. */
@@ -316,6 +318,17 @@ export const profiles: { readonly [name: string]: Tuning } = {
   },
   features: withFeatures,
   featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
+  crowded: {
+    ...withObservers,
+    observers: (prng) => prng.pick([0, 1]),
+    core: (prng) => ({
+      observerLagMs: 4000,
+      retentionBytes: prng.whole(30_000, 90_000),
+      channelsMax: prng.whole(80, 200),
+      stepWorkMax: prng.pick([3, 30, 10_000]),
+    }),
+    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, paddingMost: 0, hasCrowding: true }),
+  },
   presence: withPresence,
   presencesplits: { ...withPresence, kinds: () => ['partition', 'crash'] },
   /** Short pauses follow each other beside splits and long pauses. Leases are short, so that a seed costs little. */

@@ -28,6 +28,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['majorityswarm', 10],
   ['majorityrestarts', 20],
   ['producers', 25],
+  ['crowded', 10],
   ['features', 20],
   ['featuresmajority', 5],
   ['presence', 8],

@@ -33,9 +33,12 @@ export class Ring {
     return cell === undefined ? undefined : this.records.entry(cell)
   }
 
+  get last(): Entry | undefined {
+    return this.length > 0 ? this.at(this.length - 1) : undefined
+  }
+
   insert(entry: Entry): void {
-    const { length } = this
-    const last = length > 0 ? this.at(length - 1) : undefined
+    const { last } = this
     if (last === undefined || precedes(last, entry)) this.#cells.push(entry.cell)
     else this.#cells.insert(this.find(entry), entry.cell)
   }
@@ -79,7 +82,7 @@ export class Ring {
 }
 
 /**
- * An eviction mark: the channel has evicted all its messages from one origin node up to sequence number `seq`. `first`
+ * An eviction mark: `seq` is the highest sequence number of one origin node that the channel has evicted. `first`
  * is the lowest evicted sequence number that this node knows of, and `atMs` is the time of the last eviction.
  */
 interface LocalFloor {
@@ -123,6 +126,8 @@ export class Channel implements ChannelRef {
   /** The user whose request created this channel, and who is charged its `heapBytes`. See `Usage`. */
   owner: string | undefined
   heapBytes = 0
+  /** The publisher in whose account this channel is. See `Accounts`. */
+  publisher: string | undefined
   /**
    * Until this time, in integer milliseconds, the channel is not removed even if it has neither messages nor
    * subscribers.
@@ -145,6 +150,19 @@ export class Channel implements ChannelRef {
    */
   get losses(): ReadonlyMap<OriginLog, LocalFloor> {
     return this.retention.isState && this.ring.length > 0 ? noFloors : this.floors
+  }
+
+  /**
+   * True if the channel has evicted a message that came after this one. That happens when one of several publishers on
+   * the channel has to give way.
+   */
+  hasLostAfter(entry: Entry): boolean {
+    const isLater = ([origin, { seq }]: [OriginLog, LocalFloor]): boolean => {
+      if (origin.timeAt(seq) < entry.time) return false
+      const { position } = entry
+      return (position?.seqs[position.origins.indexOf(origin.id)] ?? 0) < seq
+    }
+    return this.losses.size > 0 && [...this.losses].some(isLater)
   }
 
   /** True if the channel has no messages, and no longer remembers any that it evicted. */

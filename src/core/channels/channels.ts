@@ -2,12 +2,12 @@
 // here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor, a low-water
 // mark for each origin, so that a subscriber behind it receives a gap and never a silent loss.
 import { overBudget, overQuota, type Refusal } from '../errors.js'
-import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../step.js'
+import { Accounts } from './accounts.js'
 import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Claims, type Repeat } from './claims.js'
@@ -22,6 +22,8 @@ import { costs, Usage } from './usage.js'
 const floorLives = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
 const sweepCount = 4000
+/** The work of removing a channel, and of passing an eviction on to one pattern, in the units of `Eviction.work`. */
+const removalWork = { channel: 8, pattern: 1 / 8 }
 
 /**
  * A pattern is kept for this long without subscribers. Otherwise each long poll would have to search for the matching
@@ -50,8 +52,8 @@ export type PresenceListener = (channel: Channel, isKept: boolean) => void
 
 /**
  * All channels of a store, with their retained messages. Each channel has a maximum number of messages. Age and total
- * size are limited across all channels, and the oldest messages are evicted first. Only committed messages are kept
- * here.
+ * size are limited across all channels, and `Eviction` chooses whose messages make room. Only committed messages
+ * are kept here.
  */
 export class Channels extends ChannelMap {
   #dirty: Channel[] = []
@@ -62,10 +64,12 @@ export class Channels extends ChannelMap {
   /** A placeholder channel for records whose message has been evicted, but whose idempotency key is still kept. */
   #nowhere: ChannelRef = { database: '', name: '\0' }
   #nowMs = 0
-  #messageHeap = 0
+  /** The number of channels that the current sweep has yet to check, and the one whose check it had to interrupt. */
+  #sweepLeft = 0
+  #interrupted: Channel | undefined
+  readonly #accounts: Accounts
   /** Learns of each eviction mark that rises, so that it can pass the mark on to nodes that copy from this one. */
   floorListener: { raised(channel: Channel, origin: OriginLog, seq: number): void } | undefined
-  bytes = 0
   count = 0
   /** The number of channels that have messages or eviction marks. Only these count towards the limit on channels. */
   size = 0
@@ -79,6 +83,12 @@ export class Channels extends ChannelMap {
   ) {
     super(orderedLog.records, options)
     this.claims = new Claims({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
+    this.#accounts = new Accounts(usage, { evict: this.#evict.bind(this), drop: this.#drop.bind(this) })
+  }
+
+  /** The size of the retained messages. */
+  get bytes(): number {
+    return this.#accounts.bytes
   }
 
   /**
@@ -141,11 +151,6 @@ export class Channels extends ChannelMap {
     channel.heapBytes += bytes
     this.usage.memory.add(channel.database, bytes)
     this.usage.charge(channel.owner, bytes)
-  }
-
-  #addMessageHeap(bytes: number): void {
-    this.#messageHeap += bytes
-    this.usage.messageHeap += bytes
   }
 
   open(database: string, name: string): Channel {
@@ -211,6 +216,8 @@ export class Channels extends ChannelMap {
     if (hasContent || this.#nowMs < channel.reservedUntilMs || channel.gone) return
     if (channel.isCounted) {
       channel.isCounted = false
+      this.usage.eviction.work += removalWork.channel + channel.patterns.length
+      this.#accounts.assign(channel, undefined)
       this.unindex(channel)
       this.size--
       this.usage.channels.add(channel.database, -1)
@@ -219,6 +226,16 @@ export class Channels extends ChannelMap {
     channel.gone = true
     this.delete(channel)
     this.#giveBack(channel)
+  }
+
+  /** Removes a channel without messages before its time, and keeps its eviction marks in a coarser form. */
+  #drop(channel: Channel): void {
+    for (const [origin, { seq }] of channel.floors) {
+      origin.prefixFloors.add(channel.database, channel.name, seq, origin.evictedUpTo)
+      channel.forget(origin)
+    }
+    channel.reservedUntilMs = 0
+    this.#settle(channel)
   }
 
   #giveBack(channel: Channel): void {
@@ -235,10 +252,10 @@ export class Channels extends ChannelMap {
     for (const channel of this.all()) {
       if (channel.isCounted) this.usage.channels.add(channel.database, -1)
       if (channel.retention.pinnedMs !== undefined) this.onPresence?.(channel, false)
+      this.#accounts.assign(channel, undefined)
       this.#giveBack(channel)
     }
-    this.#addMessageHeap(-this.#messageHeap)
-    this.usage.messageBytes -= this.bytes
+    this.#accounts.close()
   }
 
   /** Returns the channels that have changed since the last call. */
@@ -257,19 +274,24 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Notes that a channel has gained or evicted messages, so that its subscribers, and those of matching patterns, are
-   * woken.
+   * Marks a channel and its patterns, so that their subscribers are woken. An eviction at this node needs no such mark:
+   * waiting subscribers have already received the message, or are about to be woken for it.
    */
-  #changed(channel: Channel, hasLost: boolean): void {
+  #wake(channel: Channel): void {
     this.#touch(channel)
+    for (const pattern of channel.patterns) this.#touch(pattern)
+  }
+
+  /** Tells the accounts, presence and the patterns that a channel has gained or lost messages. */
+  #changed(channel: Channel, hasLost: boolean): void {
+    const { last } = channel.ring
+    const isPinned = last && channel.retention.pinnedMs !== undefined
+    this.#accounts.assign(channel, isPinned ? undefined : (last?.publisher ?? channel.publisher ?? ''))
     // For a presence channel, notify the listener, unless the channel briefly holds two messages. In that case the
     // older message is about to be evicted, which calls this method again.
     if (channel.retention.pinnedMs !== undefined && channel.ring.length < 2)
       this.onPresence?.(channel, channel.ring.length > 0)
-    for (const pattern of channel.patterns) {
-      if (hasLost) pattern.cover(channel)
-      this.#touch(pattern)
-    }
+    if (hasLost) for (const pattern of channel.patterns) pattern.cover(channel)
   }
 
   /**
@@ -302,8 +324,10 @@ export class Channels extends ChannelMap {
   abandon(entry: Entry): void {
     if (entry.kept) return
     for (const name of namesIn(entry.channel)) {
-      const ring = this.find(entry.database, name)?.ring
+      const channel = this.find(entry.database, name)
+      const ring = channel?.ring
       if (ring?.at(ring.find(entry))?.is(entry)) ring.remove(entry)
+      if (channel) this.#accounts.assign(channel, undefined)
     }
     this.claims.release(entry)
     entry.origin.drop(entry.seq)
@@ -318,6 +342,7 @@ export class Channels extends ChannelMap {
     for (const channel of channels) {
       this.#count(channel)
       channel.ring.insert(entry)
+      this.#wake(channel)
       this.#changed(channel, false)
     }
     entry.kept = true
@@ -329,8 +354,7 @@ export class Channels extends ChannelMap {
     if (this.#nowMs - entry.bornMs > this.options.retentionMs) this.#evict(entry)
     for (const channel of channels)
       while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
-    while (this.bytes > this.options.retentionBytes && this.evictOldest());
-    while (this.#messageHeap > this.usage.messageHeapMax && this.evictOldest());
+    this.usage.eviction.fitMessages()
   }
 
   #openFor({ database, channel }: Entry): Channel | SharedChannels {
@@ -343,23 +367,9 @@ export class Channels extends ChannelMap {
   #charge(entry: Entry, count: 1 | -1): void {
     if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
     else {
-      this.bytes += count * entry.size
-      this.usage.messageBytes += count * entry.size
       this.count += count
-      this.#addMessageHeap(count * heapOf(entry))
+      this.#accounts.countMessage(entry, count)
     }
-  }
-
-  /** Evicts the oldest retained message of any channel. Returns false if no message is left. */
-  evictOldest(): boolean {
-    let least: Entry | undefined
-    for (const origin of this.orderedLog.origins) {
-      const entry = origin.oldest()
-      if (entry && (least === undefined || precedes(entry, least))) least = entry
-    }
-    if (least === undefined) return false
-    this.#evict(least)
-    return true
   }
 
   /**
@@ -386,6 +396,7 @@ export class Channels extends ChannelMap {
    * replaced by a newer message.
    */
   #evictFrom(channel: Channel, entry: Entry): void {
+    this.usage.eviction.work += 1 + Math.floor(channel.patterns.length * removalWork.pattern)
     channel.ring.remove(entry)
     const isReplaced = entry.isPinned || (channel.retention.isState && channel.ring.length > 0)
     if (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced))
@@ -405,6 +416,7 @@ export class Channels extends ChannelMap {
   #discard(entry: Entry): void {
     if (entry.isHolder) {
       entry.strip()
+      entry.publisher = ''
       // Point the record at a placeholder channel. A reference to its real channel would keep that channel in memory
       // after its removal, without the memory being accounted for.
       if (this.#nowhere.database !== entry.database) this.#nowhere = { database: entry.database, name: '\0' }
@@ -415,10 +427,14 @@ export class Channels extends ChannelMap {
   /** Evicts the messages that are older than the retention time, and forgets expired idempotency keys. */
   expire(nowMs: number): void {
     this.#nowMs = nowMs
-    this.claims.expire(nowMs)
+    const { eviction } = this.usage
     const bornMs = nowMs - this.options.retentionMs
     for (const origin of this.orderedLog.origins)
-      for (let entry = origin.oldest(); entry && entry.bornMs <= bornMs; entry = origin.oldest()) this.#evict(entry)
+      for (let entry = origin.oldest(); entry && entry.bornMs <= bornMs; entry = origin.oldest()) {
+        if (!eviction.mayContinue()) return
+        this.#evict(entry)
+      }
+    this.claims.expire(nowMs, eviction)
   }
 
   /**
@@ -429,6 +445,7 @@ export class Channels extends ChannelMap {
     const channel = this.open(floor.database, floor.channel)
     this.#raise(channel, origin, floor.seq, nowMs)
     this.#count(channel)
+    this.#wake(channel)
     this.#changed(channel, true)
   }
 
@@ -445,24 +462,28 @@ export class Channels extends ChannelMap {
 
   /**
    * Cleans up the next few channels: removes their expired messages, merges their old eviction marks into the mark for
-   * all channels, and removes idle channels.
+   * all channels, and removes idle channels. With `isNew` false, it only finishes what the last sweep has left.
    */
-  sweep(nowMs: number): void {
+  sweep(nowMs: number, isNew = true): void {
     this.#nowMs = nowMs
     const atMs = nowMs - floorLives * this.options.retentionMs
-    this.#removeReleased(sweepCount)
+    if (isNew) {
+      this.#removeReleased(sweepCount)
+      this.#sweepLeft = sweepCount
+    }
     this.#sweep ??= this.all()
-    for (let i = 0; i < sweepCount; i++) {
-      const next = this.#sweep.next()
-      if (next.done) {
+    for (; this.#sweepLeft > 0 && this.usage.eviction.mayContinue(); this.#sweepLeft--) {
+      const channel: Channel | undefined = this.#interrupted ?? this.#sweep.next().value
+      this.#interrupted = undefined
+      if (!channel) {
         this.#sweep = undefined
+        this.#sweepLeft = 0
         return
       }
-      const channel = next.value
       // A channel that only has subscribers holds nothing that could expire.
       if (!channel.isCounted && channel.subscribers.length > 0 && channel.isEmpty) continue
       if (channel.patterns.some(({ gone }) => gone)) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
-      this.#dropExpired(channel, nowMs)
+      if (!this.#dropExpired(channel, nowMs)) this.#interrupted = channel
       channel.mergeFloors(atMs)
       this.#settle(channel)
     }
@@ -471,13 +492,15 @@ export class Channels extends ChannelMap {
   /**
    * Evicts a channel's oldest messages while they have expired. A presence message is kept for `pinnedMs` regardless of
    * its time to live, because after a network split it must still override an older presence message from the other
-   * side.
+   * side. Returns false if the work of this step is used up before the channel is done.
    */
-  #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): void {
+  #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
-      if ((pinnedMs === undefined ? entry.expiresMs : entry.bornMs + pinnedMs) > nowMs) return
+      if ((pinnedMs === undefined ? entry.expiresMs : entry.bornMs + pinnedMs) > nowMs) break
+      if (!this.usage.eviction.mayContinue()) return false
       this.#evict(entry)
     }
+    return true
   }
 
   /**
@@ -506,9 +529,4 @@ const countOverlap = (prefixes: readonly string[]): number => {
     most = Math.max(most, chain.push(prefix))
   }
   return most
-}
-
-const heapOf = ({ attributes, channelRef }: Entry): number => {
-  const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
-  return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
 }

@@ -19,6 +19,7 @@ import type { OrderedLog } from '../log/ordered-log.js'
 import type { Claim, NewMessage } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ClaimBudget, ClaimOwner, Holders } from './claim-budget.js'
+import type { Eviction } from './eviction.js'
 
 /**
  * The record of an idempotency key is kept this long after the key expires, so that all nodes still recognize a retry
@@ -218,11 +219,16 @@ export class Claims {
    * Forgets the idempotency keys and producer entries that have expired. Within one node's log, they expire in the
    * order of the records' sequence numbers.
    */
-  expire(nowMs: number): void {
+  expire(nowMs: number, eviction: Eviction): void {
     const { orderedLog, budgets } = this.#context
     const hasHolders = budgets.keys.holders + budgets.producers.holders > 0
+    const isDue = (entry: Entry): boolean => {
+      if ((entry.isHolder && !this.#isOver(entry, nowMs - graceMs)) || !eviction.mayContinue()) return false
+      eviction.work++
+      return true
+    }
     for (const origin of orderedLog.origins)
-      if (hasHolders) this.#releaseWhile(origin, (entry) => !entry.isHolder || this.#isOver(entry, nowMs - graceMs))
+      if (hasHolders) this.#releaseWhile(origin, isDue)
       else this.#expiredUpTo.set(origin, origin.committed)
   }
 

@@ -7,6 +7,7 @@ import type { ChannelRef } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
 import { ClaimBudget } from './claim-budget.js'
+import { Eviction } from './eviction.js'
 
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. The values were
@@ -25,13 +26,18 @@ export const costs = {
   /** The cost of recording that one pattern matches one channel. */
   match: 50,
   origin: 110,
+  /** The cost of knowing what one publisher holds. */
+  account: 800,
 } as const
 
 /**
- * The fraction of `memoryBytes` for retained messages, beyond which the oldest are evicted. It is fixed, so that
+ * The fraction of `memoryBytes` for retained messages, beyond which some are evicted. It is fixed, so that
  * messages and subscribers never compete for memory.
  */
 const messageShare = 0.25
+
+/** The fractions of the limits on memory and on channels that eviction keeps free for new channels. */
+const keptFree = { memory: 0.4, channels: 0.2 }
 
 /**
  * The memory budgets for idempotency keys and for producers, as fractions of `memoryBytes`. They come on top of
@@ -179,11 +185,7 @@ export class Usage {
   readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
   /** The heap memory of channels and subscribers, in bytes. At its limit, new ones are refused. */
   readonly memory: SharedLimit
-  /** The size of the kept messages of all stores. */
-  messageBytes = 0
-  /** The heap memory of all retained messages, in bytes. Its limit is `messageHeapMax`. */
-  messageHeap = 0
-  readonly messageHeapMax: number
+  readonly eviction: Eviction
   readonly #subscribers: SharedLimit
   /** The fraction, from 0 to 1, of a database's subscriber quota that one user may take. */
   readonly #payerShare: number
@@ -191,7 +193,6 @@ export class Usage {
 
   constructor(options: CoreOptions) {
     const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY
-    this.messageHeapMax = memoryBytes * messageShare
     const createBudget = (kind: keyof typeof claimShares): ClaimBudget =>
       new ClaimBudget(kind, Math.min(options.keysMax, Math.floor((memoryBytes * claimShares[kind]) / costs.key)))
     this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
@@ -200,6 +201,10 @@ export class Usage {
     this.#payerShare = options.subjectShare / 100
     this.memory = new SharedLimit(memoryBytes * (1 - messageShare), options.databaseShare / 100)
     this.channels = new SharedLimit(options.channelsMax, options.databaseShare / 100)
+    this.eviction = new Eviction(options, memoryBytes * messageShare, [
+      { limit: this.memory, unitBytes: 1, free: keptFree.memory },
+      { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },
+    ])
   }
 
   /** An estimate of how many more subscribers of any database fit into the limits, for load balancing. */

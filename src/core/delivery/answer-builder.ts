@@ -71,7 +71,13 @@ export class AnswerBuilder {
   }
 
   /** Returns the position at which a poll starts reading, or undefined if its cursor is invalid. */
-  resolveStart({ from, lenientMs }: Poll): ReadPosition | undefined {
+  resolveStart(poll: Poll): ReadPosition | undefined {
+    const start = this.#resolve(poll)
+    if (start) start.poll = poll
+    return start
+  }
+
+  #resolve({ from, lenientMs }: Poll): ReadPosition | undefined {
     if (typeof from === 'object' && 'cursor' in from) {
       const cursor = this.#parse(from.cursor)
       if (cursor) return this.#at(cursor)
@@ -221,7 +227,7 @@ export class AnswerBuilder {
       const message = toDelivered(entry, last, late)
       results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
       if (entry.channelRef instanceof SharedChannels) {
-        isSelected ??= selecting(reading.names ?? channels.map(({ name }) => name))
+        isSelected ??= selecting(reading.poll?.channels ?? channels.map(({ name }) => name))
         results.work += entry.channelRef.all.length
         // List only the message's channels that the subscriber follows, so that it never learns the names of the
         // others.
@@ -269,11 +275,11 @@ export const onChannels = (message: DeliveredMessage, channels: readonly string[
 export const findGap = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
   const { orderedLog } = reading
   if (reading.isFresh)
-    return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : undefined
+    return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : reading.missed
   if (reading.hasNewGap) return 'unknown_origin'
   if (reading.missed) return reading.missed
   if (Math.max(reading.time, reading.reported?.time ?? 0) < orderedLog.horizon) return 'evicted'
-  for (const origin of orderedLog.origins) if (reading.lacks(origin, origin.evictedUpTo)) return 'evicted'
+  for (const origin of orderedLog.origins) if (reading.lacks(origin, reading.mergedFloor(origin))) return 'evicted'
   for (const { losses } of channels) {
     // Most channels have lost no messages, and checking the size is faster than creating an iterator.
     if (losses.size === 0) continue
@@ -289,7 +295,8 @@ export const findGap = (channels: readonly Channel[], reading: ReadPosition): Ga
 const lossesAhead = (channels: readonly Channel[], reading: ReadPosition): Position | undefined => {
   const { origins, ids, horizon } = reading.orderedLog
   const seqs = origins.map((origin) => {
-    const lost = channels.reduce((seq, { losses }) => Math.max(seq, losses.get(origin)?.seq ?? 0), origin.evictedUpTo)
+    const merged = reading.mergedFloor(origin)
+    const lost = channels.reduce((seq, { losses }) => Math.max(seq, losses.get(origin)?.seq ?? 0), merged)
     return lost > (reading.seqs[origin.slot] ?? 0) ? lost : 0
   })
   return reading.time < horizon || seqs.some((seq) => seq > 0) ? { time: horizon, origins: ids, seqs } : undefined

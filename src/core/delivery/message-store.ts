@@ -125,10 +125,10 @@ export class MessageStore {
     if (before.time < horizon) this.channels.touchAll()
   }
 
-  /** Evicts old messages and removes idle channels. */
-  sweep(nowMs: number): void {
+  /** Evicts old messages and removes idle channels. See `Channels.sweep` for `isNew`. */
+  sweep(nowMs: number, isNew: boolean): void {
     this.channels.expire(nowMs)
-    this.channels.sweep(nowMs)
+    this.channels.sweep(nowMs, isNew)
     this.subscribers.wake(this.orderedLog.position())
   }
 

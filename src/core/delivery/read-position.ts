@@ -5,14 +5,15 @@
 // this node does not know are passed on unchanged (rule R7), so no message is delivered twice, and a message that can
 // never be delivered is reported as a gap exactly once.
 
-import { isPresenceName } from '../channels/names.js'
+import { Glob } from '../channels/glob.js'
+import { isPatternName, isPresenceName, plainName } from '../channels/names.js'
 import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
 import { bornAt, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
-import type { GapReason } from '../step.js'
+import type { GapReason, Poll } from '../step.js'
 
 const { none, gapReported, gapPending } = originMarks
 
@@ -50,8 +51,8 @@ export class ReadPosition {
   recentMs: number | undefined
   /** If set, only this many of the newest messages of each channel are read. */
   last: number | undefined
-  /** The channel names that the poll asks for, including channels that do not exist at this node. */
-  names: readonly string[] | undefined
+  /** What the poll asks for, including channels that do not exist at this node. Not set for a waiting subscriber. */
+  poll: Pick<Poll, 'database' | 'channels'> | undefined
   /**
    * The position up to which losses were already reported to this subscriber, so that a gap is not repeated on every
    * page.
@@ -159,6 +160,20 @@ export class ReadPosition {
   lacks({ id, slot }: OriginLog, seq: number): boolean {
     const { seqs, reported } = this
     return (seqs[slot] ?? 0) < seq && (reported?.seqs[reported.origins.indexOf(id)] ?? 0) < seq
+  }
+
+  /**
+   * Returns the sequence number up to which the subscriber's channels may have evicted unread messages of this log
+   * without a mark of their own.
+   */
+  mergedFloor({ evictedUpTo, prefixFloors, slot }: OriginLog): number {
+    if (!this.poll || prefixFloors.highest <= Math.max(evictedUpTo, this.seqs[slot] ?? 0)) return evictedUpTo
+    const { database, channels } = this.poll
+    const floorOf = (name: string): number =>
+      isPatternName(name)
+        ? prefixFloors.of(database, new Glob(plainName(name)).prefix, true)
+        : prefixFloors.of(database, name, false)
+    return Math.max(evictedUpTo, ...channels.map(floorOf))
   }
 
   /** True if the subscriber has read something that this node has not committed yet, or does not know. */

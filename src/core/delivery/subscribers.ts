@@ -147,7 +147,6 @@ export class Subscribers {
   #read(poll: Poll, start: ReadPosition): void {
     this.cancel(poll.subscriber)
     const channels = this.context.channels.findAll(poll)
-    start.names = poll.channels
     if (poll.from === 'now' && channels.some(hasList)) {
       const { cursor } = this.builder.empty()
       this.#results.answer([poll.subscriber], { messages: this.builder.lists(channels, cursor), cursor })

@@ -108,7 +108,7 @@ export const newest = (
       if ((ring.at(i)?.expiresMs ?? 0) <= step.nowMs) from--
     return from
   }
-  return first(merged(channels, startOf, reading, page), reading, page)
+  return startFresh(channels, startOf, reading, page)
 }
 
 /** Returns the messages on these channels that were accepted at or after `sinceMs`. */
@@ -119,7 +119,26 @@ export const recent = (
   page: PageBudget,
 ): readonly Entry[] => {
   const startOf = ({ ring }: Channel): number => ring.search(({ bornMs }) => bornMs < sinceMs)
-  return first(merged(channels, startOf, reading, page), reading, page)
+  return startFresh(channels, startOf, reading, page)
+}
+
+/**
+ * Returns the first page for a subscriber without a cursor. It cannot have missed older messages, but it must learn of
+ * a hole among those that it receives.
+ */
+const startFresh = (
+  channels: readonly Channel[],
+  startOf: (channel: Channel) => number,
+  reading: ReadPosition,
+  page: PageBudget,
+): readonly Entry[] => {
+  const checkedStartOf = (channel: Channel): number => {
+    const index = startOf(channel)
+    const entry = channel.ring.at(index)
+    if (entry && channel.hasLostAfter(entry)) reading.missed = 'evicted'
+    return index
+  }
+  return first(merged(channels, checkedStartOf, reading, page), reading, page)
 }
 
 /** Charges one unit of work for skipping a record, and ends the search if the step's work budget is used up. */

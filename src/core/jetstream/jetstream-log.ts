@@ -3,7 +3,6 @@
 // may come to them. If a proxy routes clients by database, they do not, and the work and the memory of a node depend
 // only on the databases of its own clients.
 
-import type { Channels } from '../channels/channels.js'
 import { isLeaseDatabase, leaseDatabaseOf, publicDatabaseOf } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
@@ -37,8 +36,6 @@ export const databaseLimits = {
    * have usually expired.
    */
   idleMs: 120_000,
-  /** When the node's memory is full, the largest database loses this share of its messages before the next is chosen. */
-  evictedShare: 1 / 8,
   /**
    * A node asks the others to stand by once the streams of its clients have this size together. Less is loaded on
    * demand, in about a second.
@@ -84,8 +81,6 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   readonly #asked = new WeakMap<Subscriber, StreamDatabase>()
   /** For each user, the databases whose streams that user has created since `sinceMs`. */
   #created = { sinceMs: 0, byPayer: new Map<string, Set<string>>() }
-  /** The messages of the largest database, and the count at which the sizes are compared again. */
-  #largest: { readonly channels: Channels; readonly floor: number } | undefined
   readonly #nodes = new KnownNodes(this)
   now: Now
   #number = 0
@@ -318,7 +313,6 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     database.heard(event)
     // Announce a newly created stream immediately, because subscribers at other nodes may be waiting for it.
     if (creates && database.reader.stream) this.#nodes.announceSoon()
-    this.#evict()
   }
 
   #touchAll(): readonly StreamDatabase[] {
@@ -326,26 +320,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return [...this.#touched]
   }
 
-  /**
-   * Enforces the retention limits, which apply to all databases together, by evicting the oldest messages of the
-   * largest database. Finding that database for every message would make a publish slower with each open database, so
-   * it is remembered until it has shrunk, or until the next tick.
-   */
-  #evict(): void {
-    const { options, usage } = this.context
-    while (usage.messageBytes > options.retentionBytes || usage.messageHeap > usage.messageHeapMax) {
-      const measure = usage.messageBytes > options.retentionBytes ? 'bytes' : 'count'
-      if (!this.#largest || this.#largest.channels.count <= this.#largest.floor) {
-        const { channels } = this.stores.reduce((a, b) => (a.channels[measure] < b.channels[measure] ? b : a))
-        this.#largest = { channels, floor: channels.count * (1 - databaseLimits.evictedShare) }
-      }
-      if (!this.#largest.channels.evictOldest()) return
-    }
-  }
-
   tick(): void {
     this.#nodes.tick(this.now.ms)
-    this.#largest = undefined
     this.#nextMs = Number.POSITIVE_INFINITY
     for (const database of this.#touchAll()) database.tick()
     for (const database of this.#public) {

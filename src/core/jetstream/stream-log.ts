@@ -173,28 +173,41 @@ export class StreamLog {
    * True if the poll asks only for the newest or most recent messages, and this node has all of those in memory.
    * Messages up to the log position `place` are ignored, because the stream has deleted them.
    */
-  #keepsNewest(poll: Poll, { last = 0, recentMs }: ReadPosition, place: number): boolean {
+  #keepsNewest(poll: Poll, start: ReadPosition, place: number): boolean {
+    const { last = 0, recentMs } = start
     if (last === 0 && recentMs === undefined) return false
     if (poll.channels.every((name) => isPresenceName(plainName(name)))) return true
     const { results, options } = this.context
     const named = this.store.channels.findAll(poll)
     if (countMatches(named) > options.lastChannelsMax) return false
     const hasLost = ({ losses }: Channel): boolean => (losses.get(this.origin)?.seq ?? 0) > place
+    const mergedFloor = start.mergedFloor(this.origin)
+    /** Returns the index from which a ring is complete. A publisher that gives way can leave holes before it. */
+    const completeFrom = ({ ring, losses }: Channel): number =>
+      ring.search(({ seq }) => seq < (losses.get(this.origin)?.seq ?? 0))
     if (recentMs !== undefined) {
       const sinceMs = results.nowMs - recentMs
-      const hasLostRecent = ({ losses, ring }: Channel): boolean =>
-        (losses.get(this.origin)?.atMs ?? sinceMs) > sinceMs && (ring.at(0)?.bornMs ?? results.nowMs) >= sinceMs
-      return recentMs <= options.retentionMs && !listed(named).some(hasLostRecent)
+      const hasLostRecent = (channel: Channel): boolean =>
+        (channel.losses.get(this.origin)?.atMs ?? sinceMs) > sinceMs &&
+        (channel.ring.at(completeFrom(channel))?.bornMs ?? results.nowMs) >= sinceMs
+      const mayBeRemoved = mergedFloor > this.origin.evictedUpTo
+      return recentMs <= options.retentionMs && !mayBeRemoved && !listed(named).some(hasLostRecent)
     }
-    const isShort = ({ ring, retention }: Channel): boolean => {
+    const isShort = (channel: Channel): boolean => {
+      const { ring, retention } = channel
+      const from = completeFrom(channel)
       let missing = retention.isState ? 1 : last
-      for (let i = ring.length - 1; missing > 0 && i >= missing - 1 && ++results.work < 2 * options.stepWorkMax; i--)
+      for (
+        let i = ring.length - 1;
+        missing > 0 && i >= from + missing - 1 && ++results.work < 2 * options.stepWorkMax;
+        i--
+      )
         if ((ring.at(i)?.expiresMs ?? 0) > results.nowMs) missing--
       return missing > 0
     }
     // If the stream has older messages than this node, memory suffices only if every channel is named explicitly and
     // has enough messages here. A pattern could match older channels that this node has never seen.
-    if (this.origin.evictedUpTo > place) return named.length === poll.channels.length && !named.some(isShort)
+    if (mergedFloor > place) return named.length === poll.channels.length && !named.some(isShort)
     return !listed(named).some((channel) => hasLost(channel) && isShort(channel))
   }
 
@@ -209,7 +222,7 @@ export class StreamLog {
 
   /** Returns the log position after which this node has all messages of the poll's channels in memory. */
   keptFrom(poll: Poll): number {
-    let place = this.origin.evictedUpTo
+    let place = Math.max(this.origin.evictedUpTo, this.origin.prefixFloors.highest)
     for (const { losses } of this.store.channels.findAll(poll))
       place = Math.max(place, losses.get(this.origin)?.seq ?? 0)
     return place

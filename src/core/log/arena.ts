@@ -36,6 +36,10 @@ export class Int32Ring {
 
   shift(): void {
     this.#head = this.#place(1)
+    this.#shorten()
+  }
+
+  #shorten(): void {
     this.length--
     const { length } = this.#ring
     if (length > keptRoom && this.length < length / 4) this.#resize(length / 2)
@@ -48,15 +52,15 @@ export class Int32Ring {
     this.put(index, cell)
   }
 
-  /** Removes the number at this index, and closes the gap from whichever end is nearer. */
+  /** Removes the number at this index, and closes the gap from the nearer end unless that part wraps around. */
   remove(index: number): void {
-    if (index < this.length / 2) {
-      for (let i = index; i > 0; i--) this.put(i, this.at(i - 1) ?? 0)
-      this.shift()
-      return
-    }
-    for (let i = index + 1; i < this.length; i++) this.put(i - 1, this.at(i) ?? 0)
-    this.length--
+    const ring = this.#ring
+    const [place, last] = [this.#place(index), this.#place(this.length - 1)]
+    if (place >= this.#head && (place > last || index < this.length / 2)) {
+      ring.copyWithin(this.#head + 1, this.#head, place)
+      this.#head = this.#place(1)
+    } else ring.copyWithin(place, place + 1, last + 1)
+    this.#shorten()
   }
 
   #place(index: number): number {

@@ -7,6 +7,7 @@
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { CellIndex } from './cell-index.js'
 import type { NodeId } from './node-id.js'
+import { PrefixFloors } from './prefix-floors.js'
 import type {
   BorrowedRecord,
   Claim,
@@ -49,9 +50,10 @@ export class Slab {
   readonly ttls = new Int32Array(slabCells)
   readonly batchRemainders = new Uint16Array(slabCells)
   readonly publishers = new Array<string>(slabCells).fill('')
-  /** For each retained record, the cells of its neighbours in the list of its publisher's messages. See `Holding`. */
+  /** For each retained record, the cells of its neighbours in the list of its publisher's messages. See `Accounts`. */
   readonly older = new Int32Array(slabCells)
   readonly newer = new Int32Array(slabCells)
+  readonly recent = new Uint8Array(slabCells)
   readonly claims = new Array<Claim | undefined>(slabCells).fill(undefined)
   /**
    * For each record, 1 if it is kept so that a retry with the same idempotency key or producer can be recognized. See
@@ -325,6 +327,29 @@ export class Entry {
     this.slab.publishers[this.index] = publisher
   }
 
+  /** True while this retained message is too new to be charged to its publisher. See `Accounts`. */
+  get isRecent(): boolean {
+    return this.slab.recent[this.index] === 1
+  }
+
+  set isRecent(isRecent: boolean) {
+    this.slab.recent[this.index] = isRecent ? 1 : 0
+  }
+
+  get older(): Entry {
+    return this.origin.records.entry(this.slab.older[this.index] as number)
+  }
+
+  get newer(): Entry {
+    return this.origin.records.entry(this.slab.newer[this.index] as number)
+  }
+
+  /** Makes `newer` the successor of this record in a list of retained messages. */
+  linkTo(newer: Entry): void {
+    this.slab.newer[this.index] = newer.cell
+    newer.slab.older[newer.index] = this.cell
+  }
+
   get attributes(): string | undefined {
     return this.slab.attributes?.[this.index]
   }
@@ -526,6 +551,8 @@ export class OriginLog {
    * keeping track. A subscriber whose cursor is below the mark is told that it may have missed messages.
    */
   evictedUpTo = 0
+  /** The same kind of mark for groups of channels that were removed early, because memory was scarce. */
+  readonly prefixFloors = new PrefixFloors()
   /** The highest sequence number that the eviction mark of any channel has reached. */
   highestFloor = 0
   /** The sequence number of the latest record whose payload this node has lost because of a bug. */

@@ -135,7 +135,7 @@ test('memoryBytes: channels and subscribers are refused by name, and all of it c
   node.publish(message('a', 1))
   for (const take of takers) {
     for (let i = 0; i < 1000; i++) take(i)
-    t.equal(limitOf(node.publish(message('new', 1))), 'memory')
+    t.equal(limitOf(node.publish([1, 2, 3, 4].map((i) => message(`new${i}`, 1)))), 'memory')
     const waiting = node.poll('earliest', ['a'], { waitMs: 0 }).texts.length
     t.equal(limitOf(node.publish(message('a', 1))), undefined, 'what is there goes on')
     t.equal(node.poll('earliest', ['a'], { waitMs: 0 }).texts.length, Math.min(100, waiting + 1))

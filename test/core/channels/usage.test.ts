@@ -10,7 +10,7 @@ test('messages keep to a quarter of the memory, and leave the room of other data
   let channels = 0
   while (node.publish(message(`c${channels}`, 0))?.ok) channels++
   for (let i = 0; i < 2000; i++) node.publish(message(`c${i % channels}`, i))
-  t.equal(node.gauge('retained_messages'), 100)
+  t.equal(node.gauge('retained_messages'), 100 - costs.account / costs.message)
   t.ok(node.gauge('memory_bytes') < memoryBytes)
   t.match(node.publish(message('new', 1, { database: 'other' })), { ok: true })
   t.equal(node.poll('now', ['a'], { database: 'other' }).refusal, undefined)
@@ -20,7 +20,7 @@ test('messages keep to a quarter of the memory, and leave the room of other data
 test('a trace counts as memory of its message, until that is evicted', (t) => {
   const node = new SingleNode({ memoryBytes, retentionMs: 1000 })
   for (let i = 0; i < 200; i++) node.publish(message('a', i, { attributes: 'trace' }))
-  t.equal(node.gauge('retained_messages'), 65)
+  t.equal(node.gauge('retained_messages'), 62)
   node.pass(10_000)
   t.equal(node.gauge('memory_bytes'), 0)
   t.end()

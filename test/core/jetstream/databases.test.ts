@@ -450,7 +450,7 @@ test('when the memory is full, the largest databases lose messages in turn', (t)
   fill(20, 'cccc', 'dddd', 'eeee', 'ffff')
   const [a = 0, b = 0, ...small] = kept()
   t.strictSame(small, [20, 20, 20, 20])
-  t.ok(Math.abs(a - b) <= Math.ceil(Math.max(a, b) * databaseLimits.evictedShare), `${a} and ${b} messages`)
+  t.strictSame([a, b], [80, 80])
   t.end()
 })
 

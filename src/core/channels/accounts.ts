@@ -1,0 +1,212 @@
+// Knows whose messages and channels a store retains, so that the publisher who holds most can give way when memory is
+// scarce. `Channels` reports every change here, and does the evicting itself.
+import { precedes } from '../log/lamport-order.js'
+import type { Entry } from '../log/record-store.js'
+import { type Channel, SharedChannels } from './channel.js'
+import type { Evictable, Retained } from './eviction.js'
+import { Share } from './share.js'
+import { costs, type Usage } from './usage.js'
+
+/**
+ * The newest messages of a store, up to this fraction of all that it retains, are not yet charged to their publishers,
+ * like the admission window of W-TinyLFU (Einziger et al., 2017). Without that, one large message at a full node could
+ * make its publisher the largest holder, and be evicted before any subscriber has received it.
+ */
+export const recentShare = 1 / 8
+
+/**
+ * Retained messages in the total order. Each origin's messages form a circular linked list in the columns of the record
+ * store, so adding or removing any message takes constant time and no heap.
+ */
+class MessageList {
+  /** The oldest message of each origin. */
+  #heads: Entry[] = []
+
+  get oldest(): Entry | undefined {
+    let oldest: Entry | undefined
+    for (const head of this.#heads) if (!oldest || precedes(head, oldest)) oldest = head
+    return oldest
+  }
+
+  get isEmpty(): boolean {
+    return this.#heads.length === 0
+  }
+
+  push(entry: Entry): void {
+    const head = this.#heads.find(({ origin }) => origin === entry.origin)
+    if (head) head.older.linkTo(entry)
+    else this.#heads = this.#heads.concat(entry)
+    entry.linkTo(head ?? entry)
+  }
+
+  remove(entry: Entry): void {
+    const { older, newer } = entry
+    const index = this.#heads.findIndex((head) => head.is(entry))
+    older.linkTo(newer)
+    if (newer.is(entry)) this.#heads.splice(index, 1)
+    else if (index >= 0) this.#heads[index] = newer
+  }
+}
+
+/** The shares of one database, and the accounts of its publishers. */
+interface DatabaseAccounts extends Retained {
+  readonly name: string
+  readonly publishers: Map<string, Account>
+}
+
+const createShares = (whole: Retained, holder?: Evictable): Retained => ({
+  bytes: new Share(whole.bytes, holder),
+  heap: new Share(whole.heap, holder),
+  channels: new Share(whole.channels, holder),
+})
+
+/** What one publisher holds in one database. A channel belongs to the publisher of its latest message. */
+class Account implements Evictable {
+  readonly shares: Retained
+  readonly messages = new MessageList()
+  /** The publisher's channels that have no messages left, in the order in which they lost the last one. */
+  dead: Set<Channel> | undefined
+
+  constructor(
+    readonly accounts: Accounts,
+    readonly database: DatabaseAccounts,
+    readonly publisher: string,
+  ) {
+    this.shares = createShares(database, this)
+  }
+
+  evictOldest(): boolean {
+    const { oldest } = this.messages
+    // The holder of many channels may have only recent messages, which must first reach its account.
+    if (!oldest) return this.accounts.chargeOldestRecent()
+    this.accounts.store.evict(oldest)
+    return true
+  }
+
+  dropDead(isNeeded: () => boolean): boolean {
+    if (!this.dead?.size) return false
+    for (const channel of this.dead) {
+      this.accounts.store.drop(channel)
+      if (!isNeeded()) break
+    }
+    return true
+  }
+}
+
+/** The accounts of all publishers of one store. */
+export class Accounts {
+  readonly #databases = new Map<string, DatabaseAccounts>()
+  readonly #recent = { messages: new MessageList(), bytes: 0, heap: 0 }
+  /** The size of all retained messages, and the heap that they take. */
+  bytes = 0
+  #heap = 0
+
+  constructor(
+    private readonly usage: Usage,
+    /** Evicts a message, or removes a channel that has none. */
+    readonly store: { evict(entry: Entry): void; drop(channel: Channel): void },
+  ) {}
+
+  /** Accounts for a message: `count` is 1 when it is retained, and -1 when it is evicted. */
+  countMessage(entry: Entry, count: 1 | -1): void {
+    const recent = this.#recent
+    this.#addTotal(count * entry.size, count * heapOf(entry))
+    if (count > 0 || entry.isRecent) this.#countRecent(entry, count)
+    else this.#charge(entry, -1)
+    while (recent.bytes > this.bytes * recentShare || recent.heap > this.#heap * recentShare)
+      if (!this.chargeOldestRecent()) return
+  }
+
+  #addTotal(bytes: number, heap: number): void {
+    this.bytes += bytes
+    this.#heap += heap
+    this.usage.eviction.total.bytes += bytes
+    this.usage.eviction.total.heap += heap
+  }
+
+  #countRecent(entry: Entry, count: 1 | -1): void {
+    const recent = this.#recent
+    entry.isRecent = count > 0
+    recent.bytes += count * entry.size
+    recent.heap += count * heapOf(entry)
+    if (count > 0) recent.messages.push(entry)
+    else recent.messages.remove(entry)
+  }
+
+  /** Moves the oldest recent message to its publisher's account, where it can be evicted. False if there is none. */
+  chargeOldestRecent(): boolean {
+    const entry = this.#recent.messages.oldest
+    if (!entry) return false
+    this.#countRecent(entry, -1)
+    this.#charge(entry, 1)
+    return true
+  }
+
+  #charge(entry: Entry, count: 1 | -1): void {
+    const account = this.#open(entry.database, entry.publisher)
+    const { messages, shares } = account
+    if (count < 0) messages.remove(entry)
+    if (messages.isEmpty) this.#addTotal(0, count * costs.account)
+    if (count > 0) messages.push(entry)
+    // Share one string among all messages of the publisher, instead of keeping one for each request.
+    entry.publisher = account.publisher
+    shares.bytes.add(count * entry.size)
+    shares.heap.add(count * heapOf(entry))
+    this.#closeIfEmpty(account)
+  }
+
+  /**
+   * Charges a channel to a publisher, or to nobody. It must be called whenever the channel's latest message changes.
+   */
+  assign(channel: Channel, publisher: string | undefined): void {
+    if (channel.publisher === publisher && channel.ring.length > 1) return
+    const previous = channel.publisher === undefined ? undefined : this.#open(channel.database, channel.publisher)
+    const next = publisher === undefined ? undefined : this.#open(channel.database, publisher)
+    channel.publisher = next?.publisher
+    previous?.dead?.delete(channel)
+    if (next && channel.ring.length === 0) next.dead = (next.dead ?? new Set()).add(channel)
+    if (next) this.#countChannel(next, channel, 1)
+    if (previous) this.#countChannel(previous, channel, -1)
+  }
+
+  #countChannel(account: Account, { database, name }: Channel, count: 1 | -1): void {
+    const { channels } = account.shares
+    const isFirst = channels.amount === 0
+    channels.add(count * (costs.channel + name.length))
+    // An account can outlive its messages for the sake of its channels, so the channels pay for it, too.
+    if (isFirst || channels.amount === costs.account) {
+      channels.add(count * costs.account)
+      this.usage.memory.add(database, count * costs.account)
+    }
+    this.#closeIfEmpty(account)
+  }
+
+  #open(name: string, publisher: string): Account {
+    let database = this.#databases.get(name)
+    const known = database?.publishers.get(publisher)
+    if (known) return known
+    database ??= { name, publishers: new Map(), ...createShares(this.usage.eviction) }
+    const account = new Account(this, database, publisher)
+    this.#databases.set(name, database)
+    database.publishers.set(publisher, account)
+    return account
+  }
+
+  #closeIfEmpty({ messages, shares, database, publisher }: Account): void {
+    if (!messages.isEmpty || shares.channels.amount > 0) return
+    database.publishers.delete(publisher)
+    if (database.publishers.size === 0) this.#databases.delete(database.name)
+  }
+
+  /** Withdraws all messages from the node's accounts, because the store is being discarded. */
+  close(): void {
+    this.#addTotal(-this.bytes, -this.#heap)
+    for (const { bytes, heap } of this.#databases.values())
+      for (const share of [bytes, heap]) if (share.amount > 0) share.add(-share.amount)
+  }
+}
+
+const heapOf = ({ attributes, channelRef }: Entry): number => {
+  const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
+  return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
+}

@@ -1,0 +1,62 @@
+// Remembers, in constant space, what the channels that were removed for lack of memory had evicted from one log.
+//
+// The floors of channels with similar names are merged into one floor for their common prefix, as a router aggregates
+// routes. So a flood of channels `job:…` causes false gaps only for old cursors on other channels `job:…`, and not for
+// the rest of its database or for other databases.
+
+/** The number of prefixes for one log. Beyond it, the two prefixes that have most in common are merged. */
+export const prefixFloorsMax = 32
+
+/** A prefix begins with the database, followed by a null character. */
+const keyOf = (database: string, name: string): string => `${database}\0${name}`
+
+export class PrefixFloors {
+  /** Sorted by prefix. `common` is the number of characters that a prefix shares with the one before it. */
+  #floors: { prefix: string; seq: number; common: number }[] = []
+  /** The highest sequence number that any removed channel had evicted. */
+  highest = 0
+
+  /**
+   * Takes over the floor `seq` of a channel. Floors up to `evictedUpTo`, the log's floor for all channels, are no longer
+   * needed, and make room.
+   */
+  add(database: string, name: string, seq: number, evictedUpTo: number): void {
+    const prefix = keyOf(database, name)
+    const floors = this.#floors
+    this.highest = Math.max(this.highest, seq)
+    const index = floors.findLastIndex((floor) => floor.prefix < prefix) + 1
+    this.#replace(index, 0, { prefix, seq })
+    const outdated = floors.findIndex((floor) => floor.seq <= evictedUpTo)
+    if (outdated >= 0) this.#replace(outdated, 1)
+    if (floors.length <= prefixFloorsMax) return
+    const second = floors.reduce((best, floor) => (floor.common >= best.common ? floor : best))
+    const first = floors.indexOf(second) - 1
+    const merged = { prefix: second.prefix.slice(0, second.common), seq: Math.max(second.seq, floors[first]?.seq ?? 0) }
+    this.#replace(first, 2, merged)
+  }
+
+  #replace(index: number, count: number, ...added: { prefix: string; seq: number }[]): void {
+    const floors = this.#floors
+    floors.splice(index, count, ...added.map(({ prefix, seq }) => ({ prefix, seq, common: 0 })))
+    for (const [i, floor] of floors.slice(index, index + 2).entries())
+      floor.common = countCommon(floor.prefix, floors[index + i - 1]?.prefix ?? '')
+  }
+
+  /**
+   * Returns the sequence number up to which the channel `name` may have evicted messages. If `isPrefix` is true, the
+   * answer covers all channels whose names begin with `name`.
+   */
+  of(database: string, name: string, isPrefix: boolean): number {
+    const key = keyOf(database, name)
+    let highest = 0
+    for (const { prefix, seq } of this.#floors)
+      if (seq > highest && (key.startsWith(prefix) || (isPrefix && prefix.startsWith(key)))) highest = seq
+    return highest
+  }
+}
+
+const countCommon = (a: string, b: string): number => {
+  let count = 0
+  while (count < a.length && a[count] === b[count]) count++
+  return count
+}

@@ -1,0 +1,30 @@
+import { test } from 'tap'
+import { PrefixFloors, prefixFloorsMax } from '../../../src/core/log/prefix-floors.js'
+import { Prng } from '../../../src/verify/prng.js'
+
+test('merging never lowers the floor of a channel, or of a prefix of its name', (t) => {
+  const prng = new Prng('prefixes')
+  const word = (): string => Array.from({ length: prng.whole(1, 6) }, () => prng.pick([...'abc:'])).join('')
+  const floors = new PrefixFloors()
+  const added = Array.from({ length: 2000 }, () => ({ database: word(), name: word(), seq: prng.whole(1, 1e6) }))
+  for (const { database, name, seq } of added) floors.add(database, name, seq, 0)
+  const lowered = added.filter(
+    ({ database, name, seq }) => Math.min(floors.of(database, name, false), floors.of(database, '', true)) < seq,
+  )
+  t.strictSame(lowered, [])
+  t.equal(floors.highest, Math.max(...added.map(({ seq }) => seq)))
+  t.end()
+})
+
+test('floors are exact up to the limit, and outdated ones make room', (t) => {
+  const floors = new PrefixFloors()
+  for (let i = 1; i <= prefixFloorsMax; i++) floors.add(String.fromCharCode(64 + i), 'job:1', i, 0)
+  floors.add('B', 'job:2', 100, 1)
+  t.equal(floors.of('B', 'job:3', false), 0)
+  floors.add('C', 'job:2', 101, 1)
+  t.equal(floors.of('C', 'job:3', false), 101)
+  t.equal(floors.of('C', 'chat', false), 0)
+  t.equal(floors.of('C', 'j', false), 0)
+  t.equal(floors.of('C', 'j', true), 101)
+  t.end()
+})

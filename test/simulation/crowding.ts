@@ -1,0 +1,115 @@
+// A load for nodes that are short of memory: one publisher floods a database, and another publishes a little beside it.
+import { patternName } from '../../src/core/channels/names.js'
+import type { From, Poll } from '../../src/core/step.js'
+import type { Prng } from '../../src/verify/prng.js'
+import type { Life } from './life.js'
+import { vectorOf } from './model.js'
+import { Request } from './request.js'
+import { Violation } from './violation.js'
+import type { World } from './world.js'
+
+const database = 'crowded'
+/** The light publisher stops after this many messages, so that it never holds most. */
+const lightMost = 8
+
+/** An acknowledged message. */
+interface Sent {
+  readonly channel: string
+  readonly publisher: string
+  readonly tail: string
+  readonly sentMs: number
+  readonly id: string
+}
+
+interface Facts {
+  readonly world: World
+  readonly publishing: boolean
+  readonly facts: { mayLose(ms: number): boolean }
+}
+
+const covers = (cursor: string, id: string): boolean => {
+  const { vector } = vectorOf(cursor)
+  return [...vectorOf(id).vector].every(([origin, seq]) => (vector.get(origin) ?? 0) >= seq)
+}
+
+/**
+ * Reads from old cursors at any node. The light publisher must lose nothing (rule `fair`), and the flood must lose
+ * nothing without a gap (rule `silent`), also after its channels have been removed.
+ */
+export class Crowding {
+  readonly #sent: Sent[] = []
+  readonly #cursors: { readonly cursor: string; readonly atMs: number }[] = []
+  #count = 0
+
+  constructor(
+    private readonly run: Facts,
+    private readonly prng: Prng,
+  ) {
+    this.#publish()
+    this.#check()
+  }
+
+  #publish(): void {
+    const { prng, run } = this
+    if (!run.publishing) return
+    run.world.schedule.after(prng.scaled(5, 40), () => this.#publish())
+    const number = ++this.#count
+    const isLight = number % 25 === 0 && number <= 25 * lightMost
+    const channel = isLight || prng.chance(0.2) ? 'chat' : `${prng.pick(['job', 'run'])}.${number}`
+    const sent = { channel, publisher: isLight ? 'light' : 'flood', tail: `"n":${number}}` }
+    const messages = [{ database, head: '', ...sent }]
+    const sentMs = run.world.nowMs
+    new Request(run.world, {
+      host: prng.pick(run.world.hosts),
+      patienceMs: 12_000,
+      deadlineMs: 12_000,
+      lost: 0,
+      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minCopies: 1 }),
+      emitted: (_, settled) => {
+        if (settled.type === 'published' && settled.outcome.ok)
+          this.#sent.push({ ...sent, sentMs, id: settled.outcome.ids[0] as string })
+      },
+      got: () => {},
+    })
+  }
+
+  #check(): void {
+    const { prng } = this
+    const { world } = this.run
+    world.schedule.after(prng.scaled(20, 200), () => this.#check())
+    const { life, pausedUntilMs } = prng.pick(world.hosts)
+    if (life && pausedUntilMs <= world.nowMs) world.input(life, { type: 'tick' })
+    if (!life?.alive || !life.engine.ready || pausedUntilMs > world.nowMs) return
+    const tip = this.#read(life, 'chat', 'now')
+    if (!tip) return
+    this.#cursors.push({ cursor: tip.cursor, atMs: world.nowMs })
+    const start = prng.pick(this.#cursors)
+    const owed = this.#sent.filter(({ sentMs, id }) => sentMs > start.atMs && covers(tip.cursor, id))
+    if (owed.length === 0) return
+    const { channel } = prng.pick(owed)
+    const read = this.#read(life, prng.chance(0.3) ? patternName(`${channel}*`) : channel, start)
+    for (const { tail, publisher, sentMs } of owed.filter((each) => each.channel === channel)) {
+      if (!read || read.tails.has(tail)) continue
+      if (!read.hasGap) throw new Violation('silent', `${life.host.name} has lost ${tail} of ${channel} without a gap`)
+      if (publisher === 'light' && !this.run.facts.mayLose(sentMs))
+        throw new Violation('fair', `${life.host.name} has evicted ${tail} of the light publisher`)
+    }
+  }
+
+  /** Reads up to the present. Returns undefined if the node has no room for a pattern. */
+  #read(life: Life, channel: string, start: From): { tails: Set<string>; hasGap: boolean; cursor: string } | undefined {
+    const tails = new Set<string>()
+    let hasGap = false
+    for (let from = start; ; ) {
+      const poll: Poll = { type: 'poll', subscriber: {}, database, channels: [channel], from, limit: 20, waitMs: 0 }
+      const [effect] = life.engine.step(poll, life.now(this.run.world.nowMs))
+      if (effect?.type === 'deferred') continue
+      if (effect?.type !== 'answer') return undefined
+      const { messages, gap, more, cursor } = effect.answer
+      for (const { tail } of messages) tails.add(tail)
+      hasGap ||= gap !== undefined
+      if (!more) return { tails, hasGap, cursor }
+      from = { cursor }
+    }
+  }
+}
