@@ -10,7 +10,7 @@ const access = { auth: 'jwt', jwtSecret, secret } as const
 const bob = { sub: 'bob', subscribe: '*', publish: '*', databases: '*', patterns: true }
 
 const post = async ({ url }: NodeRuntime, path: string, claims: TokenClaims, body: object): Promise<Batch> => {
-  const headers = { 'content-type': 'application/json', authorization: `Bearer ${signToken(claims, jwtSecret)}` }
+  const headers = { 'content-type': 'application/json', authorization: `Bearer ${await signToken(claims, jwtSecret)}` }
   const response = await fetch(url + path, { method: 'POST', headers, body: JSON.stringify(body) })
   if (!response.ok) throw new Error(`${response.status} ${await response.text()}`)
   return (await response.json()) as Batch

@@ -23,7 +23,7 @@ tap.test('3,000 new channels a second, kept for 10 s, fit a heap of 192 MiB', { 
   await until('the node is ready', async () => (await askAnew(port, '/readyz')).status === 200, patienceMs)
   const refusals = new Set<string>()
   const post = async (route: string, sub: string, body: object): Promise<string> => {
-    const token = signToken({ sub, publish: '*', subscribe: '*' }, jwtSecret)
+    const token = await signToken({ sub, publish: '*', subscribe: '*' }, jwtSecret)
     const { status, text } = await askAnew(port, `/main/bus/${route}`, body, token)
     if (status !== 200) refusals.add(`${route}: ${status} ${text}`)
     return text

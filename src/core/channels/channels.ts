@@ -180,6 +180,7 @@ export class Channels extends ChannelMap {
     channel.reservedUntilMs = 0
     this.index(channel)
     this.size++
+    this.usage.eviction.channelAdded(channel.database)
     this.usage.channels.add(channel.database, 1)
   }
 

@@ -33,6 +33,9 @@ interface ChannelLimit {
  */
 export const channelShares = { withMessages: 0.5, dead: 0.05 }
 
+/** If channels grow by this factor while they are scarce, room is made without waiting for the next sweep. */
+const urgentGrowth = 1.02
+
 /** While publishers have to give way, the node logs that at most once in this many milliseconds. */
 const reportMs = 60_000
 
@@ -48,6 +51,8 @@ export class Eviction implements Retained {
   isBehind = false
   /** The account that has lost a message last, until the log has named it. */
   #loser: Evictable | undefined
+  /** The heap of channels when `fitChannels` last looked at it. */
+  #fitted = 0
   #reportedMs = Number.NEGATIVE_INFINITY
 
   constructor(
@@ -88,6 +93,7 @@ export class Eviction implements Retained {
   fitChannels(): void {
     for (let account = this.channels.largest; account; account = this.channels.largest) {
       const { name } = account.database
+      this.#fitted = this.channels.amount
       const isNeeded = (): boolean => this.#isCrowded(name, channelShares.dead) && this.mayContinue()
       if (!isNeeded()) return
       if (account.dropDead(isNeeded)) continue
@@ -95,6 +101,12 @@ export class Eviction implements Retained {
       this.#loser = account
       this.work++
     }
+  }
+
+  /** Must be called for each channel that gets its first message. */
+  channelAdded(database: string): void {
+    this.isBehind ||=
+      this.channels.amount > this.#fitted * urgentGrowth && this.#isCrowded(database, channelShares.dead)
   }
 
   /** Tells the operator who has lost messages before their time. */

@@ -160,6 +160,16 @@ for (const limit of [{ memoryBytes: 1_000_000 }, { channelsMax: 500 }])
       t.end()
     })
 
+test('a burst of new channels does not have to wait for the next sweep', (t) => {
+  const node = new SingleNode({ channelsMax: 500 })
+  const outcomes = times(100, (batch) => {
+    node.pass(1)
+    return node.publish(times(20, (i) => message(`job:${batch}:${i}`, i)))?.ok
+  })
+  t.strictSame(new Set(outcomes), new Set([true]))
+  t.end()
+})
+
 test('when subscribers fill the memory, dead channels give way, but messages do not', (t) => {
   const node = new SingleNode({ memoryBytes: 1_000_000, retentionMs: 2000 })
   node.publish(times(100, (i) => message(`dead:${i}`, i)))
