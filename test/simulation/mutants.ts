@@ -213,17 +213,17 @@ export const mutants = {
   /** R8: the publisher who holds most gives way, at every node. */
   publisherIsCopied: {
     edits: [["if (this.publisher !== '') record.publisher = this.publisher", '']],
-    caughtBy: ['crowded', 4],
+    caughtBy: ['crowded', 5],
   },
   /** R8: the floors of a channel outlive its early removal. */
   prefixFloors: {
     edits: [['origin.prefixFloors.add(channel.database, channel.name, seq, origin.evictedUpTo)', '']],
-    caughtBy: ['crowded', 4],
+    caughtBy: ['crowded', 5],
   },
   /** R8: a node that copies learns of the floors of removed channels. */
   prefixFloorsAreCopied: {
     edits: [['origin.prefixFloors.highest, this.staging', 'this.staging']],
-    caughtBy: ['crowded', 4],
+    caughtBy: ['crowded', 5],
   },
   /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
   keepReported: {
