@@ -9,6 +9,9 @@ const { PORT = '3000', FIRST_NODE_PORT = '7410' } = process.env
 // The backend signs tokens with this secret, and the nodes check them.
 if (!existsSync('jwt-secret')) writeFileSync('jwt-secret', randomBytes(48).toString('base64'), { mode: 0o600 })
 
+// The backend's API key. The nodes read it from the same variable.
+process.env.CARILLON_TOKEN = randomBytes(24).toString('base64url')
+
 const carillon = 'node_modules/carillon/dist/bin/carillon.js'
 const options = ['--config', 'carillon.toml', '--port', FIRST_NODE_PORT, '--peer-port', '0']
 const cluster = spawn(process.execPath, [carillon, 'cluster', ...options], { stdio: 'inherit' })

@@ -62,11 +62,11 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
 export const readApiKey = (line: string): ApiKey => {
   const [key = '', ...settings] = line.trim().split(/\s+/)
   const { name, ...claims } = parseClaims(settings)
-  const sub = name === undefined ? {} : { sub: `api-key:${name}` }
+  const sub = name === undefined ? 'api-key' : `api-key:${name}`
   const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
   const namesRight = claims.publish !== undefined || claims.subscribe !== undefined || claims.admin !== undefined
   const everything = { publish: '*', subscribe: '*', patterns: true, ...(isLimited ? {} : { admin: true }) }
-  return new ApiKey(line, key, { ...(namesRight ? {} : everything), ...claims, ...sub })
+  return new ApiKey(line, key, { ...(namesRight ? {} : everything), ...claims, sub })
 }
 
 /** Admits trusted backends by their API key, and passes all other requests to the next authenticator. */

@@ -1,4 +1,5 @@
 // What a user token, an API key or a session permits: the channels to publish and subscribe to, and the databases.
+import { hash } from 'node:crypto'
 import { Glob } from '../core/channels/glob.js'
 import { plainName } from '../core/channels/names.js'
 import type { AuthRequest, Identity, Right } from '../http/access/authenticator.js'
@@ -60,11 +61,12 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
 }
 
 /**
- * Throws BusError if a user's `sub` has the form that is reserved for API keys. Such a user would share an API key's
- * quotas and idempotency keys, and appear under its name in the log.
+ * Throws BusError if a user's `sub` has the form that is reserved for API keys, or for tokens without `sub`. Such a
+ * user would share their quotas and idempotency keys, and appear under their name in the log.
  */
 export const checkUserSubject = (claims: RawClaims): void => {
-  if (/^api-key(:|$)/.test(readIdClaim(claims, 'sub') ?? '')) throw invalidToken('this sub is reserved for API keys')
+  if (/^(api-key(:|$)|no-sub:)/.test(readIdClaim(claims, 'sub') ?? ''))
+    throw invalidToken('this sub is reserved for API keys and for tokens without sub')
 }
 
 const quoted = (channel: string): string => JSON.stringify(channel)
@@ -84,6 +86,7 @@ export class Permissions implements Identity {
   readonly info: unknown
   readonly isAdmin: boolean
   readonly subject: string | undefined
+  readonly publisher: string
   readonly isSender: boolean
   readonly payer: string | undefined
 
@@ -96,6 +99,7 @@ export class Permissions implements Identity {
     this.info = claims.info
     this.isAdmin = claims.admin === true
     this.subject = readIdClaim(claims, 'sub')
+    this.publisher = this.subject ?? `no-sub:${hash('sha256', this.publish.all.toSorted().join('\0')).slice(0, 16)}`
     this.isSender = claims.sender === true
     if (this.isSender && !fits(this.subject ?? '', senderBytes))
       throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)

@@ -194,7 +194,7 @@ const publishing = {
   publishTimeout: { kind: 'seconds', default: core.publishTimeoutMs / 1000, min: 0.1, max: 300,
     advanced: true, help: 'Time limit for a publish; the response then says that its result is unknown.' },
   publishRate: { kind: 'count', default: http.publishRate, min: 0, max: 1_000_000_000,
-    help: 'Messages and joins of rooms per second for one client, after its --publish-burst; 0 sets no limit. A client is the subject of its token, else its address.' },
+    help: 'Messages and joins of rooms per second for one client, after its --publish-burst; 0 sets no limit. Every 4 KiB count as a message. A client is the subject of its token, else its address.' },
   publishBurst: { kind: 'count', default: http.publishBurst, min: 1, max: 1_000_000_000,
     advanced: true, help: 'Messages that one client may publish in a burst under --publish-rate. A larger batch is accepted if the client has been idle, and its next publish then waits longer.' },
   trytonListen: { kind: 'databases', default: [], masked: true,

@@ -6,7 +6,7 @@
 import type { Channels } from './channels/channels.js'
 import type { Repeat } from './channels/claims.js'
 import { isLeaseDatabase, isPresenceName } from './channels/names.js'
-import { reserve } from './channels/usage.js'
+import { Headroom } from './channels/shares.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
 import { formatId } from './log/cursor.js'
 import type { NewMessage } from './log/record.js'
@@ -199,10 +199,13 @@ export class Publishing {
    */
   #checkedAt = 0
   readonly #context: PublishingContext
+  readonly #queueRoom: Headroom
+  readonly #earlyRoom = new Headroom(earlyLimits.count)
 
   constructor(context: PublishingContext) {
     this.#context = context
     this.queue = new RequestQueue(context.options.publishTimeoutMs, context.total)
+    this.#queueRoom = new Headroom(context.options.queueMax)
   }
 
   /** The number of publishes that are queued or await confirmation. */
@@ -217,7 +220,7 @@ export class Publishing {
   }
 
   publish(publish: Publish, sinceMs = this.#context.results.nowMs): void {
-    const { results, options } = this.#context
+    const { results } = this.#context
     const { claims } = this.#context.channels()
     let repeats: readonly (Repeat | undefined)[] = []
     let refusal: Refusal | undefined = internalError
@@ -231,7 +234,7 @@ export class Publishing {
     if (refusal) results.refuse(publish, refusal)
     else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)
     else if (this.#context.isOpen()) this.#append(publish, sinceMs, repeats)
-    else if (this.queue.size < options.queueMax) this.queue.addPublish(publish, sinceMs)
+    else if (this.#queueRoom.take(publish.payer, 1, this.queue.size)) this.queue.addPublish(publish, sinceMs)
     else
       results.refuse(
         publish,
@@ -252,20 +255,18 @@ export class Publishing {
   #postpone(publish: Publish, sinceMs: number): void {
     const { results, options } = this.#context
     const bytes = this.#early.bytes + sizeOfAll(publish.messages)
-    if (this.#early.size < earlyLimits.count && bytes <= options.unacknowledgedBytes * earlyLimits.bytesShare)
-      this.#early.addPublish(publish, sinceMs)
+    const fits = bytes <= options.unacknowledgedBytes * earlyLimits.bytesShare
+    if (fits && this.#earlyRoom.take(publish.payer, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
     else results.refuse(publish, outOfOrder)
   }
 
   /** Returns the refusal for a publish that would exceed a limit of this node, or undefined if there is room. */
-  #findRefusal({ messages, minCopies }: Publish): Refusal | undefined {
-    const { options, results } = this.#context
+  #findRefusal({ messages, minCopies, payer }: Publish): Refusal | undefined {
+    const { results } = this.#context
     const channels = this.#context.channels()
     const copies = this.#context.copies()
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
-    const [bytes, max] = [sizeOfAll(messages), options.unacknowledgedBytes]
-    const room = max - this.#context.unconfirmedBytes()
-    if (bytes > room || (room < max * reserve.share && bytes > max * reserve.smallShare))
+    if (!channels.usage.unconfirmed.take(payer, sizeOfAll(messages), this.#context.unconfirmedBytes()))
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
     // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked
     // when each user joined the room, and a refusal here would affect every user in the batch.

@@ -3,12 +3,14 @@
 // JetStream) and to presence. Given the same inputs, times and random numbers, it always returns the same effects.
 
 import { stopping } from './admission.js'
+import { Channel } from './channels/channel.js'
 import { listChannels } from './channels/channel-list.js'
 import type { PresenceListener } from './channels/channels.js'
 import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from './channels/names.js'
-import { Usage } from './channels/usage.js'
+import type { Quota } from './channels/shares.js'
+import { type Holding, Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
-import { overloaded, type Refusal } from './errors.js'
+import { displaced, overloaded, type Refusal } from './errors.js'
 import type { Now } from './log/lamport-order.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
@@ -206,6 +208,10 @@ export class Engine {
     this.#results.work = 0
     this.#log.begin(now)
     this.#take(input, now.ms)
+    const { memory, subscribers, subscriptions } = this.#usage
+    if (memory.debt) this.#takeBack(memory)
+    if (subscribers.debt) this.#takeBack(subscribers)
+    if (subscriptions.debt) this.#takeBack(subscriptions)
     for (const { orderedLog } of this.#log.touchedStores ?? this.#log.stores) orderedLog.records.endStep()
     return this.#effects
   }
@@ -306,6 +312,20 @@ export class Engine {
     } catch (error) {
       log.cancel(poll.subscriber)
       this.#results.contain(error, [poll.subscriber])
+    }
+  }
+
+  /** Ends subscriptions and patterns of the largest holder, at whose expense this step has admitted a request. */
+  #takeBack(quota: Quota<Holding>): void {
+    const workMax = this.#results.work + this.#options.stepWorkMax
+    for (const held of quota.takeBack()) {
+      if (!(held instanceof Channel)) {
+        this.#take({ type: 'cancel', subscriber: held.subscriber }, this.#results.nowMs)
+        this.#emit({ type: 'refuse', subscriber: held.subscriber, ...displaced })
+      }
+      for (const channel of held instanceof Channel ? [held] : held.channels)
+        this.#log.storeOf(channel.database)?.channels.takeBack(channel)
+      if (this.#results.work > workMax) return
     }
   }
 

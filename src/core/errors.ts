@@ -164,15 +164,15 @@ export class BusError extends Error {
  */
 export const shareHint = 'each database and each subject has a share of this limit'
 
-/**
- * Returns the refusal for a shared limit that is exhausted. `reason` is ignored for the limit `memory`, which has a
- * fixed text.
- */
-export const overQuota = (limit: Refusal['limit'], reason: string): Refusal =>
-  overloaded(limit, `${limit === 'memory' ? 'the memory is full' : reason}; ${shareHint}`)
+/** Returns the refusal for a shared limit that is exhausted. */
+export const overQuota = (limit: Refusal['limit']): Refusal =>
+  overloaded(limit, `${limit === 'memory' ? 'the memory is full' : `there are too many ${limit}`}; ${shareHint}`)
 
 /**
  * Returns the refusal for a user who has used up their own budget. Its status is 429 and not 503, so that no proxy
  * takes the node for broken.
  */
 export const overBudget = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'budget' })
+
+/** Ends a subscription, a stream or an upload of the user who holds most, when another user needs the room. */
+export const displaced = overBudget('others need room at this node, and this subject holds most: use less, or wait')

@@ -78,8 +78,6 @@ export const coreDefaults = {
    * subtracting the usage of all other databases.
    */
   databaseShare: 90,
-  /** The percentage of a database's quota of polls and streams that one user (the subject of a token) may use. */
-  subjectShare: 90,
   keysMax: 1_000_000,
   membersMax: 64,
   cursorOriginsMax: 256,

@@ -4,6 +4,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
+import { sizeOfAll } from '../core/log/record-store.js'
 import type { Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
 import { refuse } from '../json/fields.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
@@ -186,7 +187,7 @@ export abstract class BusRequest implements ResultHandler {
   publish({ messages, ack, minCopies, format }: PublishCommand): void {
     const { authenticator, publishRate, bus, options } = this.context
     if (authenticator) this.#authorizePublish(messages)
-    if (options.publishRate > 0) publishRate.charge(countNames(messages), this)
+    if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages))
     this.#format = format
     bus.step({ type: 'publish', publisher: this, messages, ack, minCopies, payer: this.payer })
   }
@@ -229,7 +230,7 @@ export abstract class BusRequest implements ResultHandler {
     const detail = {
       allowed: error === undefined,
       action,
-      subject: identity.subject ?? (identity.isServer ? 'api-key' : undefined),
+      subject: identity.subject,
       address: this.clientAddress,
       database: this.database || undefined,
       channels: channels?.map(plainName),
@@ -249,6 +250,19 @@ export abstract class BusRequest implements ResultHandler {
   toRefusal(error: unknown): ErrorResponse {
     if (!(error instanceof BusError)) this.context.counters.internalError(error)
     return toErrorResponse(error)
+  }
+
+  /**
+   * Refuses a publish request of this size. An invalid or forbidden request counts towards the publish rate, because
+   * parsing it was as much work as for a valid one.
+   */
+  failPublish(error: unknown, bytes: number): void {
+    try {
+      if (error instanceof BusError && !error.limit) this.context.publishRate.charge(1, this, bytes)
+      this.fail(error)
+    } catch (tooFast) {
+      this.fail(tooFast)
+    }
   }
 
   fail(error: unknown): void {

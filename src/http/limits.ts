@@ -122,6 +122,8 @@ export const httpDefaults = {
   publishRate: 0,
   /** With a `publishRate`, the most messages that one client may publish in a burst. */
   publishBurst: 1000,
+  /** Under a `publishRate`, a request counts as at least one message for each this many bytes. */
+  publishUnitBytes: 4096,
   /**
    * How long a connection is paused after a publish was refused for its rate, which slows down clients that retry
    * immediately.
@@ -147,8 +149,6 @@ export const httpDefaults = {
    * `streamsMax` and `inboundBytes`.
    */
   databaseShare: 90,
-  /** Limits one user (token subject) to this percentage of the database's capacity that the other users leave free. */
-  subjectShare: 90,
   /** The most open event streams and WebSockets. Further ones get status 503. */
   streamsMax: 12_000,
   /** The longest time without data on a stream. After it, the node sends a heartbeat. */

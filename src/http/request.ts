@@ -234,7 +234,10 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     const isWhole = this.missingBytes === 0 && !this.#body && end - from <= options[bodyLimit]
     if (isWhole && !this.#isAuthenticating && this.tryNow(() => this.#handle(bytes, from, end))) return
     try {
-      this.#body ??= new RequestBody(Math.min(this.head.length, options[bodyLimit]), inbound.openAccount(this))
+      this.#body ??= new RequestBody(
+        Math.min(this.head.length, options[bodyLimit]),
+        inbound.openAccount(this, this.fail.bind(this)),
+      )
       this.#body.add(bytes.subarray(from, end))
       this.#handleIfDue()
     } catch (error) {
@@ -258,7 +261,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     try {
       this.#target?.route.handle(this, new JsonReader(bytes, this.context.options, from, end))
     } catch (error) {
-      this.fail(error)
+      if (this.#target?.route.right === 'publish') this.failPublish(error, end - from)
+      else this.fail(error)
     }
   }
 

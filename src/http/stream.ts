@@ -3,8 +3,8 @@
 // for a slow client: messages are skipped while the socket's send buffer is full, and later read again from the
 // channels' stored messages.
 import type { Socket } from 'node:net'
-import { Quota } from '../core/channels/usage.js'
-import { BusError, shareHint } from '../core/errors.js'
+import { Quota } from '../core/channels/shares.js'
+import { BusError, displaced, shareHint } from '../core/errors.js'
 import type { Answer, Effect, From, Membership } from '../core/step.js'
 import { type Output, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
@@ -101,6 +101,8 @@ export class Stream implements ResultHandler {
   /** Set if the client gets pings and the list of nodes. */
   watch: DirectoryWatch | undefined
   readonly request: HttpRequest
+  /** Copied from the request, because a new token or a reload may change it there while the stream is counted. */
+  readonly payer: string | undefined
   readonly owner: StreamTransport
   /**
    * A connection can carry several subscriptions, each with its own `Stream`. For such a stream, this is the stream
@@ -122,6 +124,7 @@ export class Stream implements ResultHandler {
     this.#counts = owner.counts
     this.#streams = streams
     this.request = request
+    this.payer = request.payer
     this.owner = owner
     this.parent = parent
     if (parent) {
@@ -168,10 +171,6 @@ export class Stream implements ResultHandler {
   /** True if a subscription of this connection has made its client a member of a room. */
   get hasMember(): boolean {
     return this.probedMs !== undefined
-  }
-
-  get payer(): string | undefined {
-    return this.request.payer
   }
 
   get headBytes(): number {
@@ -358,7 +357,7 @@ export class Streams {
   #opened = 0
   #slow = 0
   readonly #all = new Set<Stream>()
-  readonly #quota: Quota
+  readonly #quota: Quota<Stream>
   /** Streams whose catching up is postponed, because their client has too much unread data on its connections. */
   readonly #postponed = new Set<Stream>()
   #timer: NodeJS.Timeout | undefined
@@ -390,12 +389,12 @@ export class Streams {
 
   /** How many more streams any database may open. */
   get room(): number {
-    return this.#quota.byDatabase.leastRoom
+    return this.#quota.leastRoom
   }
 
   /** Throws BusError if this database or this subject has too many streams. */
-  checkRoom({ database, identity: { subject } }: HttpRequest): void {
-    if (this.#quota.roomFor(database, subject) < 1)
+  checkRoom({ database, payer }: HttpRequest): void {
+    if (!this.#quota.admits(database, 1, payer))
       throw new BusError('overloaded', `too many streams are open; ${shareHint}`, { limit: 'streams' })
   }
 
@@ -405,6 +404,7 @@ export class Streams {
       this.checkRoom(stream.request)
       this.#count(stream, 1)
       this.#opened++
+      for (const other of this.#quota.takeBack()) other.settle({ type: 'refuse', subscriber: other, ...displaced })
     }
     this.#all.add(stream)
     // Randomize the first heartbeat, so that streams that were opened together do not all send heartbeats at the same
@@ -422,8 +422,11 @@ export class Streams {
     this.#timer = undefined
   }
 
-  #count({ request, identity, owner }: Stream, count: 1 | -1): void {
-    this.#quota.add(request.database, identity.subject, count)
+  #count(stream: Stream, count: 1 | -1): void {
+    const { request, payer, owner } = stream
+    this.#quota.add(request.database, count, payer)
+    if (count > 0) this.#quota.holdings.hold(payer, stream)
+    else this.#quota.holdings.release(payer, stream)
     owner.counts.open += count
   }
 

@@ -77,7 +77,7 @@ const computeDigest = (channel: string, { head, tail }: MessagePayload): number 
 export interface ClaimSource {
   readonly options: HttpOptions
   readonly database: string
-  /** The subject of the publisher's token. */
+  /** Who publishes. See `Identity.publisher`. */
   readonly subject?: string | undefined
   /**
    * The JSON text `,"sender":…` that tells subscribers who published the message. Set only if the publisher's token
@@ -89,7 +89,7 @@ export interface ClaimSource {
 export const createClaimSource = ({ context, database, identity }: BusRequest): ClaimSource => ({
   options: context.options,
   database,
-  subject: identity.subject,
+  subject: identity.publisher,
   sender: identity.isSender ? `,"sender":${toByteString(JSON.stringify(identity.subject))}` : undefined,
 })
 
@@ -120,7 +120,12 @@ export const createClaim = (
   digest?: number,
   settled?: number,
 ): Claim => ({
-  subject: subject === undefined ? '' : shorten(subject, literalMax.subject),
+  // A producer's id, which comes without a digest, cannot be guessed. It must stay valid when a token without `sub` is
+  // renewed with other rights, or a retry would be stored twice.
+  subject:
+    subject === undefined || (digest === undefined && subject.startsWith('no-sub:'))
+      ? ''
+      : shorten(subject, literalMax.subject),
   key: shorten(key, literalMax.key),
   digest,
   settled,

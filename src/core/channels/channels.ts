@@ -1,7 +1,7 @@
 // Retention: which committed messages each channel keeps, and when they are evicted. The message store adds messages
 // here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor, a low-water
 // mark for each origin, so that a subscriber behind it receives a gap and never a silent loss.
-import { overBudget, overQuota, type Refusal } from '../errors.js'
+import { overBudget, type Refusal } from '../errors.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
@@ -103,16 +103,18 @@ export class Channels extends ChannelMap {
     const isStanding = isLeaseDatabase(database) || [...names].some(isPatternName)
     const refusal =
       (isStanding && payer !== undefined ? this.#checkStanding(payer, [...names]) : undefined) ??
-      usage.checkMemory(database, payer, names.size * costs.channel, names.size)
+      usage.check('memory', database, names.size * costs.channel, payer) ??
+      usage.check('channels', database, names.size, payer)
     if (refusal) return refusal
-    if (!usage.channels.hasRoom(database, names.size)) return overQuota('channels', 'there are too many channels')
     for (const name of names) {
       const channel = this.open(database, name)
       channel.reservedUntilMs = Math.ceil(nowMs + (isPatternName(name) ? patternIdleMs : options.publishTimeoutMs))
       if (channel.owner !== undefined) continue
       channel.owner = payer
-      usage.charge(payer, channel.heapBytes)
-      if (isStanding) usage.standingOf(payer)?.add(channel)
+      usage.memory.add(channel.database, 0, payer, channel.heapBytes)
+      usage.channels.add(channel.database, 0, payer, 1)
+      if (isStanding) usage.standing.hold(payer, channel)
+      if (channel instanceof Pattern) usage.holdings.hold(payer, channel)
     }
     return undefined
   }
@@ -127,7 +129,7 @@ export class Channels extends ChannelMap {
     const { overlappingPatterns } = standingLimits
     const isJoin = names.some((name) => isPatternName(name) || splitPresenceName(name)[3] === 'lease')
     const count = isJoin ? standingLimits.count : standingLimits.withStates
-    const own = this.usage.standingOf(payer) ?? new Set()
+    const own = this.usage.standing.get(payer) ?? new Set()
     if (own.size + names.length > count)
       return overBudget(`a subject has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
     const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
@@ -139,8 +141,7 @@ export class Channels extends ChannelMap {
 
   protected addHeap(channel: Channel, bytes: number): void {
     channel.heapBytes += bytes
-    this.usage.memory.add(channel.database, bytes)
-    this.usage.charge(channel.owner, bytes)
+    this.usage.memory.add(channel.database, bytes, channel.owner)
   }
 
   #addMessageHeap(bytes: number): void {
@@ -189,6 +190,12 @@ export class Channels extends ChannelMap {
     this.#released.push(channel)
   }
 
+  /** Removes a channel or pattern now, unless it is in use, because another user needs its memory. */
+  takeBack(channel: Channel): void {
+    if (channel instanceof Pattern && channel.subscribers.length === 0) channel.reservedUntilMs = 0
+    this.#settle(channel)
+  }
+
   /**
    * Removes up to `count` idle channels. `openAll` removes two for each channel that it opens, so that removal outpaces
    * creation.
@@ -222,7 +229,9 @@ export class Channels extends ChannelMap {
   }
 
   #giveBack(channel: Channel): void {
-    this.usage.standingOf(channel.owner)?.delete(channel)
+    this.usage.standing.release(channel.owner, channel)
+    this.usage.holdings.release(channel.owner, channel)
+    this.usage.channels.add(channel.database, 0, channel.owner, -1)
     this.addHeap(channel, -channel.heapBytes)
   }
 

@@ -115,7 +115,7 @@ export class Subscribers {
       (channels.find(database, channel) as Pattern).searchFrom !== undefined
     const refusal =
       channels.reserve(database, wanted, subscriber.payer, results.nowMs) ??
-      (wanted.some(isSearching) ? usage.checkMemory(database, subscriber.payer, 1) : undefined)
+      (wanted.some(isSearching) ? usage.check('memory', database, 1, subscriber.payer) : undefined)
     if (refusal) {
       this.reject(poll, refusal)
       return false

@@ -89,10 +89,10 @@ export class Forwards {
   }
 
   /** Forwards the publish of one of this observer's own clients. */
-  append({ publisher, messages, ack, minCopies }: Publish): void {
+  append({ publisher, messages, ack, minCopies, payer }: Publish): void {
     const { self, results } = this.#observer
     const plain = { type: 'forward', observer: self, number: ++this.#number, ageMs: 0, ack, minCopies } as const
-    this.#add({ ...plain, messages: messages.map(detachMessage), more: false }, publisher, results.nowMs)
+    this.#add({ ...plain, messages: messages.map(detachMessage), more: false }, publisher, results.nowMs, payer)
   }
 
   /** Forwards a publish that came from another observer, which follows this one. */
@@ -104,10 +104,10 @@ export class Forwards {
     this.#add(forward, new ForwardedPublisher(from, { observer, number }), this.#observer.results.nowMs - ageMs)
   }
 
-  #add(forward: Forward, publisher: Publisher, sinceMs: number): void {
-    const { options, results } = this.#observer
+  #add(forward: Forward, publisher: Publisher, sinceMs: number, payer?: string): void {
+    const { store, results } = this.#observer
     const bytes = sizeOfAll(forward.messages)
-    if (this.bytes + bytes > options.unacknowledgedBytes) {
+    if (!store.context.usage.unconfirmed.take(payer, bytes, this.bytes)) {
       const refusal = overloaded(
         'unacknowledged_bytes',
         'too many messages are waiting for confirmation by the members',

@@ -49,6 +49,12 @@ export interface Identity {
   readonly untilMs?: number
   /** The `sub` claim of the client's token, which identifies the user. */
   readonly subject?: string | undefined
+  /**
+   * The name under which all nodes keep this client's messages and idempotency keys: its subject, if it has one. Tokens
+   * without a subject share a name if they may publish to the same channels. Their address would not do, because a
+   * retry may come from another one.
+   */
+  readonly publisher?: string
   /** True if the client's `subject` is shown to subscribers as the `sender` of the messages that it publishes. */
   readonly isSender?: boolean
   /**

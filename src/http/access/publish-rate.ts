@@ -12,7 +12,7 @@ interface TokenBucket {
   atMs: number
 }
 
-type RateOptions = Pick<HttpOptions, 'publishRate' | 'publishBurst' | 'publishClients' | 'publishPauseMs'>
+type RateOptions = Pick<HttpOptions, keyof HttpOptions & `publish${string}`>
 
 /** A shortfall below this many messages is ignored, because it is only a rounding error. */
 const tolerance = 1e-6
@@ -39,11 +39,12 @@ export class PublishRate {
   }
 
   /**
-   * Takes this many messages from the client's bucket. Throws BusError `too_many_requests`, and takes nothing, if the
-   * client must wait.
+   * Takes `count` messages from the client's bucket, or more if their `bytes` weigh more. Throws BusError
+   * `too_many_requests`, and takes nothing, if the client must wait.
    */
-  charge(messages: number, { identity, client }: { readonly identity: Identity; readonly client: string }): void {
-    if (identity.isServer) return
+  charge(count: number, { identity, client }: { identity: Identity; client: string }, bytes = 0): void {
+    if (identity.isServer || this.options.publishRate === 0) return
+    const messages = Math.max(count, bytes / this.options.publishUnitBytes)
     const bucket = this.#openBucket(client)
     const missing = Math.min(messages, this.options.publishBurst) - bucket.available
     if (missing > tolerance) throw this.#rateError(missing)
@@ -85,9 +86,9 @@ export class PublishRate {
   }
 
   #rateError(missing: number): BusError {
-    const { publishRate } = this.options
+    const { publishRate, publishUnitBytes } = this.options
     const retryAfterSeconds = Math.max(1, Math.ceil(missing / publishRate - tolerance))
-    const words = `at most ${publishRate} messages and joins a second are accepted from one client`
+    const words = `at most ${publishRate} messages and joins a second are accepted from one client, and every ${publishUnitBytes} bytes count as a message`
     return new BusError('too_many_requests', words, { limit: 'publish_rate', retryAfterSeconds })
   }
 }

@@ -1,14 +1,13 @@
 // Buffers request bodies that arrive in several parts, within a limit that all clients share.
-import { Quota } from '../../core/channels/usage.js'
-import { BusError, shareHint } from '../../core/errors.js'
+import { Quota } from '../../core/channels/shares.js'
+import { BusError, displaced, shareHint } from '../../core/errors.js'
 import type { Identity } from '../access/authenticator.js'
-import { addressKey } from '../access/client-address.js'
 import type { HttpOptions } from '../limits.js'
 
 interface Sender {
   readonly database: string
   readonly identity: Identity
-  readonly clientAddress: string
+  readonly client: string
 }
 
 /**
@@ -16,7 +15,7 @@ interface Sender {
  * cannot fill the memory.
  */
 export class Inbound {
-  readonly #quota: Quota
+  readonly #quota: Quota<(error: BusError) => void>
 
   constructor(private readonly options: HttpOptions) {
     this.#quota = new Quota(options.inboundBytes, options)
@@ -25,25 +24,30 @@ export class Inbound {
   /**
    * Returns a function that the caller uses to report how many bytes it currently buffers for this sender. That
    * function throws BusError if the bytes exceed the sender's quota. Quotas are per database, but per address for a
-   * client without a token subject, because such a client could name any database.
+   * client without a token subject, because such a client could name any database. `stop` is called if the sender has
+   * to give way to another, and must release the bytes.
    */
-  openAccount({ database, identity: { subject }, clientAddress }: Sender): (bytes: number) => void {
-    const tenant = subject === undefined ? `\0${addressKey(clientAddress)}` : database
+  openAccount({ database, identity, client }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
+    const tenant = identity.subject === undefined ? `\0${client}` : database
+    const quota = this.#quota
     let held = 0
     return (bytes) => {
-      if (bytes > held && !this.#hasRoom(tenant, subject, bytes - held))
+      if (bytes > held && !this.#admits(tenant, bytes - held, client))
         throw new BusError('overloaded', `too many bodies are being received; ${shareHint}`, { limit: 'inbound_bytes' })
-      this.#quota.add(tenant, subject, bytes - held)
+      quota.add(tenant, bytes - held, client)
       held = bytes
+      if (bytes > 0) quota.holdings.hold(client, stop)
+      else quota.holdings.release(client, stop)
+      for (const stopOther of quota.takeBack()) stopOther(new BusError(displaced.code, displaced.reason, displaced))
     }
   }
 
-  #hasRoom(tenant: string, subject: string | undefined, bytes: number): boolean {
-    if (bytes <= this.#quota.roomFor(tenant, subject)) return true
-    // One request of the largest allowed size must always fit, even if it exceeds the sender's share.
-    const { byDatabase } = this.#quota
+  #admits(tenant: string, bytes: number, client: string): boolean {
+    const quota = this.#quota
     const { batchBytes, headerBytes } = this.options
-    return byDatabase.used + bytes <= byDatabase.max && byDatabase.usedBy(tenant) + bytes <= batchBytes + headerBytes
+    // One request of the largest allowed size must always fit, even if it exceeds the sender's share.
+    if (quota.used + bytes <= quota.max && quota.usedBy(tenant) + bytes <= batchBytes + headerBytes) return true
+    return quota.admits(tenant, bytes, client)
   }
 }
 

@@ -4,7 +4,7 @@
 // event stream or a WebSocket) one request or frame at a time, and applies back-pressure in both directions. So a
 // client can make the node keep little more than one read, and cannot hold the event loop while others wait.
 import type { Socket } from 'node:net'
-import { SharedLimit } from '../../core/channels/usage.js'
+import { SharedLimit } from '../../core/channels/shares.js'
 import type { Limit } from '../../core/errors.js'
 import { type Output, plain } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
@@ -201,7 +201,7 @@ export class Connection {
     const { requestMemory } = this.all
     const customer = addressKey(this.address)
     const more = bytes - this.#heapBytes
-    if (more > 0 && !requestMemory.hasRoom(customer, more)) return false
+    if (more > 0 && more > requestMemory.roomFor(customer)) return false
     requestMemory.add(customer, more)
     this.#heapBytes = bytes
     return true

@@ -177,7 +177,7 @@ export class FrameReader implements ConnectionHandler {
     const bytes = this.#keptBytes + this.#waitingBytes
     if (request.connection.ended || (bytes === 0 && !this.#hold)) return
     try {
-      this.#hold ??= request.context.inbound.openAccount(request)
+      this.#hold ??= request.context.inbound.openAccount(request, (error) => this.#stop(error))
       this.#hold(bytes)
       const heapBytes = Math.max(0, this.#keptParts - freeBuffers) * bufferBytes
       if (!request.connection.holdHeap(chargedHeadBytes(request.head) + heapBytes))

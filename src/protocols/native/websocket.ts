@@ -114,6 +114,7 @@ class WebSocketPublish extends BusRequest {
   ) {
     const { context, connection, headers, database } = session.request
     super(context, connection, headers, database)
+    this.identity = session.request.identity
   }
 
   begin(data: Buffer): void {
@@ -124,10 +125,10 @@ class WebSocketPublish extends BusRequest {
     counters.requests++
     try {
       const pending = this.authenticate('publish', { known: this.session.request.identity })
-      if (pending) pending.then(handle).catch((error) => this.fail(error))
+      if (pending) pending.then(handle).catch((error) => this.failPublish(error, data.length))
       else handle()
     } catch (error) {
-      this.fail(error)
+      this.failPublish(error, data.length)
     }
   }
 
