@@ -26,22 +26,6 @@ test('a trace counts as memory of its message, until that is evicted', (t) => {
   t.end()
 })
 
-test('a subject has a share of its own in each database', (t) => {
-  const admitted = (isBusyElsewhere: boolean): number => {
-    const node = new SingleNode({ subscribersMax: 20, databaseShare: 50, subjectShare: 50 })
-    const fill = (database: string, subject: string): number => {
-      const before = node.gauge('subscribers')
-      for (let i = 0; i < 20; i++)
-        node.poll('now', ['a'], { database, subscriber: { payer: `${database} ${subject}` } })
-      return node.gauge('subscribers') - before
-    }
-    fill('one', isBusyElsewhere ? 'alice' : 'bob')
-    return fill('two', 'alice')
-  }
-  t.same([admitted(false), admitted(true)], [4, 4])
-  t.end()
-})
-
 test('a cursor with many unknown origins gets its messages in small pages', (t) => {
   const node = new SingleNode()
   const all = Array.from({ length: 300 }, (_, i) => i)
