@@ -200,15 +200,48 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
-  /channels:
+  /clients:
     get:
-      summary: List the first 100 matching channels
+      summary: List the clients of all nodes
       parameters:
-        - { name: match, in: query, schema: { type: string }, description: 'A part of the name, in any case.' }
+        - { name: user, in: query, schema: { type: string }, description: 'Only this subject, with its latest events.' }
+        - { name: database, in: query, schema: { type: string }, description: 'Only this database.' }
+        - { name: channel, in: query, schema: { type: string }, description: 'Only this channel. A star matches any characters.' }
+        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The most rows.' }
       responses:
         '200':
-          description: The channels.
-          content: { application/json: { schema: { $ref: '#/components/schemas/ChannelList' } } }
+          description: See inspect.md. Only admins may ask.
+          content: { application/json: { schema: { $ref: '#/components/schemas/ClientList' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /top:
+    get:
+      summary: Rank the channels, databases and subjects of the cluster
+      parameters:
+        - { name: sort, in: query, schema: { enum: [rate, bytes, subscribers], default: rate }, description: 'What to rank by.' }
+        - { name: database, in: query, schema: { type: string }, description: 'Only this database.' }
+        - { name: channel, in: query, schema: { type: string }, description: 'Only this channel. A star matches any characters.' }
+        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 100, default: 10 }, description: 'The most rows.' }
+      responses:
+        '200':
+          description: See inspect.md. Only admins may ask.
+          content: { application/json: { schema: { $ref: '#/components/schemas/Top' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /history:
+    get:
+      summary: Read one page of the kept messages of a channel
+      parameters:
+        - { name: channel, in: query, required: true, schema: { type: string }, description: 'The admin must be allowed to subscribe to it.' }
+        - { name: database, in: query, schema: { type: string, default: main }, description: 'The database of the channel.' }
+        - { name: from, in: query, schema: { type: string, default: earliest }, description: 'earliest, last:N, last:Ns, or next of the previous page.' }
+        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The most rows.' }
+      responses:
+        '200':
+          description: See inspect.md. Only admins may ask.
+          content: { application/json: { schema: { $ref: '#/components/schemas/HistoryPage' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
@@ -709,24 +742,81 @@ components:
       required: [status]
       properties:
         status: { type: string }
-    ChannelList:
+    ClientList:
       type: object
       additionalProperties: false
-      required: [total, truncated, channels]
+      required: [answered, missing, total, clients, events]
       properties:
-        total: { type: integer }
-        truncated: { type: boolean }
-        channels:
-          type: array
-          maxItems: 100
-          items:
-            type: object
-            additionalProperties: false
-            required: [database, channel, depth, rate, subscribers]
-            properties:
-              database: { $ref: '#/components/schemas/Name' }
-              channel: { $ref: '#/components/schemas/Name' }
-              depth: { type: integer, description: Messages kept. }
-              rate: { type: number, description: Recent messages a second. }
-              subscribers: { type: integer, description: Subscribers at this node. }
-              quietMs: { type: integer, description: The age of the newest message. }
+        answered: { type: array, items: { type: string } }
+        missing: { type: array, items: { type: string }, description: The nodes and workers that did not answer. }
+        total: { type: integer, description: Includes the clients beyond the limit. }
+        clients: { type: array, items: { $ref: '#/components/schemas/ConnectedClient' } }
+        events: { type: array, items: { $ref: '#/components/schemas/UserIncident' } }
+    ConnectedClient:
+      type: object
+      additionalProperties: false
+      required: [node, address, database, transport, channels, channelCount, since, behindBytes, isBehind]
+      properties:
+        node: { type: string }
+        subject: { type: string }
+        address: { type: string }
+        database: { type: string }
+        transport: { enum: [ws, sse, poll, embedded] }
+        channels: { type: array, items: { type: string }, maxItems: 20 }
+        channelCount: { type: integer }
+        since: { type: string, description: A time in ISO 8601. }
+        behindBytes: { type: integer }
+        isBehind: { type: boolean }
+        expires: { type: string, description: A time in ISO 8601. }
+    UserIncident:
+      type: object
+      additionalProperties: false
+      required: [time, node, address, database, type, reason, count]
+      properties:
+        time: { type: string, description: A time in ISO 8601. }
+        node: { type: string }
+        subject: { type: string }
+        address: { type: string }
+        database: { type: string }
+        type: { enum: [refusal, gap, disconnect] }
+        reason: { type: string }
+        count: { type: integer }
+    Top:
+      type: object
+      additionalProperties: false
+      required: [answered, missing, channels, databases, subjects]
+      properties:
+        answered: { type: array, items: { type: string } }
+        missing: { type: array, items: { type: string }, description: The nodes and workers that did not answer. }
+        channels: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
+        databases: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
+        subjects: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
+    TopRow:
+      type: object
+      additionalProperties: false
+      required: [database, name, rate, messages, bytes, subscribers]
+      properties:
+        database: { type: string }
+        name: { type: string, description: The channel or subject. Empty if there is none. }
+        rate: { type: integer, description: Messages in one second. }
+        messages: { type: integer }
+        bytes: { type: integer }
+        subscribers: { type: integer }
+    HistoryPage:
+      type: object
+      additionalProperties: false
+      required: [node, time, gap, messages]
+      properties:
+        node: { type: string }
+        time: { type: string, description: A time in ISO 8601. }
+        gap: { type: boolean }
+        messages: { type: array, items: { $ref: '#/components/schemas/KeptMessage' } }
+        next: { type: string }
+    KeptMessage:
+      type: object
+      additionalProperties: false
+      required: [time, text]
+      properties:
+        time: { type: string, description: A time in ISO 8601. }
+        sender: { type: string }
+        text: { type: string, description: The JSON of the message. }

@@ -1,6 +1,6 @@
-// The HTTP routes about the node itself: health checks, `/cluster`, `/metrics`, `/channels` and the pages. `ClientPort`
-// mounts them on the client port and on the admin port. Only admins see the full state; other clients learn at most the
-// URLs of the nodes, and behind a proxy not even those.
+// The HTTP routes about the node itself: health checks, `/cluster`, `/metrics`, the operator's questions and the pages.
+// `ClientPort` mounts them on the client port and on the admin port. Only admins see the full state; other clients learn
+// at most the URLs of the nodes, and behind a proxy not even those.
 import { BusError, type Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { ObserverStatus, Status } from '../core/status.js'
@@ -15,6 +15,7 @@ import { toByteString } from '../json/latin1.js'
 import { isLoopback } from '../runtime/address.js'
 import { version } from '../runtime/version.js'
 import { client, example, openapi, type PageView, page, trialExample } from './assets.js'
+import type { Inspection } from './inspect/routes.js'
 import { Metrics, type Snapshot } from './metrics.js'
 
 const notReady = 'the node is not ready; `carillon status` and the log of the node say why'
@@ -24,9 +25,10 @@ const forAdminsOnly =
 
 /**
  * Returns true if the client is an admin, who may see the node's full state. Returns false if the client may see only
- * the public part, and rejects if it may see nothing.
+ * the public part, and rejects if it may see nothing. With `needsKey`, reaching the admin port is not enough if the node
+ * has access control.
  */
-type IsAdmin = (request: HttpRequest) => boolean | Promise<boolean>
+type IsAdmin = (request: HttpRequest, needsKey?: boolean) => boolean | Promise<boolean>
 
 /** The routes about the node itself. `/livez` and `/readyz` work while the node is starting. */
 export class Admin {
@@ -64,6 +66,7 @@ export class Admin {
   constructor(
     private readonly context: Pick<RequestContext, 'bus' | 'options' | 'allowedHosts' | 'authenticator'>,
     private readonly snapshot: () => Snapshot,
+    private readonly inspection: Inspection = {},
   ) {
     this.metrics = new Metrics(snapshot)
     this.directory = new Directory(() => snapshot().status, context.options)
@@ -84,10 +87,10 @@ export class Admin {
 
   /** The routes of `--admin-listen`. Everyone who can reach that port sees the state of the node. */
   get adminPortRoutes(): readonly Route[] {
-    const routes = this.#routes((request) => {
+    const routes = this.#routes((request, needsKey) => {
       const { host } = request.headers
       if (!this.context.allowedHosts.isSafe(host)) request.deny('admin', wrongHost(host))
-      if (request.head.method === 'DELETE' && this.context.authenticator)
+      if (needsKey && this.context.authenticator)
         request.deny(
           'admin',
           new BusError('forbidden', 'this port only shows the state: use the client port and a key'),
@@ -103,22 +106,25 @@ export class Admin {
 
   #routes(isAdmin: IsAdmin, showsReason = (_request: HttpRequest) => true): readonly Route[] {
     const forAdmins =
-      (show: (request: HttpRequest) => PageView | Promise<PageView>) => async (request: HttpRequest) => {
-        if (!(await isAdmin(request))) throw new BusError('forbidden', forAdminsOnly)
+      (show: (request: HttpRequest) => PageView | Promise<PageView>, needsKey = false) =>
+      async (request: HttpRequest) => {
+        if (!(await isAdmin(request, needsKey))) throw new BusError('forbidden', forAdminsOnly)
         return show(request)
       }
     const statusPage = forAdmins(({ headers }) => page().answer(headers))
-    const channels = forAdmins(({ query }) =>
-      asJson(this.context.bus.listChannels(new URLSearchParams(query).get('match') ?? '')),
-    )
     const metrics = forAdmins(() => this.#metrics())
-    const remove = forAdmins((request) => this.#remove(request))
+    const remove = forAdmins((request) => this.#remove(request), true)
     return [
       route('/livez', () => this.#liveness()),
       route('/readyz', (request) => this.#readiness(request, showsReason(request))),
       route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
       route('/cluster/members', remove, ['DELETE']),
-      route('/channels', channels),
+      ...Object.entries(this.inspection).map(([path, answer]) =>
+        route(
+          path,
+          forAdmins(async (request) => asJson(await answer(request)), true),
+        ),
+      ),
       route('/metrics', metrics),
       route('/', (request) => statusPage(request).catch((error) => loginPage(error, request))),
       route('/carillon.js', ({ headers }) => client().answer(headers)),
@@ -268,7 +274,7 @@ const loginPage = (error: unknown, request: HttpRequest): PageView => {
   const refusal = toErrorResponse(error)
   const needsToken = refusal.status === 401 || refusal.status === 403
   if (!needsToken || !/\btext\/html\b/i.test(request.headers.accept ?? '')) throw error
-  request.context.counters.refuse(refusal, request.clientAddress)
+  request.context.counters.refuse(refusal, request.concerned)
   const { body, headers } = page().plain(request.headers)
   return { status: refusal.status, headers: [...headers, ...refusal.headers], body }
 }

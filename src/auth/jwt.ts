@@ -66,6 +66,11 @@ const messageFor = ({ code = '', message }: NodeJS.ErrnoException): string => {
   return claim ? wrongClaim(claim) : (messages[code] ?? malformed)
 }
 
+const subjectOf = (token: string): string | undefined => {
+  const { sub } = library().createDecoder()(token)
+  return typeof sub === 'string' || typeof sub === 'number' ? String(sub) : undefined
+}
+
 /** What a token must satisfy apart from its signature and its expiry. An empty or missing string turns a check off. */
 export interface Checks {
   readonly issuer?: string
@@ -103,6 +108,9 @@ export class Verifier {
         return { claims: verify(token), key }
       } catch (error) {
         why = messageFor(error as Error)
+        // fast-jwt looks at the claims only after the signature, so the subject can be believed.
+        if (why === hasExpired || why.startsWith('the claim'))
+          throw Object.assign(invalidToken(why), { subject: subjectOf(token) })
         if (why !== wrongSignature) break
       }
     }

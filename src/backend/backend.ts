@@ -3,6 +3,7 @@
 import type { Engine } from '../core/engine.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { CoreOptions } from '../core/options.js'
+import type { Survey } from '../core/peer-messages.js'
 import type { Effect, Input, Report } from '../core/step.js'
 import type { Address } from '../runtime/address.js'
 import type { Tls } from '../runtime/tls.js'
@@ -41,6 +42,8 @@ export interface BackendOptions {
   readonly natsLogin?: NatsLogin | undefined
   step(input: Input): void
   report(report: Report): void
+  /** Takes an operator's question, or a reply to one, from a neighbour. */
+  surveyed?(from: NodeId, survey: Survey): void
 }
 
 export type CreateBackend = (options: BackendOptions) => Backend
@@ -73,5 +76,7 @@ export interface Backend {
    * publishers are handled elsewhere.
    */
   carryOut(effect: Effect): void
+  /** Sends a reply to the neighbour `to`, or a question to all neighbours. It may get lost. */
+  survey(survey: Survey, to?: NodeId): void
   close(): Promise<void>
 }

@@ -158,7 +158,7 @@ export const objectFrom = (json: string): object => {
 
 export const localServers = [7400, 7401, 7402].map((port) => `http://127.0.0.1:${port}`)
 
-export const addServerFlags = (command: Command): Command =>
+export const addServerFlags = (command: Command, timeoutSeconds = 10): Command =>
   command
     .addOption(
       new Option('--server <url,…>', 'URLs of nodes; most commands use the first that answers')
@@ -166,7 +166,9 @@ export const addServerFlags = (command: Command): Command =>
         .default(localServers, 'ports 7400 to 7402 of 127.0.0.1')
         .argParser(parseServers),
     )
-    .addOption(new Option('--timeout <seconds>', 'how long to try').default(10).argParser(secondsFrom(0.1, 3600)))
+    .addOption(
+      new Option('--timeout <seconds>', 'how long to try').default(timeoutSeconds).argParser(secondsFrom(0.1, 3600)),
+    )
 
 export const databaseOption = new Option('--database <name>', 'database (tenant) of the channel')
   .env('CARILLON_DATABASE')

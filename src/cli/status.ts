@@ -7,7 +7,7 @@ import type { NodeInfo } from '../core/peer-messages.js'
 import type { NodeStatus, Status } from '../index.js'
 import { adminAdvice, adminAdviceFor, askCluster, awaitOutcome } from './client.js'
 import { addServerFlags, createCommand, type ServerFlags, secondsFrom } from './flags.js'
-import { bold, type Cells, CommandError, fitted, formatTable, onInterrupt, print, say, whole } from './terminal.js'
+import { bold, type Cells, CommandError, formatTable, onInterrupt, print, say, showScreen, whole } from './terminal.js'
 
 const titled = (head: readonly string[], rows: readonly Cells[]): readonly string[] => {
   const [title = '', ...lines] = formatTable(head, rows)
@@ -158,22 +158,6 @@ const ask = async (servers: readonly string[]): Promise<StatusAnswer> => {
   return { server, text, status: json as NodeStatus }
 }
 
-/**
- * Returns terminal output that overwrites the previous text line by line, because clearing the screen first would
- * flicker.
- */
-export const redrawn = (lines: readonly string[], rows: number, columns: number): string =>
-  `\u001b[H${lines
-    .slice(0, rows - 1)
-    .map((line) => `${fitted(line, columns)}\u001b[K\n`)
-    .join('')}\u001b[J`
-
-/** Prints the status. On a terminal it replaces the previous output; in a pipe or file it is appended. */
-const show = async (lines: readonly string[]): Promise<void> => {
-  const { isTTY, rows = 24, columns = 80 } = process.stdout
-  await print(isTTY ? redrawn(lines, rows, columns) : [...lines, ''].join('\n'))
-}
-
 const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
   let lines: readonly string[] = []
   for (;;) {
@@ -181,11 +165,11 @@ const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
       const now = await ask(flags.server)
       lines = statusLines(now.status, now.server)
       if (flags.json) await print(now.text.trim())
-      else await show(lines)
+      else await showScreen(lines)
     } catch (error) {
       // With `--watch`, show the failure and keep trying, so that the user sees the cluster come back.
       if (!(error instanceof CommandError)) throw error
-      if (process.stdout.isTTY && !flags.json) await show([`carillon: ${error.message}`, '', ...lines])
+      if (process.stdout.isTTY && !flags.json) await showScreen([`carillon: ${error.message}`, '', ...lines])
       else say(`carillon: ${error.message}`)
     }
     await sleep(everyMs)

@@ -75,6 +75,22 @@ export const fitted = (line: string, columns: number): string => {
   return text.length <= columns ? line : `${text.slice(0, columns - 1)}…`
 }
 
+/**
+ * Returns terminal output that overwrites the previous text line by line, because clearing the screen first would
+ * flicker.
+ */
+export const redrawn = (lines: readonly string[], rows: number, columns: number): string =>
+  `\u001b[H${lines
+    .slice(0, rows - 1)
+    .map((line) => `${fitted(line, columns)}\u001b[K\n`)
+    .join('')}\u001b[J`
+
+/** Prints one screen. On a terminal it replaces the previous output; in a pipe or file it is appended. */
+export const showScreen = async (lines: readonly string[]): Promise<void> => {
+  const { isTTY, rows = 24, columns = 80 } = process.stdout
+  await print(isTTY ? redrawn(lines, rows, columns) : [...lines, ''].join('\n'))
+}
+
 /** Wraps a long line between words so that it fits 80 columns, and indents the continuation lines. */
 export const wrapped = (line: string): string => {
   const end = line.lastIndexOf(' ', 80)

@@ -4,8 +4,7 @@
 
 import { stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
-import { listChannels } from './channels/channel-list.js'
-import type { PresenceListener } from './channels/channels.js'
+import type { Channels, PresenceListener } from './channels/channels.js'
 import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from './channels/names.js'
 import type { Quota } from './channels/shares.js'
 import { type Holding, Usage } from './channels/usage.js'
@@ -19,7 +18,7 @@ import { Leases } from './presence/leases.js'
 import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
 import { ForwardedPublisher, Results } from './results.js'
-import type { ChannelList, Status } from './status.js'
+import type { Status } from './status.js'
 import type { Effect, Input, Membership, Poll, Publish, Subscriber } from './step.js'
 
 /** What the engine passes to the constructor of its replicated log. */
@@ -405,9 +404,9 @@ export class Engine {
     return this.#leases.countJoins(database, memberships, now.ms)
   }
 
-  listChannels(match: string, now: Now): ChannelList {
-    const stores = this.#log.stores.map(({ channels }) => channels)
-    return listChannels(stores, match, now.ms)
+  /** The channels of each store. The shell may read them between two steps, to answer an operator. */
+  get channels(): readonly Channels[] {
+    return this.#log.stores.map(({ channels }) => channels)
   }
 
   /** Returns a description of each broken invariant. This is slow, and meant for the simulator and for debugging. */

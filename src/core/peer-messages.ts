@@ -364,6 +364,19 @@ export type MemberMessage = Direct | Relay
 /** Any message between two nodes, including those between an observer and its source. */
 export type PeerMessage = MemberMessage | ObserverMessage
 
+/** An operator's question to all processes, or one reply to it. The core never sees it: see `admin/inspect/surveys.ts`. */
+export interface Survey {
+  readonly type: 'survey'
+  readonly asker: NodeId
+  readonly number: number
+  readonly isReply: boolean
+  /** The question or the reply, as JSON. */
+  readonly text: string
+}
+
+/** Anything that a link between two nodes carries after its handshake. */
+export type LinkMessage = PeerMessage | Survey
+
 /** Sent by an observer to its source: asks it to send no further commits. */
 export interface Unfollow {
   readonly type: 'unfollow'

@@ -1,4 +1,4 @@
-// What a node reports about itself and its cluster: the shapes behind `/cluster`, `/channels` and the metrics.
+// What a node reports about itself and its cluster: the shapes behind `/cluster` and the metrics.
 import type { NodeId } from './log/node-id.js'
 import type { KnownMember, NodeInfo, ObserverState } from './peer-messages.js'
 import type { DialRefusal } from './step.js'
@@ -49,6 +49,7 @@ export interface Status {
 }
 
 export interface WorkerStatus {
+  readonly id: NodeId
   readonly name: string
   readonly pid: number
   readonly ready: boolean
@@ -164,28 +165,6 @@ export const noInfo: NodeInfo = {
 export const flattenInfo = ({ info, ...observer }: ObserverState) => ({ ...observer, ...info })
 
 export const byName = (a: MemberStatus, b: MemberStatus): number => (a.name < b.name ? -1 : 1)
-
-/** The response to `/channels`. */
-export interface ChannelList {
-  /** The total number of channels that have messages, including those not listed. */
-  readonly total: number
-  /** True if the search ended early, so more channels may match. */
-  readonly truncated: boolean
-  readonly channels: readonly ListedChannel[]
-}
-
-export interface ListedChannel {
-  readonly database: string
-  readonly channel: string
-  /** Number of messages that are kept. */
-  readonly depth: number
-  /** The channel's recent rate, in messages per second. */
-  readonly rate: number
-  /** Subscribers on this node. */
-  readonly subscribers: number
-  /** Milliseconds since the channel's newest message was accepted. */
-  readonly quietMs?: number
-}
 
 /**
  * A histogram. `counts[i]` counts the values above `bounds[i - 1]` and up to `bounds[i]`; the last count has no upper

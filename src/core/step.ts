@@ -98,6 +98,8 @@ export interface Poll {
    * answer's cursor.
    */
   readonly isStream?: true
+  /** Asks for the `provenance` of each message, which only operators may see. */
+  readonly showsProvenance?: true
 }
 
 /**
@@ -172,6 +174,8 @@ export interface DeliveredMessage extends MessageBody {
    * Further JSON fields that are delivered with the message, such as `traceparent`, as text that begins with a comma.
    */
   readonly attributes?: string | undefined
+  /** Who published the message, and how many milliseconds ago. It is never sent to subscribers. */
+  readonly provenance?: { readonly publisher: string | undefined; readonly ageMs: number }
 }
 
 /**

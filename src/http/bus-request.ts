@@ -5,7 +5,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import { sizeOfAll } from '../core/log/record-store.js'
-import type { Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
+import type { Answer, Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
 import { refuse } from '../json/fields.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
 import type { WriteBatch } from '../runtime/write-batch.js'
@@ -15,6 +15,7 @@ import { addressKey, type TrustedProxies } from './access/client-address.js'
 import type { Cors } from './access/cors.js'
 import type { PublishRate } from './access/publish-rate.js'
 import type { NodeHandle, ResultHandler } from './bus.js'
+import type { Concerned } from './client-events.js'
 import type { Inbound } from './connections/body.js'
 import type { Connection, Connections } from './connections/connection.js'
 import type { Counters } from './counters.js'
@@ -82,6 +83,17 @@ export abstract class BusRequest implements ResultHandler {
 
   get clientAddress(): string {
     return this.context.trustedProxies.clientOf({ headers: this.headers, address: this.connection.address })
+  }
+
+  /** Names the client for the log of its events. */
+  get concerned(): Concerned {
+    return { subject: this.identity.publisher, address: this.clientAddress, database: this.database }
+  }
+
+  /** Records for the operator that the client is told of a gap in its subscription to these channels. */
+  reportGap({ reason }: NonNullable<Answer['gap']>, channels: readonly string[]): void {
+    const names = channels.slice(0, 3).map(plainName).join(', ') + (channels.length > 3 ? ' or others' : '')
+    this.context.counters.events.add('gap', `${reason}: ${names}`, this.concerned)
   }
 
   /**

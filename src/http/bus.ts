@@ -1,6 +1,6 @@
 // The interface between the client port and the node that runs the core.
 
-import type { ChannelList, Status } from '../core/status.js'
+import type { Status } from '../core/status.js'
 import type { Effect, Input, Membership, Report, Subscriber } from '../core/step.js'
 
 /** Whether clients would be better served by another node. `node/monitor.ts` decides it. */
@@ -27,8 +27,6 @@ export interface NodeHandle {
   readonly draining: boolean
   readonly standing?: Standing
   status(): Status
-  /** Lists the channels whose names contain `match`, up to a maximum number. */
-  listChannels(match: string): ChannelList
   /**
    * Returns how many of these room memberships are new, as opposed to renewals or reconnects. Only new ones count
    * towards the publish rate.

@@ -3,7 +3,8 @@ import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
 import type { Limit } from '../core/errors.js'
 import type { Report } from '../core/step.js'
-import type { ErrorResponse } from './errors.js'
+import { ClientEvents, type Concerned } from './client-events.js'
+import { describeRefusal, type ErrorResponse } from './errors.js'
 
 /**
  * To log repeated errors only once, the node remembers up to this many pairs of client address and error. Errors of
@@ -48,6 +49,7 @@ export class Counters {
   readonly cuts = new Map<string, number>()
   /** Error responses by the name of the limit that was reached. */
   readonly limits = new Map<Limit, number>()
+  readonly events = new ClientEvents()
   readonly #everyMs: number
   readonly #report: (report: Report) => void
   readonly #reported = new Map<string, { readonly atMs: number; since: number }>()
@@ -59,14 +61,17 @@ export class Counters {
   }
 
   /** Counts an error response, and logs it if the client has caused it or a limit was reached. */
-  refuse({ code, status, limit }: Pick<ErrorResponse, 'code' | 'status' | 'limit'>, address: string): void {
+  refuse(refusal: Omit<ErrorResponse, 'headers' | 'body'>, client: Concerned): void {
+    const { code, status, limit, subject = client.subject } = refusal
     // Do not count `moved`. It is sent as an error when a stream is closed for load balancing, but nothing has gone
     // wrong.
     if (code === 'moved') return
     this.refused++
     count(this.refusals, code)
     if (limit) count(this.limits, limit)
-    if (status < 500 || code === 'overloaded') this.#logOncePerAddress(address, limit ?? code)
+    if (status < 500 || code === 'overloaded') this.#logOncePerAddress(client.address, limit ?? code)
+    // Leave out health checks, unknown paths and the like, which say nothing about any user's messages.
+    if (client.database !== '' || limit) this.events.add('refusal', describeRefusal(refusal), { ...client, subject })
   }
 
   /** Counts and logs a connection that the node has closed without a complete response. */

@@ -56,6 +56,9 @@ export const hasExpired = 'the token has expired'
 export interface ErrorResponse {
   readonly code: string
   readonly status: number
+  readonly message?: string
+  /** The user who is refused, if that is known although the request has no identity. It is not sent to the client. */
+  readonly subject?: string | undefined
   /** The name of the limit that the request has run into, if that is the cause. */
   readonly limit?: Limit | undefined
   readonly headers: readonly string[]
@@ -71,6 +74,8 @@ export class ErrorWithHeaders extends BusError {
    * The client that is being refused, for the access log. It is set only if the client's token or API key is genuine.
    */
   identity: Identity | undefined
+  /** The subject of a token that is genuine but not valid, for example because it has expired. */
+  subject: string | undefined
 
   constructor(
     code: Code,
@@ -99,6 +104,7 @@ export const createErrorResponse = (code: Code, message: string, more: More = {}
   return {
     code,
     status,
+    message,
     limit,
     headers: moreHeaders(status, retryAfterSeconds),
     body: toByteString(JSON.stringify(body)),
@@ -112,8 +118,13 @@ export const createErrorResponse = (code: Code, message: string, more: More = {}
 export const toErrorResponse = (error: unknown): ErrorResponse => {
   if (error instanceof ErrorWithHeaders) {
     const response = createErrorResponse(error.code, error.message, error)
-    return { ...response, headers: error.headers, body: error.isBare ? '' : response.body }
+    const subject = error.identity?.publisher ?? error.subject
+    return { ...response, subject, headers: error.headers, body: error.isBare ? '' : response.body }
   }
   if (error instanceof BusError) return createErrorResponse(error.code, error.message, error)
   return createErrorResponse(internalError.code, internalError.reason)
 }
+
+/** Returns a refusal in the words in which an operator sees it. */
+export const describeRefusal = ({ code, limit, message }: Pick<ErrorResponse, 'code' | 'limit' | 'message'>): string =>
+  `${code}${limit ? ` (limit ${limit})` : ''}: ${message}`

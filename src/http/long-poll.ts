@@ -80,6 +80,10 @@ export abstract class LongPoll<Wanted extends Asked> {
     return this.terms.lenientMs !== undefined && !(hasCursor && parseCursor(from.cursor, coreDefaults.cursorOriginsMax))
   }
 
+  get subscriptions(): readonly Authorized[] {
+    return this.#parts.flatMap(({ authorized }) => authorized ?? [])
+  }
+
   /** Passes pending subscriptions to the core until the time slice is used up, and schedules the rest for later. */
   #send(waitMs: number): void {
     const sliceEndMs = this.#due.length > 1 ? performance.now() + this.request.context.options.turnMs : 0
@@ -144,6 +148,7 @@ export abstract class LongPoll<Wanted extends Asked> {
   #finish(part: PollPart<Wanted>, result: Answer | ErrorResponse): void {
     part.isSettled = true
     this.#unsettled--
+    if ('gap' in result) this.request.reportGap(result.gap, part.authorized?.channels ?? [])
     const isFull = this.take(part.wanted, result)
     if (!isFull && this.#unsettled > 0) this.stopWaiting()
     else {

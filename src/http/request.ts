@@ -10,7 +10,7 @@ import { JsonReader } from '../json/reader.js'
 import { type Output, plain } from '../runtime/rope.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
 import { anonymous, type Identity, type Right } from './access/authenticator.js'
-import { type BusContext, BusRequest, type PublishCommand } from './bus-request.js'
+import { type Authorized, type BusContext, BusRequest, type PublishCommand } from './bus-request.js'
 import { RequestBody } from './connections/body.js'
 import type { Connection } from './connections/connection.js'
 import { checkReady, type ErrorResponse, ErrorWithHeaders } from './errors.js'
@@ -63,6 +63,7 @@ interface WaitingRequest {
   close(): void
   stopWaiting?(): void
   readonly hasNoPosition?: boolean
+  readonly subscriptions?: readonly Authorized[]
 }
 
 /**
@@ -295,7 +296,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   refuse(refusal: ErrorResponse): void {
     if (this.answered) return
     const { counters, publishRate, bus } = this.context
-    counters.refuse(refusal, this.clientAddress)
+    counters.refuse(refusal, this.concerned)
     const own = this.#target?.route.formatRefusal?.(this, refusal)
     if (own) {
       this.connection.breakOff(own)

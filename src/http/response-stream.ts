@@ -44,7 +44,7 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
 
   /** Throws BusError if the node or this client already has too many streams. */
   constructor(
-    private readonly request: HttpRequest,
+    readonly request: HttpRequest,
     streams: Streams,
     readonly format: ResponseFormat,
     readonly counts: TransportCounts,

@@ -173,7 +173,7 @@ export class HttpServer {
     const { status, headers, body } = refusal
     const tell = (readable: Socket): void =>
       this.connections.linger(readable, responses.of({ status, headers: [...json, ...headers], body, isLast: true }))
-    counters.refuse(refusal, address)
+    counters.refuse(refusal, { address, database: '' })
     if (!handshakes) tell(socket)
     else if (this.#refusedHandshakes >= options.lingerMax) socket.destroy()
     else {
@@ -207,7 +207,7 @@ export class HttpServer {
       }
     }
     for (const stream of this.streams.all)
-      workQueue.defer(() => void confirm(stream.request, (refusal) => stream.isClosed || stream.owner.end(refusal)))
+      workQueue.defer(() => void confirm(stream.request, (refusal) => stream.isClosed || stream.end(refusal)))
     for (const { protocol } of this.connections) {
       const request = protocol instanceof HttpSession ? protocol.request : undefined
       if (request && request.identity !== anonymous)

@@ -10,9 +10,10 @@ import { type Output, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
 import type { NodeHandle, ResultHandler } from './bus.js'
 import type { Authorized } from './bus-request.js'
+import { readsTooSlowly } from './client-events.js'
 import { readingMs } from './connections/connection.js'
 import type { Directory, DirectoryWatch } from './directory.js'
-import { createErrorResponse, type ErrorResponse, toErrorResponse } from './errors.js'
+import { createErrorResponse, describeRefusal, type ErrorResponse, toErrorResponse } from './errors.js'
 import type { HttpOptions } from './limits.js'
 import type { HttpRequest, RequestContext } from './request.js'
 
@@ -113,6 +114,7 @@ export class Stream implements ResultHandler {
   #hasStarted = false
   #isCatchingUp = false
   #isSubscribed = false
+  #endReason = 'the connection was closed'
 
   /**
    * Creates a stream for the HTTP request that opened it. If the stream is one of several subscriptions on a
@@ -157,7 +159,7 @@ export class Stream implements ResultHandler {
   move(): void {
     this.watch?.sendLoads()
     this.request.connection.isLeaving = true
-    this.owner.end(moved)
+    this.end(moved)
   }
 
   /**
@@ -171,6 +173,11 @@ export class Stream implements ResultHandler {
   /** True if a subscription of this connection has made its client a member of a room. */
   get hasMember(): boolean {
     return this.probedMs !== undefined
+  }
+
+  /** This stream, and those of the further subscriptions on its connection. */
+  get family(): readonly Stream[] {
+    return [this, ...(this.#children ?? [])]
   }
 
   get headBytes(): number {
@@ -229,7 +236,7 @@ export class Stream implements ResultHandler {
         } else if (!this.#isBehind) this.#deliver(effect.answer)
         break
       case 'refuse':
-        this.owner.end(createErrorResponse(effect.code, effect.reason, effect))
+        this.end(createErrorResponse(effect.code, effect.reason, effect))
         break
     }
   }
@@ -271,9 +278,16 @@ export class Stream implements ResultHandler {
     if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength)
   }
 
+  /** Ends the stream, and tells the client why. */
+  end(why: StreamEnd): void {
+    this.#endReason = why === 'slow' ? readsTooSlowly : describeRefusal(why)
+    this.owner.end(why)
+  }
+
   close(): void {
     if (this.isClosed) return
     this.isClosed = true
+    if (!this.parent) this.request.context.counters.events.add('disconnect', this.#endReason, this.request.concerned)
     for (const child of this.#children ?? []) child.close()
     if (this.parent) this.parent.#children?.delete(this)
     this.#streams.remove(this)
@@ -318,6 +332,7 @@ export class Stream implements ResultHandler {
   #deliver(answer: Answer): void {
     if (answer.messages.length === 0 && !answer.gap) this.heartbeat(answer.cursor)
     else {
+      if (answer.gap) this.request.reportGap(answer.gap, this.channels)
       this.write(this.#format.answer(answer, this.#cursor))
       this.#counts.delivered += answer.messages.length
       this.#cursor = answer.cursor
@@ -371,6 +386,11 @@ export class Streams {
   /** One stream for each connection. The child streams of a connection's individual subscriptions are left out. */
   get all(): readonly Stream[] {
     return [...this.#all].filter(({ parent }) => !parent)
+  }
+
+  /** Yields all streams, including child streams. Streams may open and close meanwhile. */
+  [Symbol.iterator](): Iterator<Stream> {
+    return this.#all.values()
   }
 
   get connections(): number {
@@ -474,7 +494,7 @@ export class Streams {
       stream.watch?.attend(this.nowMs)
       if (this.#hasExpired(stream)) {
         stream.request.reportAccess('connected', undefined, expired)
-        stream.owner.end(toErrorResponse(expired))
+        stream.end(toErrorResponse(expired))
       } else if (this.#isStale(stream)) this.#recheck(stream)
       else if (this.#isIdle(stream)) {
         stream.probedMs &&= this.nowMs
@@ -488,7 +508,7 @@ export class Streams {
 
   /** Ends all streams, also those without a subscription. */
   drain(): void {
-    for (const { owner } of this.all) owner.end(createErrorResponse('draining', 'the node is stopping'))
+    for (const stream of this.all) stream.end(createErrorResponse('draining', 'the node is stopping'))
   }
 
   counters(): { readonly [name: string]: number } {
@@ -512,7 +532,7 @@ export class Streams {
     if (stream.isClosed) return
     this.#slow++
     this.context.counters.cutOff('slow_subscriber', stream.request.clientAddress)
-    stream.owner.end('slow')
+    stream.end('slow')
   }
 
   #hasExpired({ parent, identity: { untilMs } }: Stream): boolean {
@@ -531,7 +551,7 @@ export class Streams {
   #recheck(stream: Stream): void {
     stream.checkedMs = this.nowMs
     const fail = (error: unknown): void => {
-      if (!stream.isClosed) stream.owner.end(toErrorResponse(error))
+      if (!stream.isClosed) stream.end(toErrorResponse(error))
     }
     try {
       stream.request.authenticateAgain()?.catch(fail)

@@ -1,4 +1,5 @@
 // Assembles the HTTP server that clients talk to from the routes of all protocols.
+import { createInspection, type Inspected } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { Admin } from '../admin/routes.js'
 import { roomMargin } from '../core/channels/usage.js'
@@ -20,6 +21,8 @@ export interface ClientPortOptions {
   readonly authenticator?: Authenticator | undefined
   readonly adminListen?: Address | undefined
   readonly tls?: Tls | undefined
+  /** Enables `/clients`, `/top` and `/history`. */
+  readonly inspected?: Inspected
 }
 
 /**
@@ -43,10 +46,10 @@ export class ClientPort {
   isReachable = false
   readonly #adminPort: { readonly server: HttpServer; readonly address: Address } | undefined
 
-  constructor({ bus, options, authenticator, adminListen, tls }: ClientPortOptions) {
+  constructor({ bus, options, authenticator, adminListen, tls, inspected }: ClientPortOptions) {
     this.server = new HttpServer({ bus, options, authenticator, tls })
     const { context, streams } = this.server
-    this.admin = new Admin(context, () => this.state())
+    this.admin = new Admin(context, () => this.state(), inspected && createInspection(this.server, inspected))
     context.router.add([
       ...nativeRoutes(streams, this.admin.directory),
       ...trytonRoutes,

@@ -13,6 +13,7 @@ const levels = new Map<string, 'debug' | 'warn' | 'error'>([
   ['majority_lost', 'error'],
   ['handover_incomplete', 'warn'],
   ['settings_differ', 'warn'],
+  ['survey_failed', 'warn'],
   ['keys_evicted', 'warn'],
   ['producers_evicted', 'warn'],
   ['request_failed', 'error'],

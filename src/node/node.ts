@@ -4,6 +4,7 @@
 // it.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
+import { Surveys } from '../admin/inspect/surveys.js'
 import { ApiKeyAuthenticator } from '../auth/api-keys.js'
 import { computeFingerprint, RemoteKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
@@ -20,7 +21,7 @@ import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import { detachMessage } from '../core/log/record-store.js'
-import type { ChannelList, Status } from '../core/status.js'
+import type { Status } from '../core/status.js'
 import type { Effect, Input, Membership, Report } from '../core/step.js'
 import type { NodeHandle, ResultHandler, Standing } from '../http/bus.js'
 import { parseTrytondUrl, TrytondAuthenticator } from '../protocols/tryton/authenticator.js'
@@ -163,8 +164,15 @@ export class NodeRuntime implements NodeHandle {
       : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
     this.#budget = fitToMemory(limits, processMemory(role?.processes))
     const { http } = this.#budget.limits
+    const surveys = new Surveys({
+      self: this,
+      status: () => this.http.state().status,
+      send: (survey, to) => this.#backend.survey(survey, to),
+      failed: (reason) => report({ event: 'survey_failed', detail: { reason } }),
+    })
     this.http = new ClientPort({
       bus: this,
+      inspected: { surveys, stores: () => this.#engine?.channels ?? [] },
       authenticator: this.#authenticator,
       options: Object.assign(http, { clusterIds: identifyCluster(options, secrets) }),
       adminListen: parseAddress(options.adminListen),
@@ -184,6 +192,7 @@ export class NodeRuntime implements NodeHandle {
       tls: secrets.tls,
       natsLogin: secrets.natsLogin,
       step: (input) => this.step(input),
+      surveyed: (from, survey) => surveys.receive(from, survey),
       report,
     })
   }
@@ -264,11 +273,6 @@ export class NodeRuntime implements NodeHandle {
       ...(secret && { secretFingerprint: computeFingerprint(secret).slice(0, fingerprintLength) }),
       ...(feeds.length > 0 && { feeds }),
     }
-  }
-
-  listChannels(match: string): ChannelList {
-    if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
-    return this.#engine.listChannels(match, clock.now())
   }
 
   countJoins(database: string, memberships: readonly Membership[]): number {

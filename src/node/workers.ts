@@ -214,6 +214,7 @@ export class Workers {
     const { unready } = http.admin
     const reporting = this.#reporting
     const workers = reporting.map(({ worker: { name, pid = 0 }, report: { status, traffic }, ready }) => ({
+      id: status.id,
       name,
       pid,
       ready,

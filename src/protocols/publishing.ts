@@ -10,7 +10,7 @@ import type { Claim, Mutable, NewMessage } from '../core/log/record.js'
 import { detachString } from '../core/log/record-store.js'
 import type { BusRequest, PublishFormat } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
-import { checkChannel, checkKey } from '../http/names.js'
+import { checkChannel, checkKey, fits } from '../http/names.js'
 import {
   Fields,
   isNull,
@@ -92,7 +92,7 @@ export const createClaimSource = ({ context, database, identity }: BusRequest): 
   options: context.options,
   database,
   subject: identity.publisher,
-  publisher: identity.publisher && shorten(identity.publisher, literalMax.subject),
+  publisher: identity.publisher && toPublisher(identity.publisher, context.options),
   sender: identity.isSender ? `,"sender":${toByteString(JSON.stringify(identity.subject))}` : undefined,
 })
 
@@ -112,6 +112,10 @@ const shorten = (name: string, lengthMax: number): string =>
       ? name
       : `\u0001${hash('sha256', name, 'base64url').slice(0, 15)}`,
   )
+
+/** Returns a subject as records store it. Operators see that name, so it is hashed only if it is no valid name. */
+const toPublisher = (subject: string, { channelBytes }: HttpOptions): string =>
+  fits(subject, channelBytes) ? subject : shorten(subject, 0)
 
 /**
  * Creates the claim (a user's idempotency key) by which a repeated publish is recognized. Keys are scoped to the

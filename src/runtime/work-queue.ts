@@ -31,10 +31,14 @@ export const immediateMs = 1
 const stretchMax = 20
 
 /**
- * The names of two pseudo-clients, which are charged for work that no real client has caused. `node` is for internal
+ * The names of pseudo-clients, which are charged for work that no real client has caused. `node` is for internal
  * work such as timeouts. `connections` is for opening new connections, which may arrive in floods.
+ * `tasks` is for the long tasks of `complete`.
  */
-const ownWork = { node: '\0node', connections: '\0connections' }
+const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks' }
+
+/** A long task takes this many steps between two looks at the clock, which costs more than most steps. */
+const stepsPerCheck = 16
 
 export class WorkQueue {
   readonly #options: { readonly turnMs: number }
@@ -122,6 +126,24 @@ export class WorkQueue {
     account.tasks.add(work)
     this.#waiting++
     this.#immediate ??= setImmediate(this.#run)
+  }
+
+  /** Runs a long task in short slices, and resolves with its result. The task yields wherever it may be interrupted. */
+  complete<Result>(task: Iterator<void, Result>): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const runSlice = (): void => {
+        const untilMs = this.#now() + this.#options.turnMs
+        try {
+          let step = task.next()
+          for (let i = 1; !step.done && (i % stepsPerCheck > 0 || !this.isPast(untilMs)); i++) step = task.next()
+          if (step.done) resolve(step.value)
+          else this.defer(runSlice, ownWork.tasks)
+        } catch (error) {
+          reject(error)
+        }
+      }
+      this.defer(runSlice, ownWork.tasks)
+    })
   }
 
   /**

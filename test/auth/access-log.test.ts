@@ -110,8 +110,8 @@ test('requests for the state of the node at --admin-listen are recorded, and hea
   const get = (path: string, name: string): Promise<unknown> =>
     talk(port, `GET ${path} HTTP/1.1\r\nHost: ${name}\r\nConnection: close\r\n\r\n`)
   await get('/livez', host)
-  await get('/channels', host)
-  await get('/channels', 'other.example.org')
+  await get('/cluster', host)
+  await get('/cluster', 'other.example.org')
   await until('the lines are there', () => lines.length >= 2)
   const line = { action: 'admin', address: host }
   t.match(lines, [

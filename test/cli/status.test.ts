@@ -1,6 +1,7 @@
 import { stripVTControlCharacters } from 'node:util'
 import { test } from 'tap'
-import { redrawn, statusLines } from '../../src/cli/status.js'
+import { statusLines } from '../../src/cli/status.js'
+import { redrawn } from '../../src/cli/terminal.js'
 import { Histogram } from '../../src/core/results.js'
 import type { Status } from '../../src/index.js'
 import type { NodeStatus } from '../../src/node/node.js'

@@ -61,7 +61,8 @@ test('hostile users get nobody refused, and cost nobody their history', { timeou
     if (!ok) faults.push(text)
   }
   for (const i of range(2000)) await publish(backend, { channel: `user:u${i}`, message: {} })
-  for (const channel of ['metric:carts', ...range(50).map(() => 'chat')]) await publish(backend, { channel, message: {} })
+  for (const channel of ['metric:carts', ...range(50).map(() => 'chat')])
+    await publish(backend, { channel, message: {} })
 
   let isOver = false
   t.teardown(() => {

@@ -1,6 +1,6 @@
 import type { Refusal } from '../../src/core/errors.js'
 import { Histogram } from '../../src/core/results.js'
-import type { ChannelList, Status } from '../../src/core/status.js'
+import type { Status } from '../../src/core/status.js'
 import type { Answer, Effect, Input, Outcome, Poll, Publish, Report, Subscriber } from '../../src/core/step.js'
 import type { NodeHandle, ResultHandler } from '../../src/http/bus.js'
 import { keepable } from '../../src/node/node.js'
@@ -29,7 +29,6 @@ export class FakeBus implements NodeHandle {
   readonly inputs: Input[] = []
   readonly reports: Report[] = []
   /** The text of each search for channels. */
-  readonly matches: string[] = []
   members: Status['members'] = []
   readonly waiting = new Set<Subscriber>()
 
@@ -79,12 +78,6 @@ export class FakeBus implements NodeHandle {
 
   status(): Status {
     return { ...status, members: this.members }
-  }
-
-  listChannels(match: string): ChannelList {
-    this.matches.push(match)
-    const channels = [{ database: 'main', channel: 'a', depth: 3, rate: 0.5, subscribers: 1, quietMs: 7 }]
-    return { total: 1, truncated: false, channels }
   }
 
   countJoins(): number {

@@ -2,6 +2,7 @@
 import type { Attributes } from './chart.js'
 import type { Tone } from './format.js'
 import type { PollerPorts } from './poller.js'
+import type { Table } from './tables.js'
 
 type Child = Node | string
 
@@ -63,6 +64,15 @@ export const setMessage = (element: Element, text: string, tone: Tone = ''): voi
 /** Sets the text of each cell in a table row, except for the first cell, which is the row's heading. */
 export const setCells = (row: HTMLTableRowElement, texts: readonly string[]): void => {
   for (const [i, cell] of [...row.cells].slice(1).entries()) setText(cell, texts[i] ?? '')
+}
+
+/** Returns a table element, or the empty string if there are no rows. The first cell of each row is its heading. */
+export const drawTable = (caption: string, { head, rows }: Table): Child => {
+  const drawCell = (text: string, i: number): Child =>
+    i === 0 ? el('th', { scope: 'row' }, text) : el('td', { 'data-title': head[i] }, text)
+  const titles = el('thead', {}, el('tr', {}, ...head.map((title) => el('th', { scope: 'col' }, title))))
+  const body = el('tbody', {}, ...rows.map((row) => el('tr', {}, ...row.map(drawCell))))
+  return rows.length === 0 ? '' : el('table', { class: 'stacked' }, el('caption', {}, caption), titles, body)
 }
 
 /** Gives the poller the browser's `fetch`, clock and timers. Tests give it fakes instead. */

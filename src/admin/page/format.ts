@@ -42,11 +42,11 @@ export const shortened = (text: string, most: number): string => {
 }
 
 /**
- * Escapes invisible characters as `\uXXXX`, because some of them reverse the surrounding text. The zero-width joiner
- * and non-joiner stay, because some writing systems need them.
+ * Escapes invisible characters as `\uXXXX`, because some of them reverse the surrounding text or steer a terminal. The
+ * zero-width joiner and non-joiner stay, because some writing systems need them.
  */
 export const visible = (text: string): string =>
-  text.replace(/[\p{Cf}\p{Zl}\p{Zp}]/gu, (mark) =>
+  text.replace(/(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (mark) =>
     mark === '\u200c' || mark === '\u200d'
       ? mark
       : [...Array(mark.length).keys()].map((i) => `\\u${mark.charCodeAt(i).toString(16).padStart(4, '0')}`).join(''),

@@ -9,6 +9,7 @@ import { NodeTable } from './nodes.js'
 import { Poller } from './poller.js'
 import { Tail } from './tail.js'
 import { TokenBox } from './token.js'
+import { enableUserSearch } from './users.js'
 
 /** The time span of the charts. It grows in steps of `stepSeconds` while the page is open, up to `mostSeconds`. */
 const span = { stepSeconds: 20, mostSeconds: 180 }
@@ -119,14 +120,17 @@ const sample = (): void => {
 }
 
 const refreshChannels = async (): Promise<void> => {
+  const startMs = performance.now()
   if (!document.hidden) await channels.refresh()
-  setTimeout(refreshChannels, channelsMs)
+  // Pause for longer if the answer was slow, so that a large cluster does not spend all its time on counting.
+  setTimeout(refreshChannels, Math.max(channelsMs, 2 * (performance.now() - startMs)))
 }
 
 document.addEventListener('visibilitychange', () => {
   if (!document.hidden) poller.wake()
 })
 new ResizeObserver(() => requestAnimationFrame(render)).observe(elementById('picture'))
+enableUserSearch(poller)
 sample()
 setInterval(sample, sampleMs)
 void refreshChannels()

@@ -64,6 +64,8 @@ const awayMs = 3000
 /** The interval between polls of any node while the browser tab is hidden. */
 const hiddenMs = 15_000
 const timeoutMs = 2000
+/** The timeout of a question that a node passes on to all others. */
+const inspectMs = 20_000
 /** The page switches to another node after this time without a report. */
 const staleMs = 4000
 /** Rates are computed only over at least this interval, because shorter intervals give noisy values. */
@@ -145,6 +147,17 @@ export class Poller {
     const token = this.#ports.token()
     const headers: Record<string, string> = token === '' ? {} : { Authorization: `Bearer ${token}` }
     return this.#ports.fetch(url, { headers, signal: AbortSignal.timeout(limitMs), cache: 'no-store' })
+  }
+
+  /** Asks the current node an operator's question. Resolves with the answer, or with a text that says what failed. */
+  async inspect<Answer extends object>(path: string, query: Record<string, string>): Promise<Answer | string> {
+    try {
+      const response = await this.request(`${this.#listening.url}${path}?${new URLSearchParams(query)}`, inspectMs)
+      const body = (await response.json()) as Answer & { readonly error: AccessRefusal }
+      return response.ok ? body : `${response.status} ${body.error.code}: ${body.error.message}`
+    } catch {
+      return unreachable
+    }
   }
 
   #isFresh({ atMs }: NodeReport): boolean {

@@ -7,12 +7,15 @@ import type { NatsConnection } from '@nats-io/transport-node'
 import { Engine } from '../../core/engine.js'
 import { JetStreamLog } from '../../core/jetstream/jetstream-log.js'
 import type { LogEvent, LogRequest } from '../../core/jetstream-messages.js'
+import type { NodeId } from '../../core/log/node-id.js'
 import type { CoreOptions } from '../../core/options.js'
+import type { Survey } from '../../core/peer-messages.js'
 import type { Effect } from '../../core/step.js'
 import { clock, random } from '../../runtime/clock.js'
 import { messageOf } from '../../runtime/error-message.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { Backend, BackendOptions, CreateBackend, NatsLogin } from '../backend.js'
+import { decode, encode } from '../wire/codec.js'
 import { decodeAnnouncement, encodeAnnouncement } from './codec.js'
 import { StreamConsumer } from './consumer.js'
 import {
@@ -29,6 +32,7 @@ import {
   type DatabaseResult,
   formatAnnouncementSubject,
   formatStreamName,
+  formatSurveySubject,
   type NatsStoreRequest,
   openStream,
   store,
@@ -87,6 +91,18 @@ class JetStreamBackend implements Backend {
     if (effect.type === 'log') this.#ask(effect.request)
   }
 
+  /** Passes on no question of another node, because NATS has already delivered it to all. */
+  survey(survey: Survey, to?: NodeId): void {
+    if (to || survey.asker === this.#dependencies.self.id)
+      this.#publish(formatSurveySubject(this.#prefix, to), encode(survey))
+  }
+
+  #publish(subject: string, bytes: Uint8Array): void {
+    // Check `isClosed()` as well as our own flag, because the NATS client may have closed the connection without
+    // having reported that yet.
+    if (this.#isConnected && !this.#connection?.isClosed()) this.#connection?.publish(subject, bytes)
+  }
+
   #heard(event: LogEvent): void {
     this.#dependencies.step({ type: 'log', event })
   }
@@ -115,6 +131,14 @@ class JetStreamBackend implements Backend {
         if (announcement) this.#heard({ type: 'heard', announcement })
       },
     })
+    for (const to of [undefined, this.#dependencies.self.id])
+      connection.subscribe(formatSurveySubject(this.#prefix, to), {
+        callback: (error, message) => {
+          const survey = error ?? decode(message.data)
+          if (!(survey instanceof Error) && survey.type === 'survey')
+            this.#dependencies.surveyed?.(survey.asker, survey)
+        },
+      })
     void this.#watch(connection)
     this.#connected()
   }
@@ -176,10 +200,7 @@ class JetStreamBackend implements Backend {
         void this.#fetch(request)
         break
       case 'announce':
-        // Check `isClosed()` as well as our own flag, because the NATS client may have closed the connection without
-        // having reported that yet.
-        if (this.#isConnected && !this.#connection?.isClosed())
-          this.#connection?.publish(formatAnnouncementSubject(this.#prefix), encodeAnnouncement(request.announcement))
+        this.#publish(formatAnnouncementSubject(this.#prefix), encodeAnnouncement(request.announcement))
         break
       default:
         request satisfies never

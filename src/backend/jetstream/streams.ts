@@ -48,6 +48,9 @@ const channelOf = ({ messages }: StreamBatch): string | undefined => {
 /** Returns the subject on which nodes announce themselves. */
 export const formatAnnouncementSubject = (prefix: string): string => `${prefix}.nodes`
 
+/** Returns the subject of operators' questions, or that of the replies to the node `to`. */
+export const formatSurveySubject = (prefix: string, to = 'all'): string => `${prefix}.survey.${encodeToken(to)}`
+
 /** Returns the id of a stream. It includes the creation time, so a replaced stream has another id. */
 const createStreamId = (name: string, created: string): NodeId => {
   const digest = createHash('sha256').update(`${name}\n${created}`).digest()

@@ -2,7 +2,7 @@
 import type { Duplex } from 'node:stream'
 import type { RawData, WebSocket } from 'ws'
 import type { NodeId } from '../../core/log/node-id.js'
-import type { PeerMessage } from '../../core/peer-messages.js'
+import type { LinkMessage } from '../../core/peer-messages.js'
 import { decode } from '../wire/codec.js'
 import { badFrame, closeCodes, PeerError } from '../wire/peer-error.js'
 import type { PeerOptions } from './limits.js'
@@ -31,7 +31,7 @@ interface LinkDependencies extends LinkSockets {
 }
 
 export interface LinkEvents {
-  message(link: Link, message: PeerMessage): void
+  message(link: Link, message: LinkMessage): void
   /** Called when bytes have arrived since the last periodic check, but have completed no frame. */
   receiving(link: Link): void
   /** Called when the peer has sent an invalid message. The link is still open at that point. */

@@ -5,7 +5,7 @@
 // replaced, so the core retransmits whatever matters.
 import { setMaxListeners } from 'node:events'
 import type { NodeId } from '../../core/log/node-id.js'
-import type { PeerMessage } from '../../core/peer-messages.js'
+import type { LinkMessage } from '../../core/peer-messages.js'
 import type { Report } from '../../core/step.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
@@ -90,7 +90,10 @@ export class Links {
       connect: (address, ip) => acceptor.dial(address, ip),
     })
     this.#events = {
-      message: ({ peer }, message) => step({ type: 'received', from: peer.id, message }),
+      message: ({ peer }, message) =>
+        message.type === 'survey'
+          ? dependencies.surveyed?.(peer.id, message)
+          : step({ type: 'received', from: peer.id, message }),
       receiving: ({ peer }) => step({ type: 'receiving', from: peer.id }),
       broken: ({ peer }, { code, reason }) => this.hangup(peer.id, code, reason),
       full: ({ peer }) => report({ event: 'peer_too_slow', detail: { peer: peer.name, id: peer.id } }),
@@ -150,8 +153,13 @@ export class Links {
     this.#dialer.forget(peer)
   }
 
+  /** The nodes and workers to which this node has a link. */
+  get peers(): readonly NodeId[] {
+    return [...this.#links.keys()]
+  }
+
   /** Sends a message to those of the given peers that have a link. The message is encoded only once. */
-  send(to: readonly NodeId[], message: PeerMessage): void {
+  send(to: readonly NodeId[], message: LinkMessage): void {
     const links = to.flatMap((peer) => this.#links.get(peer) ?? [])
     if (links.length === 0) return
     const bytes = encode(message)

@@ -1,9 +1,11 @@
 // The backend of a cluster whose nodes replicate directly to each other. It carries out the core's network requests by
 // calling `Links`.
 import { Engine } from '../../core/engine.js'
+import type { NodeId } from '../../core/log/node-id.js'
 import { MeshLog } from '../../core/mesh/mesh-log.js'
 import { ObserverLog } from '../../core/observer/observer-log.js'
 import type { CoreOptions } from '../../core/options.js'
+import type { Survey } from '../../core/peer-messages.js'
 import type { Effect } from '../../core/step.js'
 import type { Address } from '../../runtime/address.js'
 import { parseAddress } from '../../runtime/address.js'
@@ -116,6 +118,10 @@ export class Mesh implements Backend {
         break
       default:
     }
+  }
+
+  survey(survey: Survey, to?: NodeId): void {
+    this.#links.send(to ? [to] : this.#links.peers, survey)
   }
 
   close(): Promise<void> {

@@ -16,11 +16,11 @@ import {
   type Forward,
   isOfObserver,
   type KnownMember,
+  type LinkMessage,
   type MemberState,
   type NodeInfo,
   type ObserverState,
   type PagePart,
-  type PeerMessage,
   type Pulse,
   type RecordBatch,
   type Roster,
@@ -203,16 +203,17 @@ const direct: Field<Direct> = {
   pack: (message) => pack(message),
   parse: (raw) => {
     const message = parse(raw)
-    if (message.type === 'relay' || isOfObserver(message)) throw badFrame(`a message ${message.type} in a relay`)
+    if (message.type === 'relay' || message.type === 'survey' || isOfObserver(message))
+      throw badFrame(`a message ${message.type} in a relay`)
     return message
   },
 }
 
-type Of<Type extends PeerMessage['type']> = FrameBody<Extract<PeerMessage, { type: Type }>>
+type Of<Type extends LinkMessage['type']> = FrameBody<Extract<LinkMessage, { type: Type }>>
 
-const shape = <Type extends PeerMessage['type']>(fields: FieldCodecs<Of<Type>>): Field<Of<Type>> => struct(fields)
+const shape = <Type extends LinkMessage['type']>(fields: FieldCodecs<Of<Type>>): Field<Of<Type>> => struct(fields)
 
-const shapes: { readonly [Type in PeerMessage['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
+const shapes: { readonly [Type in LinkMessage['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
   heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, nodesMax) })],
   batch: [2, batch],
   propose: [3, shape<'propose'>({ id: viewId, members: ascending })],
@@ -320,26 +321,27 @@ const shapes: { readonly [Type in PeerMessage['type']]: readonly [tag: number, b
   ping: [21, shape<'ping'>({ sentMs: count })],
   pong: [22, shape<'pong'>({ sentMs: count, behindMs: wholeMs, isFollowed: flag, rank: count })],
   directory: [23, shape<'directory'>({ observers })],
+  survey: [24, shape<'survey'>({ asker: nodeId, number: count, isReply: flag, text: text(2 ** 20) })],
 }
 
-const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as PeerMessage['type']]))
+const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as LinkMessage['type']]))
 
 /**
  * Returns the codec for the fields of a message type. The cast is safe, because the table pairs each type with its own
  * fields.
  */
-const findBodyCodec = (type: PeerMessage['type']): Field<object> => shapes[type][1] as Field<object>
+const findBodyCodec = (type: LinkMessage['type']): Field<object> => shapes[type][1] as Field<object>
 
-const pack = (message: PeerMessage): unknown[] => [
+const pack = (message: LinkMessage): unknown[] => [
   shapes[message.type][0],
   ...(findBodyCodec(message.type).pack(message) as unknown[]),
 ]
 
-const parse = (raw: unknown): PeerMessage => {
+const parse = (raw: unknown): LinkMessage => {
   const [tag, ...fields] = array(raw, 1, 16)
   const type = types.get(Number(count.parse(tag)))
   if (type === undefined) throw badFrame('an unknown message')
-  return { type, ...findBodyCodec(type).parse(fields) } as PeerMessage
+  return { type, ...findBodyCodec(type).parse(fields) } as LinkMessage
 }
 
 const packr = new Packr({ useRecords: false })
@@ -357,7 +359,7 @@ export const unpack = (bytes: Uint8Array): unknown => {
 
 export const packValue = (value: unknown): Uint8Array => packr.pack(value)
 
-export const encode = (message: PeerMessage): Uint8Array => packValue(pack(message))
+export const encode = (message: LinkMessage): Uint8Array => packValue(pack(message))
 
 /**
  * Calls `read` and returns its result. If `read` throws a `PeerError`, that error is returned instead. Other errors are
@@ -373,4 +375,4 @@ export const attempt = <T>(read: () => T): T | PeerError => {
 }
 
 /** Decodes a frame into a peer message. For invalid bytes it returns an error instead of throwing. */
-export const decode = (bytes: Uint8Array): PeerMessage | PeerError => attempt(() => parse(unpack(bytes)))
+export const decode = (bytes: Uint8Array): LinkMessage | PeerError => attempt(() => parse(unpack(bytes)))

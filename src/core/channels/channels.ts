@@ -70,6 +70,8 @@ export class Channels extends ChannelMap {
   readonly #accounts: Accounts
   /** Learns of each eviction mark that rises, so that it can pass the mark on to nodes that copy from this one. */
   floorListener: { raised(channel: Channel, origin: OriginLog, seq: number): void } | undefined
+  /** Functions that see each new message, while an operator measures rates. */
+  readonly taps: ((entry: Entry) => void)[] = []
   count = 0
   /** The number of channels that have messages or eviction marks. Only these count towards the limit on channels. */
   size = 0
@@ -348,6 +350,7 @@ export class Channels extends ChannelMap {
     // Look up or create the record's channel, unless that was already done when the record arrived and the channel
     // still exists.
     if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
+    for (const tap of this.taps) tap(entry)
     const channels = channelsOf(entry)
     for (const channel of channels) {
       this.#count(channel)

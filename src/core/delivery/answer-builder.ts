@@ -226,6 +226,7 @@ export class AnswerBuilder {
       last = reading.take(entry)
       const message = toDelivered(entry, last, late)
       results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
+      if (reading.poll?.showsProvenance) Object.assign(message, { provenance: provenanceOf(entry, results.nowMs) })
       if (entry.channelRef instanceof SharedChannels) {
         isSelected ??= selecting(reading.poll?.channels ?? channels.map(({ name }) => name))
         results.work += entry.channelRef.all.length
@@ -325,4 +326,9 @@ const toDelivered = ({ channel, head, tail, attributes }: Entry, id: string, lat
   id,
   late,
   attributes,
+})
+
+const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance'] => ({
+  publisher: entry.publisher,
+  ageMs: nowMs - entry.bornMs,
 })

@@ -52,7 +52,7 @@ export class ReadPosition {
   /** If set, only this many of the newest messages of each channel are read. */
   last: number | undefined
   /** What the poll asks for, including channels that do not exist at this node. Not set for a waiting subscriber. */
-  poll: Pick<Poll, 'database' | 'channels'> | undefined
+  poll: Pick<Poll, 'database' | 'channels' | 'showsProvenance'> | undefined
   /**
    * The position up to which losses were already reported to this subscriber, so that a gap is not repeated on every
    * page.

@@ -199,6 +199,7 @@ export class StreamHistory {
 interface Found {
   readonly message: OwnedMessage
   readonly place: number
+  readonly storedMs: number
   channels: readonly string[]
 }
 
@@ -387,6 +388,7 @@ class Read {
     if (typeof this.#next !== 'number') this.#knownFrom = { own: start, all: start }
     if (streamMessages.length <= end - start) this.#knownFrom.all = end + 1
     for (const streamMessage of streamMessages) {
+      const { storedMs } = streamMessage
       this.#next = streamMessage.seq
       const messages = streamMessage.seq < seqAfter(this.#end) ? (streamMessage.batch?.messages ?? []) : []
       for (const [i, message] of messages.entries()) {
@@ -394,7 +396,7 @@ class Read {
         const channels = place > this.#place ? this.#select(message, place, streamMessage) : []
         if (channels.length > 0 && this.#goesBack(message, streamMessage)) return true
         const isNew = !this.#repeats(message, place, streamMessage)
-        if (isNew && channels.length > 0 && !this.#add({ message, place, channels })) return false
+        if (isNew && channels.length > 0 && !this.#add({ message, place, storedMs, channels })) return false
         this.#place = Math.max(this.#place, place)
       }
       // Stop partway through the page if pattern matching has taken too much work. The rest of the page is fetched
@@ -524,8 +526,11 @@ class Read {
       })
     const isCut = page.length < this.#found.size
     const place = isCut ? (page.at(-1)?.place ?? 0) : this.#place
-    const messages = page.map(({ message: { channel, head, tail, attributes }, place, channels }) =>
-      onChannels({ channel, head, tail, id: log.idAt(place), late: false, attributes }, channels),
+    const messages = page.map(
+      ({ message: { channel, head, tail, attributes, publisher }, place, storedMs, channels }) => {
+        const provenance = { publisher, ageMs: this.database.reader.serverMs - storedMs }
+        return onChannels({ channel, head, tail, id: log.idAt(place), late: false, attributes, provenance }, channels)
+      },
     )
     // With a single channel, the cursor need not remember the `last:N` search: all messages after the first one
     // returned are among the last N too, so the next pages simply read forwards.

@@ -10,6 +10,7 @@ import { type Output, plain } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
 import type { WorkQueue } from '../../runtime/work-queue.js'
 import { addressKey, type TrustedProxies } from '../access/client-address.js'
+import { type Concerned, readsTooSlowly } from '../client-events.js'
 import type { Counters } from '../counters.js'
 import type { HttpOptions } from '../limits.js'
 
@@ -34,6 +35,8 @@ export interface ConnectionHandler {
   /** Called when a socket whose send buffer was full has sent everything. */
   drained?(): void
   expire?(): void
+  /** The request that the handler is serving. */
+  readonly request?: { readonly concerned: Concerned } | undefined
   /** Called when the connection has ended. Nothing more is read or written after it. */
   closed(): void
 }
@@ -265,6 +268,8 @@ export class Connection {
 
   #cut(): void {
     this.all.counters.cutOff('slow_subscriber', this.address)
+    if (this.protocol.request)
+      this.all.counters.events.add('disconnect', readsTooSlowly, this.protocol.request.concerned)
     this.destroy()
   }
 

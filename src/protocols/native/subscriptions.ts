@@ -167,14 +167,14 @@ export class Subscriptions {
       counts: parent.owner.counts,
       started: (cursor) => parent.write(frames.one('subscribed', subscription, encodeJson({ cursor }))),
       caughtUp: (cursor) => parent.write(frames.one('caught_up', subscription, encodeJson({ cursor }))),
-      end: (why) => (why === 'slow' ? parent.owner.end(why) : this.#refuse(subscription, why)),
+      end: (why) => (why === 'slow' ? parent.end(why) : this.#refuse(subscription, why)),
     }
   }
 
   #refuse(subscription: number, refusal: ErrorResponse): void {
     const { request } = this.parent
     this.remove(subscription)
-    request.context.counters.refuse(refusal, request.clientAddress)
+    request.context.counters.refuse(refusal, request.concerned)
     this.parent.write(this.frames.one('error', subscription, refusal.body))
   }
 }
@@ -197,7 +197,7 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
 
   protected take({ subscription, from }: Wanted, result: Answer | ErrorResponse): boolean {
     if ('status' in result) {
-      this.request.context.counters.refuse(result, this.request.clientAddress)
+      this.request.context.counters.refuse(result, this.request.concerned)
       addFrame(this, this.#body, frameStart('error', subscription), result.body)
     } else {
       const { cursor, more } = result

@@ -116,7 +116,7 @@ export class FrameReader implements ConnectionHandler {
   #waitingBytes = 0
 
   constructor(
-    private readonly request: HttpRequest,
+    readonly request: HttpRequest,
     private readonly link: WebSocketLink,
     ws: WebSocket,
     private readonly listener: FrameListener,

@@ -361,8 +361,8 @@ class WebSocketSession implements StreamTransport, FrameListener {
   }
 
   #refuse(refusal: ErrorResponse, id: RequestId | undefined): void {
-    const { context, connection, clientAddress } = this.request
-    context.counters.refuse(refusal, clientAddress)
+    const { context, connection, concerned } = this.request
+    context.counters.refuse(refusal, concerned)
     const pauseMs = context.publishRate.pauseMs(refusal, connection.address)
     if (pauseMs > 0) {
       connection.pause()

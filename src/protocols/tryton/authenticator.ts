@@ -170,7 +170,7 @@ const createCacheKey = ({ database, credentials, address }: SessionQuestion): st
 const createIdentity = (database: string, user: number): Identity => {
   const own = `user:${user}`
   const reads: Identity['reads'] = (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own]
-  return { reads, payer: `${database}\0${user}` }
+  return { reads, publisher: String(user), payer: `${database}\0${user}` }
 }
 
 /** Reports the start and the end of an outage of trytond once each, however many clients are affected. */

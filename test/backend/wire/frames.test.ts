@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { PeerHandshake } from '../../../src/backend/mesh/handshake.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { protocols } from '../../../src/backend/wire/versions.js'
-import type { PeerMessage } from '../../../src/core/peer-messages.js'
+import type { LinkMessage } from '../../../src/core/peer-messages.js'
 import { readText } from '../../support/paths.js'
 import { idOf } from '../mesh/support.js'
 import { toPlain } from './messages.js'
@@ -40,7 +40,7 @@ const info = { version: '1.2.3', uptimeSeconds: 9, ...load, ...rates, settings: 
 const observers = [{ id: b, name: 'two', url: 'http://two', ready: true, info }]
 const forwardId = { observer: b, number: 8 }
 
-const samples: { readonly [Type in PeerMessage['type']]: Omit<Extract<PeerMessage, { type: Type }>, 'type'> } = {
+const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessage, { type: Type }>, 'type'> } = {
   heartbeat: {
     states: [
       {
@@ -148,9 +148,10 @@ const samples: { readonly [Type in PeerMessage['type']]: Omit<Extract<PeerMessag
   },
   observers: { observers },
   directory: { observers },
+  survey: { asker: member.id, number: 3, isReply: true, text: '{}' },
 }
 
-const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as PeerMessage)
+const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as LinkMessage)
 
 /** Each line of a file has the name of a frame and its bytes in hex. */
 const framesOf = (protocol: number): Record<string, string> => {

@@ -106,7 +106,8 @@ const disturb = (net: SimulatedNetwork, prng: Prng, rate: number): void => {
     const spoilt = prng.chance(0.5) ? mutated(bytes, prng, words) : pack(bent(unpack(bytes), prng))
     const read = decode(spoilt)
     // The receiver cuts a link after a malformed frame.
-    if (!(read instanceof PeerError)) net.step(to, { type: 'received', from: from.id, message: read })
+    if (!(read instanceof PeerError) && read.type !== 'survey')
+      net.step(to, { type: 'received', from: from.id, message: read })
     return true
   }
 }

@@ -445,7 +445,7 @@ test('when the memory is full, the largest databases lose messages in turn', (t)
   const fill = (count: number, ...databases: string[]): void => {
     for (let i = 0; i < count; i++) for (const database of databases) publish(node, database)
   }
-  const kept = (): number[] => node.engine.listChannels('', node.now).channels.map(({ depth }) => depth)
+  const kept = (): number[] => node.engine.channels.map(({ count }) => count)
   fill(110, 'aaaa', 'bbbb')
   fill(20, 'cccc', 'dddd', 'eeee', 'ffff')
   const [a = 0, b = 0, ...small] = kept()

@@ -1,9 +1,10 @@
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
+import { signToken } from '../../../src/index.js'
 import { mint, secret as signing } from '../../support/auth-server.js'
 import { freePort, host } from '../../support/free-port.js'
 import { TestProcess } from '../../support/node-processes.js'
-import { namesInView, publish, secret, startNode } from '../../support/test-nodes.js'
+import { namesInView, publish, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, View } from './view.js'
 
@@ -197,8 +198,7 @@ test('on a phone, in the dark, by the keyboard, and to a reader of screens', asy
     const view = await View.open(browser, node.url, { colorScheme, viewport: { width, height: 740 } })
     await view.shows('#sentence', /The node is ready\./)
     const keys = view.page.keyboard
-    await keys.press('Tab')
-    await keys.press('Tab')
+    for (let i = 0; i < 3; i++) await keys.press('Tab')
     t.equal(await view.page.evaluate('document.activeElement.id'), 'channel')
     await keys.type(`keys-${colorScheme}`)
     await keys.press('Enter')
@@ -214,6 +214,35 @@ test('on a phone, in the dark, by the keyboard, and to a reader of screens', asy
     t.same(view.errors, [])
     await view.close()
   }
+})
+
+test('it ranks the channels of the cluster, and finds a user at another node', async (t) => {
+  const jwtSecret = 'k'.repeat(32)
+  const [first, second] = await startNodes(t, 2, { auth: 'jwt', jwtSecret })
+  const token = await signToken({ sub: '<b>42', subscribe: 'user:*', publish: '*', admin: true }, jwtSecret)
+  const bus = connect({ servers: [second?.url ?? ''], discover: false, token, onError: () => {} })
+  t.teardown(() => bus.close())
+  await Promise.all(Array.from({ length: 150 }, (_, i) => bus.publish(`user:${i}`, {})))
+  await bus.publish('heavy', { text: 'x'.repeat(10_000) })
+  await bus.subscribe('user:42', () => {}).ready
+  await t.rejects(bus.subscribe('secret', () => {}).ready)
+  const view = await View.open(browser, first?.url ?? '')
+  await view.page.fill('#token', token)
+  await view.page.keyboard.press('Enter')
+  await view.shows('#channel-rows tr:first-child th', /^heavy$/)
+  await view.shows('#top-tables', /<b>42/)
+  await view.page.selectOption('#sort', 'subscribers')
+  await view.shows('#channel-rows tr:first-child th', /^user:42$/)
+  await view.page.fill('#user', '<b>42')
+  await view.page.keyboard.press('Enter')
+  await view.shows('#user-news', /^1 client connected\.$/)
+  await view.shows('#user-tables', /node-2<b>42.*user:42.*no right to subscribe to "secret"/)
+  for (const width of [1280, 360]) {
+    await view.page.setViewportSize({ width, height: 740 })
+    t.strictSame(await view.flaws(), [])
+    t.equal(await view.overhang(), 0)
+  }
+  await view.close()
 })
 
 test('at --admin-listen it shows the state, and says where the bus is', async (t) => {

@@ -22,7 +22,7 @@ test('CARILLON_SERVER names the nodes, whose users keep their database to themse
   const [node] = results[0]?.runs[0]?.steps[0]?.nodes ?? []
   t.ok(node && node.subscribers === 6 && node.published > 0 && node.cores > 0 && node.memoryMiB > 0, 'from /metrics')
   t.equal(node?.version, version)
-  const channels = (await ask(url, 'GET', '/channels')).text
+  const channels = (await ask(url, 'GET', '/top', undefined, 30_000)).text
   t.match(channels, /"bench"/)
   t.notMatch(channels, /"main"/)
   t.match(await run(['bench'], '', env), { code: 2, stderr: /--allow-overload/ })

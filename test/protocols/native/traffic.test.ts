@@ -1,17 +1,16 @@
 import { Ajv2020 } from 'ajv/dist/2020.js'
-import { test } from 'tap'
+import tap, { test } from 'tap'
 import { parse } from 'yaml'
+import { connect } from '../../../src/client/index.js'
 import { statuses } from '../../../src/http/errors.js'
-import { httpDefaults } from '../../../src/http/limits.js'
-import { ClientPort } from '../../../src/node/client-port.js'
 import { pollFields } from '../../../src/protocols/native/poll.js'
 import { nativeItemFields, publishFields } from '../../../src/protocols/native/publish.js'
 import { wantedFields } from '../../../src/protocols/native/subscriptions.js'
 import { notifyFields, trytonFields } from '../../../src/protocols/tryton/routes.js'
-import { FakeBus } from '../../support/fake-bus.js'
 import { readText } from '../../support/paths.js'
 import { ask } from '../../support/request.js'
 import { StreamingNode } from '../../support/streaming-node.js'
+import { startNode } from '../../support/test-nodes.js'
 
 interface Part {
   readonly [name: string]: Part | undefined
@@ -55,7 +54,7 @@ const responseErrors = (path: string, method: string, status: number, body: stri
 const streamErrors = (kind: 'Event' | 'Frame', type: string, value: unknown): unknown =>
   schemaErrors(`#/components/schemas/${type.replace(/(?:^|_)(.)/g, (_, letter) => letter.toUpperCase())}${kind}`, value)
 
-const { router } = new ClientPort({ bus: new FakeBus(), options: httpDefaults }).server.context
+const { router } = (await startNode(tap)).http.server.context
 
 test('every route is described, and nothing else', (t) => {
   const described = keysAt('paths').flatMap((path) => keysAt('paths', path).map((method) => `${method} ${path}`))
@@ -67,6 +66,24 @@ test('every route is described, and nothing else', (t) => {
     )
   t.same(described.sort(), served.sort())
   t.end()
+})
+
+test('the answers to an operator are as described', async (t) => {
+  const node = await startNode(t)
+  const bus = connect({ servers: [node.url] })
+  t.teardown(() => bus.close())
+  await bus.subscribe('a', () => {}).ready
+  await bus.publish('a', {})
+  await ask(node.url, 'POST', '/main/bus/poll', {})
+  const schemas = {
+    '/clients': 'ClientList',
+    '/clients?user=a': 'ClientList',
+    '/history?channel=a': 'HistoryPage',
+  }
+  for (const [path, name] of Object.entries(schemas)) {
+    const { text } = await ask(node.url, 'GET', path, undefined, 20_000)
+    t.equal(schemaErrors(`#/components/schemas/${name}`, JSON.parse(text)), null, path)
+  }
 })
 
 test('every reference is valid, and every schema compiles', (t) => {
@@ -154,7 +171,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     t.equal(requestErrors(path, body) === null, status !== 400, `${name}: accepted if it matches the schema`)
   }
   for (const path of keysAt('paths').filter((each) => !each.startsWith('/{database}') && each !== '/cluster/members')) {
-    const reply = await ask(server.node.url, 'GET', path)
+    const reply = await ask(server.node.url, 'GET', `${path}?channel=a`, undefined, 20_000)
     t.equal(reply.status, 200, path)
     t.equal(responseErrors(path, 'get', 200, reply.text), null, path)
   }

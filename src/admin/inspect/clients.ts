@@ -1,0 +1,107 @@
+// Answers "who is connected?": finds the streams and waiting polls of this process, and joins the lists of all.
+import { Glob } from '../../core/channels/glob.js'
+import { isPatternName, plainName } from '../../core/channels/names.js'
+import type { ClientList, ConnectedClient } from '../../core/inspection.js'
+import type { HttpRequest } from '../../http/request.js'
+import type { HttpServer } from '../../http/server.js'
+import { HttpSession } from '../../http/session.js'
+import type { Stream } from '../../http/stream.js'
+import type { Surveys } from './surveys.js'
+
+/** The most channels that are named for one client, the most events in an answer, and the most JSON from one process. */
+export const clientLimits = { channels: 20, events: 50, bytes: 800_000 }
+
+/** Narrows a question. In `channel`, each `*` matches any characters. */
+export interface Filter {
+  readonly user?: string | undefined
+  readonly database?: string | undefined
+  readonly channel?: string | undefined
+  readonly limit: number
+}
+
+interface Client {
+  readonly request: HttpRequest
+  readonly openedMs: number
+  readonly subscriptions: readonly { readonly channels: readonly string[] }[]
+  readonly stream?: Stream
+}
+
+function* listAll({ streams, connections }: HttpServer): Generator<Client | undefined> {
+  for (const stream of streams) {
+    const { parent, request, openedMs } = stream
+    yield parent ? undefined : { request, openedMs, subscriptions: stream.family, stream }
+  }
+  for (const { protocol } of connections) {
+    const { request, openedMs = 0 } = protocol instanceof HttpSession ? protocol : {}
+    yield request?.poll && { request, openedMs, subscriptions: request.poll.subscriptions }
+  }
+}
+
+/** Calls `take` for each matching client of this process. It yields wherever the caller may pause. */
+export function* visitClients(server: HttpServer, filter: Filter, take: (client: Client) => void): Generator<void> {
+  const { user, database, channel = '' } = filter
+  const glob = new Glob(channel)
+  const matches = (name: string): boolean =>
+    glob.matches(plainName(name)) || (isPatternName(name) && new Glob(plainName(name)).matches(channel))
+  for (const client of listAll(server)) {
+    yield
+    if (!client || (user !== undefined && client.request.identity.publisher !== user)) continue
+    if (database !== undefined && client.request.database !== database) continue
+    if (channel === '' || client.subscriptions.some(({ channels }) => channels.some(matches))) take(client)
+  }
+}
+
+/** The latest time that a `Date` can hold. The expiry of a token may be any number. */
+const latestMs = 8.64e15
+
+const toTime = (monotonicMs: number): string =>
+  new Date(Math.min(latestMs, Date.now() - performance.now() + monotonicMs)).toISOString()
+
+const describe = ({ streams }: HttpServer, node: string, client: Client): ConnectedClient => {
+  const { request, stream, subscriptions, openedMs } = client
+  const { publisher: subject, untilMs = Number.POSITIVE_INFINITY } = request.identity
+  const family = stream?.family ?? []
+  const [transport = 'embedded'] = [...streams.counts].find(([, counts]) => counts === stream?.owner.counts) ?? []
+  const first = subscriptions.flatMap(({ channels }) => channels.slice(0, clientLimits.channels))
+  return {
+    node,
+    subject,
+    address: request.clientAddress,
+    database: request.database,
+    transport: stream ? transport : 'poll',
+    channels: first.slice(0, clientLimits.channels).map(plainName),
+    channelCount: subscriptions.reduce((sum, { channels }) => sum + channels.length, 0),
+    since: toTime(openedMs),
+    behindBytes: family.reduce((sum, { skippedBytes }) => sum + skippedBytes, stream?.socket.writableLength ?? 0),
+    isBehind: family.some(({ channels, isCurrent }) => channels.length > 0 && !isCurrent),
+    expires: Number.isFinite(untilMs) ? toTime(untilMs) : undefined,
+  }
+}
+
+/** Returns the function behind `/clients`. */
+export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: Filter) => Promise<ClientList>) => {
+  const { workQueue, counters } = server.context
+  const ask = surveys.define('clients', async (filter: Filter) => {
+    const node = surveys.ownName
+    const clients: ConnectedClient[] = []
+    let [total, bytes] = [0, 0]
+    const take = (client: Client): void => {
+      if (++total > filter.limit || bytes > clientLimits.bytes) return
+      const described = describe(server, node, client)
+      bytes += Buffer.byteLength(JSON.stringify(described))
+      clients.push(described)
+    }
+    await workQueue.complete(visitClients(server, filter, take))
+    const events = filter.user === undefined ? [] : counters.events.of(filter.user, filter.database)
+    return { total, clients, events: events.map((event) => ({ node, ...event })) }
+  })
+  return async (filter) => {
+    const { values, ...coverage } = await ask(filter)
+    const total = values.reduce((sum, value) => sum + value.total, 0)
+    const clients = values.flatMap((value) => value.clients).slice(0, filter.limit)
+    const all = values.flatMap((value) => value.events).sort((a, b) => a.time.localeCompare(b.time))
+    // Keep the user's own events in preference to those of unknown clients, which anybody can cause.
+    const kept = all.toSorted((a, b) => Number('subject' in a) - Number('subject' in b)).slice(-clientLimits.events)
+    return { ...coverage, total, clients, events: all.filter((event) => kept.includes(event)) }
+  }
+}

@@ -1,0 +1,40 @@
+// Answers "what is in this channel?". It reads as a subscriber would, but with the time and the sender of each message.
+import { BusError } from '../../core/errors.js'
+import type { HistoryPage } from '../../core/inspection.js'
+import type { Answer, Poll } from '../../core/step.js'
+import type { ResultHandler } from '../../http/bus.js'
+import type { BusContext } from '../../http/bus-request.js'
+
+type Read = Pick<Poll, 'database' | 'channels' | 'from' | 'limit'>
+
+const read = ({ bus, workQueue }: BusContext, wanted: Read): Promise<Answer> =>
+  new Promise((resolve, reject) => {
+    const poll = (from: Poll['from']): void =>
+      bus.step({ type: 'poll', subscriber, ...wanted, from, waitMs: 0, showsProvenance: true })
+    const subscriber: ResultHandler = {
+      settle: (effect) => {
+        if (effect.type === 'answer') resolve(effect.answer)
+        if (effect.type === 'refuse') reject(new BusError(effect.code, effect.reason, effect))
+        if (effect.type === 'deferred')
+          workQueue.defer(() => poll(effect.cursor ? { cursor: effect.cursor } : wanted.from))
+      },
+    }
+    poll(wanted.from)
+  })
+
+/** Reads one page. Rejects with BusError if the cursor is invalid, or if the node is not ready. */
+export const readHistory = async (context: BusContext, node: string, wanted: Read): Promise<HistoryPage> => {
+  const { messages, gap, more, cursor } = await read(context, wanted)
+  const nowMs = Date.now()
+  return {
+    node,
+    time: new Date(nowMs).toISOString(),
+    gap: gap !== undefined,
+    messages: messages.map(({ head, id, tail, provenance }) => ({
+      time: new Date(nowMs - (provenance?.ageMs ?? 0)).toISOString(),
+      sender: provenance?.publisher || undefined,
+      text: Buffer.from(head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`, 'latin1').toString(),
+    })),
+    next: more && cursor,
+  }
+}

@@ -1,0 +1,57 @@
+// The routes by which an operator looks at users and channels. `Admin` mounts them, and admits only admins.
+import type { Channels } from '../../core/channels/channels.js'
+import { rowLimits, topOrders } from '../../core/inspection.js'
+import { checkChannel, checkDatabase } from '../../http/names.js'
+import type { HttpRequest } from '../../http/request.js'
+import type { HttpServer } from '../../http/server.js'
+import { parseFrom } from '../../http/stream.js'
+import { refuse } from '../../json/fields.js'
+import { defineClients, type Filter } from './clients.js'
+import { readHistory } from './history.js'
+import type { Surveys } from './surveys.js'
+import { defineTop } from './top.js'
+
+/** What the routes need of their node. */
+export interface Inspected {
+  readonly surveys: Surveys
+  stores(): readonly Channels[]
+}
+
+/** Reads the common parameters, and one more. An unknown one is refused, because ignoring a filter would mislead. */
+const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimits, extra: string) => {
+  const [usual, most] = rowLimits[route]
+  const { database, channel, limit = usual, [extra]: own, ...rest } = Object.fromEntries(new URLSearchParams(query))
+  if (Object.keys(rest).length > 0) refuse(`the parameters are database, channel, limit and ${extra}`)
+  if (!/^[1-9]\d*$/.test(`${limit}`) || Number(limit) > most) refuse(`limit must be a whole number from 1 to ${most}`)
+  if (database !== undefined) checkDatabase(database, context.options)
+  if (channel !== undefined) checkChannel(channel, context.options)
+  return [{ database, channel, limit: Number(limit) } satisfies Filter, own] as const
+}
+
+/** The handler of each path. It resolves with the JSON of the response, or fails with BusError. */
+export type Inspection = { readonly [path: string]: (request: HttpRequest) => Promise<object> }
+
+export const createInspection = (server: HttpServer, { surveys, stores }: Inspected): Inspection => {
+  const askClients = defineClients(surveys, server)
+  const askTop = defineTop(surveys, server, stores)
+  return {
+    '/clients': (request) => {
+      const [filter, user] = parseQuery(request, 'clients', 'user')
+      return askClients({ ...filter, user })
+    },
+    '/top': (request) => {
+      const [filter, order = 'rate'] = parseQuery(request, 'top', 'sort')
+      const sort = topOrders.find((each) => each === order) ?? refuse(`sort must be one of ${topOrders.join(', ')}`)
+      return askTop({ ...filter, sort })
+    },
+    '/history': async (request) => {
+      const [{ database = 'main', channel, limit }, from = 'earliest'] = parseQuery(request, 'history', 'from')
+      const channels = [channel ?? refuse('name a channel: /history?channel=…')]
+      // A key that may only watch the nodes, such as that of Prometheus, must not read messages.
+      request.database = database
+      await request.authenticate('subscribe')
+      request.authorizeChannels(channels)
+      return readHistory(server.context, surveys.ownName, { database, channels, limit, from: parseFrom(from) })
+    },
+  }
+}

@@ -1,0 +1,188 @@
+// Answers "who is heavy?": ranks channels, databases and subjects by rate, retained bytes or subscribers.
+//
+// Nothing is counted while nobody asks. A question watches the commits for one second, and walks through the channels
+// and clients in short slices. Each process reports only its largest rows, so a later round asks all of them for the
+// figures of exactly the rows that will be shown.
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type Channel, SharedChannels } from '../../core/channels/channel.js'
+import type { Channels } from '../../core/channels/channels.js'
+import { Glob } from '../../core/channels/glob.js'
+import { isLeaseDatabase, isPatternName, namesIn } from '../../core/channels/names.js'
+import { type Top, type TopRow, type TopRows, topKinds, type topOrders } from '../../core/inspection.js'
+import type { Entry } from '../../core/log/record-store.js'
+import type { HttpServer } from '../../http/server.js'
+import { type Filter, visitClients } from './clients.js'
+import type { Surveys } from './surveys.js'
+
+const sampleMs = 1000
+
+export interface TopQuestion extends Filter {
+  readonly sort: (typeof topOrders)[number]
+  /** Rows whose figures are wanted even if they are not among the largest. */
+  readonly wanted?: TopRows
+}
+
+const forEachKind = <T>(make: (kind: keyof TopRows) => T): Record<keyof TopRows, T> =>
+  Object.fromEntries(topKinds.map((kind) => [kind, make(kind)])) as Record<keyof TopRows, T>
+
+const keyOf = (database: string, name: string): string => `${database}\0${name}`
+
+/** Adds up the figures of rows. Of the finished rows it keeps only the largest, and those that are wanted. */
+class Ranking {
+  readonly open = new Map<string, TopRow>()
+  readonly #largest: TopRow[] = []
+  readonly #wanted: Map<string, TopRow | undefined>
+
+  constructor(
+    private readonly question: TopQuestion,
+    wanted: readonly TopRow[] = [],
+  ) {
+    this.#wanted = new Map(wanted.map(({ database, name }) => [keyOf(database, name), undefined]))
+  }
+
+  row(database: string, name = ''): TopRow {
+    const key = keyOf(database, name)
+    const row = this.open.get(key) ?? { database, name, rate: 0, messages: 0, bytes: 0, subscribers: 0 }
+    this.open.set(key, row)
+    return row
+  }
+
+  finish(row: TopRow): void {
+    const { sort, limit } = this.question
+    const key = keyOf(row.database, row.name)
+    this.open.delete(key)
+    if (this.#wanted.has(key)) this.#wanted.set(key, row)
+    const staysAhead = (other: TopRow): boolean =>
+      (other[sort] - row[sort] || other.bytes - row.bytes || other.subscribers - row.subscribers) >= 0
+    const index = this.#largest.findLastIndex(staysAhead) + 1
+    if (index < limit) this.#largest.splice(index, 0, row)
+    if (this.#largest.length > limit) this.#largest.pop()
+  }
+
+  get rows(): readonly TopRow[] {
+    return [...new Set([...this.#largest, ...this.#wanted.values()])].filter((row) => row !== undefined)
+  }
+}
+
+/** One process's count for one question. Its generators yield wherever the work may pause. */
+class Census {
+  readonly #rankings: Record<keyof TopRows, Ranking>
+  readonly #glob: Glob
+
+  constructor(
+    private readonly stores: readonly Channels[],
+    private readonly question: TopQuestion,
+  ) {
+    this.#rankings = forEachKind((kind) => new Ranking(question, question.wanted?.[kind]))
+    this.#glob = new Glob(question.channel ?? '*')
+  }
+
+  #matches(database: string, name: string): boolean {
+    if (isLeaseDatabase(database) || isPatternName(name)) return false
+    return (this.question.database ?? database) === database && this.#glob.matches(name)
+  }
+
+  /** Returns the rows of a database and of one of its subjects. */
+  #owners(database: string, subject: string | undefined): readonly TopRow[] {
+    return [this.#rankings.databases.row(database), this.#rankings.subjects.row(database, subject)]
+  }
+
+  async sampleRates(): Promise<void> {
+    const tap = ({ database, channel, publisher }: Entry): void => {
+      const names = namesIn(channel).filter((name) => this.#matches(database, name))
+      for (const name of names) this.#rankings.channels.row(database, name).rate++
+      if (names.length > 0) for (const row of this.#owners(database, publisher)) row.rate++
+    }
+    for (const store of this.stores) store.taps.push(tap)
+    await sleep(sampleMs)
+    for (const { taps } of this.stores) taps.splice(taps.indexOf(tap), 1)
+  }
+
+  *countMessages(): Generator<void, TopRows> {
+    // A message on several channels counts for each of them, but only once for its database and its publisher.
+    const shared = new Set<unknown>()
+    for (const store of this.stores)
+      for (const { database, name, ring } of store.all()) {
+        yield
+        if (ring.length === 0 || !this.#matches(database, name)) continue
+        const own = this.#rankings.channels.row(database, name)
+        for (let i = 0; i < ring.length; i++) {
+          const { size, publisher, channelRef } = ring.at(i) as Entry
+          for (const row of shared.has(channelRef) ? [own] : [own, ...this.#owners(database, publisher)]) {
+            row.messages++
+            row.bytes += size
+          }
+          if (channelRef instanceof SharedChannels) shared.add(channelRef)
+          yield
+        }
+        this.#rankings.channels.finish(own)
+      }
+    return yield* this.#finish()
+  }
+
+  *countSubscribers(server: HttpServer): Generator<void, TopRows> {
+    const { channels } = this.#rankings
+    for (const store of this.stores)
+      for (const channel of store.all()) {
+        const subscribers = subscribersOf(channel)
+        if (subscribers > 0 && this.#matches(channel.database, channel.name))
+          channels.finish(Object.assign(channels.row(channel.database, channel.name), { subscribers }))
+        yield
+      }
+    yield* visitClients(server, this.question, ({ request }) => {
+      for (const row of this.#owners(request.database, request.identity.publisher)) row.subscribers++
+    })
+    return yield* this.#finish()
+  }
+
+  *#finish(): Generator<void, TopRows> {
+    for (const ranking of Object.values(this.#rankings))
+      for (const row of ranking.open.values()) yield ranking.finish(row)
+    return forEachKind((kind) => this.#rankings[kind].rows)
+  }
+}
+
+const subscribersOf = ({ subscribers, patterns }: Channel): number =>
+  patterns.reduce((sum, pattern) => sum + pattern.subscribers.length, subscribers.length)
+
+/** Joins the rows of several processes. Their subscribers add up, while their messages are copies of each other. */
+const combine = (question: TopQuestion, parts: readonly TopRows[]): TopRows =>
+  forEachKind((kind) => {
+    const ranking = new Ranking(question)
+    for (const part of parts.flatMap((each) => each[kind])) {
+      const row = ranking.row(part.database, part.name)
+      row.subscribers += part.subscribers
+      for (const figure of ['rate', 'messages', 'bytes'] as const) row[figure] = Math.max(row[figure], part[figure])
+    }
+    for (const row of ranking.open.values()) ranking.finish(row)
+    return ranking.rows
+  })
+
+/** Returns the function behind `/top`. */
+export const defineTop = (
+  surveys: Surveys,
+  server: HttpServer,
+  stores: () => readonly Channels[],
+): ((question: TopQuestion) => Promise<Top>) => {
+  const { workQueue, bus } = server.context
+  const askSubscribers = surveys.define('subscribers', (question: TopQuestion) =>
+    workQueue.complete(new Census(stores(), question).countSubscribers(server)),
+  )
+  const askMessages = surveys.define('messages', async (question: TopQuestion & { readonly only: string }) => {
+    if (question.only !== '' && question.only !== surveys.ownName) return forEachKind(() => [])
+    const census = new Census(stores(), question)
+    await census.sampleRates()
+    return workQueue.complete(census.countMessages())
+  })
+  return async (question) => {
+    const first = await askSubscribers(question)
+    // In the mesh, each ready node has all messages. On JetStream, it has only the databases that it has opened.
+    const only = bus.ready && bus.status().log.kind === 'mesh' ? surveys.ownName : ''
+    const messages = await askMessages({ ...question, only, wanted: combine(question, first.values) }, first)
+    const wanted = combine(question, [...first.values, ...messages.values])
+    const last = await askSubscribers({ ...question, wanted }, first)
+    const missing = [...new Set([...messages.missing, ...last.missing])]
+    const answered = last.answered.filter((name) => !missing.includes(name))
+    return { answered, missing, ...combine(question, [...messages.values, ...last.values]) }
+  }
+}

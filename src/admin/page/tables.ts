@@ -1,0 +1,57 @@
+// Turns the answers about users and channels into rows of text, for the status page and the command line alike.
+import type { ClientList, Coverage, TopRow, TopRows } from '../../core/inspection.js'
+import { bytes, formatCount, visible, whole } from './format.js'
+
+export interface Table {
+  readonly head: readonly string[]
+  readonly rows: readonly (readonly string[])[]
+}
+
+/** Escapes every cell, because clients choose the names in them. */
+const createTable = (head: Table['head'], rows: Table['rows']): Table => ({
+  head,
+  rows: rows.map((row) => row.map((cell) => visible(cell).replace(/[\t\n]/g, ' '))),
+})
+
+const toSecond = (time = '-'): string => time.replace(/\.\d+Z$/, 'Z')
+
+export const clientTable = ({ clients }: ClientList): Table =>
+  createTable(
+    ['Node', 'Subject', 'Address', 'Database', 'Transport', 'Since', 'Behind', 'Token ends', 'Channels'],
+    clients.map(({ node, subject = '-', address, database, transport, channels, channelCount, ...client }) => {
+      const behind = client.behindBytes > 0 ? bytes(client.behindBytes) : client.isBehind ? 'catching up' : 'no'
+      const more = channelCount > channels.length ? ` and ${whole(channelCount - channels.length)} more` : ''
+      const [since, expires] = [toSecond(client.since), toSecond(client.expires)]
+      return [node, subject, address, database, transport, since, behind, expires, channels.join(', ') + more]
+    }),
+  )
+
+export const eventTable = ({ events }: ClientList): Table =>
+  createTable(
+    ['Time', 'Node', 'Subject', 'Address', 'Database', 'Event', 'Count', 'Reason'],
+    events.map(({ time, node, subject = '(unknown)', address, database, type, count, reason }) => {
+      return [toSecond(time), node, subject, address, database || '-', type, whole(count), reason]
+    }),
+  )
+
+export const figureTitles = ['Per second', 'Messages', 'Size', 'Subscribers']
+
+export const figuresOf = (row: TopRow): readonly string[] => [
+  whole(row.rate),
+  whole(row.messages),
+  bytes(row.bytes),
+  whole(row.subscribers),
+]
+
+export const topTable = (top: TopRows, kind: keyof TopRows): Table => {
+  const titles = { channels: ['Channel'], subjects: ['Subject'], databases: [] }[kind]
+  const rows = top[kind].map((row) => [...titles.map(() => row.name || '-'), row.database, ...figuresOf(row)])
+  return createTable([...titles, 'Database', ...figureTitles], rows)
+}
+
+export const describeTotal = ({ total, clients }: ClientList): string =>
+  `${formatCount(total, 'client')} connected${total > clients.length ? `, ${whole(clients.length)} shown` : ''}.`
+
+/** Returns a warning if an answer is incomplete, and otherwise the empty string. */
+export const describeMissing = ({ missing }: Coverage): string =>
+  missing.length === 0 ? '' : `No answer from ${missing.join(', ')}, so this may be incomplete.`

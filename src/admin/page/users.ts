@@ -1,0 +1,21 @@
+// The status page's search for a user: where that user is connected, and what has lately gone wrong.
+import type { ClientList } from '../../core/inspection.js'
+import { drawTable, elementById, setMessage } from './dom.js'
+import type { Poller } from './poller.js'
+import { clientTable, describeMissing, describeTotal, eventTable } from './tables.js'
+
+export const enableUserSearch = (poller: Poller): void => {
+  const [news, tables] = [elementById('user-news'), elementById('user-tables')]
+  let requests = 0
+  elementById('user-form').addEventListener('submit', async (event) => {
+    event.preventDefault()
+    const request = ++requests
+    setMessage(news, 'Asking all nodes…')
+    tables.replaceChildren()
+    const list = await poller.inspect<ClientList>('/clients', { user: elementById<HTMLInputElement>('user').value })
+    if (request !== requests) return
+    if (typeof list === 'string') return setMessage(news, list, 'bad')
+    setMessage(news, `${describeTotal(list)} ${describeMissing(list)}`.trim(), list.missing.length > 0 ? 'bad' : '')
+    tables.append(drawTable('Connections', clientTable(list)), drawTable('Latest events', eventTable(list)))
+  })
+}

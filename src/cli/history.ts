@@ -1,0 +1,39 @@
+// `carillon history`: prints the retained messages of one channel with their times and senders, and ends.
+import type { Command } from 'commander'
+import { formatCount, visible } from '../admin/page/format.js'
+import type { HistoryPage } from '../core/inspection.js'
+import { createClientCommand } from './flags.js'
+import { type InspectFlags, inspect } from './inspect.js'
+import { print, say } from './terminal.js'
+
+/** Prints the payload as it was published, because parsing it would change large numbers. */
+const formatLine = ({ time, sender, text }: HistoryPage['messages'][number], json: boolean): string => {
+  const message = text.replace(/[\r\n]+/g, ' ')
+  if (json) return `${JSON.stringify({ time, sender }).slice(0, -1)},"message":${message}}`
+  return visible(`${time}  ${sender ?? '-'}  ${message}`)
+}
+
+const history = async (channel: string, flags: InspectFlags & { readonly from: string }): Promise<void> => {
+  let count = 0
+  let end: string | undefined
+  for (let from: string | undefined = flags.from; from !== undefined; ) {
+    const { time, gap, messages, next }: HistoryPage = await inspect('/history', flags, { channel, from })
+    const loss =
+      from === 'earliest' ? 'The beginning is lost: older messages were evicted.' : 'Messages were evicted here.'
+    if (gap) await print(flags.json ? '{"gap":true}' : loss)
+    for (const message of messages) await print(formatLine(message, flags.json))
+    count += messages.length
+    // Stop at the time of the first page, because a busy channel may grow faster than it can be printed.
+    end ??= time
+    from = (messages.at(-1)?.time ?? '') > end ? undefined : next
+  }
+  say(`carillon: ${formatCount(count, 'message')} in ${channel}, database ${flags.database}`)
+}
+
+export const command = (): Command =>
+  createClientCommand('history', ['carillon history user:42', 'carillon history orders --from last:10 --json'])
+    .description('Print the kept messages of a channel with time and sender. Needs the rights admin and subscribe.')
+    .argument('<channel>')
+    .option('--from <position>', 'earliest, last:N for N messages, last:Ns for N seconds, or a cursor', 'earliest')
+    .option('--json', 'print one JSON line per message', false)
+    .action(history)

@@ -1,0 +1,46 @@
+// What `carillon clients`, `top` and `history` share: asking an operator's route, and printing its answer.
+import { type Command, Option } from 'commander'
+import { describeMissing, type Table } from '../admin/page/tables.js'
+import { askAnyNode } from '../client/ask-node.js'
+import type { Coverage } from '../core/inspection.js'
+import { awaitOutcome, tokenOfUser } from './client.js'
+import { addServerFlags, createCommand, type ServerFlags } from './flags.js'
+import { CommandError, formatTable } from './terminal.js'
+
+/** The default of `--timeout`. A busy node takes a while to count, and then waits for the nodes that do not answer. */
+const surveySeconds = 30
+
+export interface InspectFlags extends Omit<ServerFlags, 'database'> {
+  readonly database?: string
+  readonly channel?: string
+  readonly limit?: number
+  readonly json: boolean
+}
+
+/** Requests a route from the first node that answers. The query has the filters in `flags`, and those in `more`. */
+export const inspect = async <T>(route: string, flags: InspectFlags, more: object): Promise<T> => {
+  const { server, timeout, database, channel, limit } = flags
+  const given = Object.entries({ database, channel, limit, ...more }).filter(([, value]) => value !== undefined)
+  const path = `${route}?${new URLSearchParams(given as [string, string][])}`
+  const isAnswer = (json: unknown): boolean => json instanceof Object && ('answered' in json || 'node' in json)
+  const answer = askAnyNode(server, { path, token: tokenOfUser(), timeoutMs: timeout * 1000, isAnswer })
+  return JSON.parse((await awaitOutcome(answer)).text)
+}
+
+/** Returns the lines of a table and a blank line, or nothing if the table has no rows. */
+export const tableLines = ({ head, rows }: Table): readonly string[] => {
+  const titles = head.map((title) => title.toLowerCase())
+  return rows.length === 0 ? [] : [...formatTable(titles, rows), '']
+}
+
+/** Ends the command with status 1 if a node has not answered, so that no script takes a part for the whole. */
+export const checkCoverage = (coverage: Coverage): void => {
+  if (coverage.missing.length > 0) throw new CommandError(1, describeMissing(coverage))
+}
+
+/** Creates a command that asks the whole cluster, with the flags that narrow its question. */
+export const createSurveyCommand = (name: string, examples: readonly string[]): Command =>
+  addServerFlags(createCommand(name, examples), surveySeconds)
+    .addOption(new Option('--database <name>', 'only this database').env('CARILLON_DATABASE'))
+    .option('--channel <name>', 'only this channel; * matches any characters')
+    .option('--json', 'print raw JSON', false)

@@ -1,0 +1,49 @@
+// `carillon top`: ranks the channels, databases and subjects of the whole cluster.
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type Command, Option } from 'commander'
+import { describeMissing, topTable } from '../admin/page/tables.js'
+import { rowLimits, type Top, topKinds, topOrders } from '../core/inspection.js'
+import { numberFrom } from './flags.js'
+import { checkCoverage, createSurveyCommand, type InspectFlags, inspect, tableLines } from './inspect.js'
+import { CommandError, print, showScreen } from './terminal.js'
+
+interface TopFlags extends InspectFlags {
+  readonly sort: string
+  readonly once: boolean
+}
+
+const linesOf = (top: Top): readonly string[] => {
+  const lines = topKinds.flatMap((kind) => tableLines(topTable(top, kind)))
+  return lines.length > 0 ? lines.slice(0, -1) : ['No matching channel has messages or subscribers.']
+}
+
+const top = async (flags: TopFlags): Promise<void> => {
+  const ask = (): Promise<Top> => inspect('/top', flags, { sort: flags.sort })
+  const first = await ask()
+  if (flags.json || flags.once || !process.stdout.isTTY) {
+    await print(flags.json ? JSON.stringify(first) : linesOf(first).join('\n'))
+    return checkCoverage(first)
+  }
+  for (let answer = first, problem = '', pauseMs = 0; ; ) {
+    await showScreen([problem || describeMissing(answer) || `By ${flags.sort}. Ctrl-C ends.`, '', ...linesOf(answer)])
+    await sleep(pauseMs)
+    const startMs = performance.now()
+    try {
+      answer = await ask()
+      problem = ''
+    } catch (error) {
+      if (!(error instanceof CommandError)) throw error
+      problem = `These figures are old: ${error.message}`
+    }
+    // Pause for as long as the answer took, so that a large cluster does not spend all its time on counting.
+    pauseMs = Math.max(1000, performance.now() - startMs)
+  }
+}
+
+export const command = (): Command =>
+  createSurveyCommand('top', ['carillon top', 'carillon top --sort bytes', 'carillon top --channel user:42 --once'])
+    .description('Show the busiest channels, databases and subjects. Needs admin rights. Refreshes on a terminal.')
+    .addOption(new Option('--sort <figure>', 'what to rank by').choices(topOrders).default('rate'))
+    .option('--limit <number>', 'the most rows of each table', numberFrom(1, rowLimits.top[1], true), rowLimits.top[0])
+    .option('--once', 'print once, as into a pipe', false)
+    .action(top)

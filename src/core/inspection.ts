@@ -1,0 +1,86 @@
+// What an operator can ask about users and channels: the responses of `/clients`, `/top` and `/history`. The node, the
+// command line and the status page share these types. All times are in ISO 8601, and in UTC.
+
+/** The default and the largest value of the parameter `limit`. */
+export const rowLimits = { clients: [100, 1000], top: [10, 100], history: [100, 1000] } as const
+
+/** Which processes an answer covers. A worker is named after its node, as in `node-1 worker 2`. */
+export interface Coverage {
+  readonly answered: readonly string[]
+  /** The nodes and workers whose part is missing from the answer. */
+  readonly missing: readonly string[]
+}
+
+/** An open stream, or a long poll that is waiting. */
+export interface ConnectedClient {
+  readonly node: string
+  readonly subject?: string | undefined
+  readonly address: string
+  readonly database: string
+  /** `ws`, `sse`, `poll`, or `embedded` for the program that hosts the node. */
+  readonly transport: string
+  /** The first few channels and patterns, of `channelCount` in all. */
+  readonly channels: readonly string[]
+  readonly channelCount: number
+  readonly since: string
+  /** The bytes that wait for this client at the node, not counting those in the buffers of the operating system. */
+  readonly behindBytes: number
+  /** True while the client reads older messages, or the node holds newer ones back because its socket is full. */
+  readonly isBehind: boolean
+  /** When the node stops accepting the client's token. */
+  readonly expires?: string | undefined
+}
+
+/** Something that kept messages from a user. Equal events are counted, and have the time of the last. */
+export interface ClientEvent {
+  readonly time: string
+  readonly node: string
+  /** Missing if the client was refused before the node knew who it was. */
+  readonly subject?: string | undefined
+  readonly address: string
+  readonly database: string
+  readonly type: 'refusal' | 'gap' | 'disconnect'
+  readonly reason: string
+  readonly count: number
+}
+
+export interface ClientList extends Coverage {
+  /** The number of matching clients, including those beyond the limit. */
+  readonly total: number
+  readonly clients: readonly ConnectedClient[]
+  /** Empty unless the question names a user. The oldest comes first. */
+  readonly events: readonly ClientEvent[]
+}
+
+export const topKinds = ['channels', 'databases', 'subjects'] as const
+export const topOrders = ['rate', 'bytes', 'subscribers'] as const
+
+/** The figures of one channel, database or subject. */
+export interface TopRow {
+  readonly database: string
+  /** The channel or the subject. It is empty for a database, and for clients without a subject. */
+  readonly name: string
+  /** The messages of the last second. */
+  rate: number
+  /** The number and the size of the retained messages. */
+  messages: number
+  bytes: number
+  subscribers: number
+}
+
+export type TopRows = Readonly<Record<(typeof topKinds)[number], readonly TopRow[]>>
+
+export interface Top extends Coverage, TopRows {}
+
+/** One page of a channel's retained messages. */
+export interface HistoryPage {
+  readonly node: string
+  /** When the node read this page. */
+  readonly time: string
+  /** True if messages before or within this page were evicted. */
+  readonly gap: boolean
+  /** `text` is the JSON of the message as subscribers receive it. */
+  readonly messages: readonly { readonly time: string; readonly sender?: string | undefined; readonly text: string }[]
+  /** The cursor of the next page, if there is one. */
+  readonly next?: string | undefined
+}

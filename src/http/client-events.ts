@@ -1,0 +1,53 @@
+// The latest refusals, gaps and disconnects of each user, for `carillon clients --user`. The log is always on, because
+// an operator hears of a problem only afterwards. Each user has a few places, so that a noisy one hides nobody else.
+import { LRUCache } from 'lru-cache'
+import type { ClientEvent } from '../core/inspection.js'
+import { detachString } from '../core/log/record-store.js'
+
+/** The most events of one user and of all users, and the most characters that are kept of any text. */
+export const eventLimits = { perUser: 8, total: 10_000, textLength: 256 }
+
+export const readsTooSlowly = 'the client reads too slowly'
+
+/** Whom an event concerns. */
+export type Concerned = Pick<ClientEvent, 'subject' | 'address' | 'database'>
+
+interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'subject'> {
+  readonly wallMs: number
+}
+
+/** Returns a short copy of a text, which does not keep the request that it came from in memory. */
+const shorten = (text: string): string => detachString(text.slice(0, eventLimits.textLength))
+
+export class ClientEvents {
+  /** Clients without a known subject share the empty string. */
+  readonly #bySubject = new LRUCache<string, readonly LoggedEvent[]>({
+    maxSize: eventLimits.total,
+    sizeCalculation: ({ length }) => length,
+  })
+
+  add(type: ClientEvent['type'], reason: string, { subject = '', address, database }: Concerned): void {
+    if (subject === '' && type !== 'refusal') return
+    const key = shorten(subject)
+    const event = { type, reason: shorten(reason), address: shorten(address), database: shorten(database) }
+    const earlier = this.#bySubject.get(key) ?? []
+    const same = earlier.find(
+      (each) => each.type === type && each.reason === event.reason && each.database === database,
+    )
+    const others = earlier.filter((each) => each !== same).slice(1 - eventLimits.perUser)
+    this.#bySubject.set(key, others.concat({ ...event, wallMs: Date.now(), count: (same?.count ?? 0) + 1 }))
+  }
+
+  /** Returns the events of a user, and the refusals of unknown clients, one of whom may be that user. */
+  of(user: string, database: string | undefined): readonly Omit<ClientEvent, 'node'>[] {
+    return [...new Set([shorten(user), ''])].flatMap((subject) =>
+      (this.#bySubject.peek(subject) ?? [])
+        .filter((event) => event.database === '' || event.database === (database ?? event.database))
+        .map(({ wallMs, ...event }) => ({
+          time: new Date(wallMs).toISOString(),
+          ...(subject && { subject }),
+          ...event,
+        })),
+    )
+  }
+}
