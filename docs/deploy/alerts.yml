@@ -79,6 +79,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses requests because a limit is reached"
           description: carillon_limits_reached_total names the limit. Raise it, or add a node.
+      - alert: CarillonNearLimit
+        expr: >-
+          sum by (instance) (carillon_subscribers{job="carillon", transport!="poll"}) / on (instance) group_right carillon_limit{limit="streams"} > 0.75
+          or carillon_http_connections{job="carillon"} / on (instance) group_right carillon_limit{limit="connections"} > 0.75
+          or carillon_memory_bytes{job="carillon"} / on (instance) group_right carillon_limit{limit="memory"} > 0.75
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of {{ $labels.limit }}"
+          description: Add a node, or raise --max-{{ $labels.limit }}.
+      - alert: CarillonFull
+        expr: carillon_subscriber_room{job="carillon"} == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no room for more subscribers"
+          description: "`carillon doctor` names the limit. Raise it, or add a node."
+      - alert: CarillonNoFailoverRoom
+        expr: carillon_failover_shortfall{job="carillon"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "If {{ $labels.instance }} fails, {{ $value }} of its subscribers will find no room"
+          description: The same holds for a rolling restart. Add a node, or raise the limits of all nodes.
       - alert: CarillonSlowConsumers
         expr: sum by (instance) (rate(carillon_slow_consumer_disconnects_total{job="carillon"}[5m])) > 1
         for: 5m

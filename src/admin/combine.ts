@@ -49,6 +49,8 @@ const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
   subscribers: a.subscribers + b.subscribers,
   polls: a.polls + b.polls,
   room: a.room + b.room,
+  reached: [...new Set([...a.reached, ...b.reached])],
+  maxima: plus(a.maxima, b.maxima, all),
   streams: plus(a.streams, b.streams, all),
   delivered: plus(a.delivered, b.delivered, all),
 })
@@ -77,5 +79,5 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
 export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,
   status: { ...status, gauges: {} },
-  traffic: { ...traffic, connections: 0, subscribers: 0, polls: 0, room: 0, streams: {} },
+  traffic: { ...traffic, connections: 0, subscribers: 0, polls: 0, room: 0, reached: [], maxima: {}, streams: {} },
 })

@@ -25,6 +25,10 @@ export interface Traffic {
   readonly polls: number
   /** An estimate of how many more subscribers the limits on streams, connections and memory allow. */
   readonly room: number
+  /** The names of the limits that leave no room. */
+  readonly reached: readonly string[]
+  /** The limits that each process has for its own clients, by name. */
+  readonly maxima: Numbers
   /** The number of open streams, by transport. */
   readonly streams: Numbers
   /** The number of messages delivered on streams, by transport. */
@@ -135,6 +139,11 @@ const certificates = ({ status: { gauges } }: Snapshot): readonly MetricSample[]
     }),
   )
 
+const maxima = ({ traffic, status: { gauges } }: Snapshot): readonly MetricSample[] => {
+  const { max_channels: channels = 0, max_retained_bytes: retained_bytes = 0 } = gauges
+  return byLabel('limit', Object.entries({ ...traffic.maxima, channels, retained_bytes }))
+}
+
 const build = ({ version }: Snapshot): readonly MetricSample[] => [
   { labels: { version, node_version: process.version }, value: 1 },
 ]
@@ -149,6 +158,11 @@ export const families: readonly Family[] = [
   { type: 'gauge', name: 'carillon_subscribers', labels: ['transport'], samples: subscribers,
     help: 'Waiting polls and open streams at this node.' },
   measured('carillon_subscriber_skew', 'skew', "Largest difference between a node's subscribers and its fair share, as a fraction of that share."),
+  { type: 'gauge', name: 'carillon_limit', labels: ['limit'], samples: maxima,
+    help: 'The limits in effect, after they were fitted to the memory: streams, connections, memory, channels and retained_bytes.' },
+  { type: 'gauge', name: 'carillon_subscriber_room', samples: ({ traffic }) => one(traffic.room),
+    help: 'An estimate of how many more subscribers the tightest limit of this node allows.' },
+  measured('carillon_failover_shortfall', 'failover_shortfall', 'Subscribers of this node for whom the other nodes would have no room if it failed.'),
   counted('carillon_subscribers_moved_total', 'moved', 'Connections that this node has ended to even out the load.'),
   measured('carillon_subscriptions', 'subscriptions', 'Channels of all waiting polls and open streams together.'),
   measured('carillon_memory_bytes', 'memory_bytes', 'Heap for channels, messages and subscribers; see --max-memory.'),

@@ -4,6 +4,7 @@
 // reported as unchecked, never as healthy.
 import type { Command } from 'commander'
 import { headersFor } from '../client/ask-node.js'
+import { parseJson } from '../client/core/failure.js'
 import { CarillonError, UnreachableError } from '../client/index.js'
 import type { NodeStatus, Status } from '../index.js'
 import { check, type DoctorFinding, examine, NoAnswerError, ok } from '../protocols/tryton/doctor.js'
@@ -44,6 +45,14 @@ const bufferedMs = 3000
 const isAdminPort = async (response: Response): Promise<boolean> =>
   response.status === 404 && /"code":"not_found"/.test(await response.text())
 
+/** Says why a stream was refused, from its first bytes. */
+const explainRefusal = (events: string): string => {
+  const data = parseJson(/^data: ?(.*)$/m.exec(events)?.[1] ?? '')
+  const { message, limit } = (data as { error?: { message: string; limit?: string } } | undefined)?.error ?? {}
+  if (limit) return `is full at its limit of ${limit}, so it refuses subscribers`
+  return `refuses subscribers: ${message ?? 'its nodes are not ready, are full or have other access settings'}`
+}
+
 /** Opens an event stream, to detect a proxy that buffers responses until they are complete. */
 const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<readonly DoctorFinding[]> => {
   const headers = { Accept: 'text/event-stream', ...headersFor(tokenOfUser()) }
@@ -57,10 +66,9 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
       ]
     if (await isAdminPort(response)) return []
     if (!response.ok) return [wrong(`${url} refuses event streams with status ${response.status}.`)]
-    const first = await response.body?.getReader().read()
+    const first = new TextDecoder().decode((await response.body?.getReader().read())?.value)
     // A refusal has status 200, too: a node sends the event `end`, and the documented proxies send no event at all.
-    if (!/^event: ?position$/m.test(new TextDecoder().decode(first?.value)))
-      return [wrong(`${url} is not ready, is full or has other access settings, so it refuses subscribers.`)]
+    if (!/^event: ?position$/m.test(first)) return [wrong(`${url} ${explainRefusal(first)}.`)]
     return [ok(`Events arrive without delay through ${url}.`)]
   } catch (error) {
     const { name, message, cause } = error as Error
@@ -192,6 +200,13 @@ const checkCopies = ({ isAlone, refusals = [], warnings = [] }: DoctorReport): r
     ? [check('There is only one node. If it stops, its messages are lost. See docs/cluster.md for more nodes.')]
     : []
 
+const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: DoctorReport): readonly DoctorFinding[] => {
+  const advice = 'Add a node, or raise the limits: see "Size a node" in docs/operate.md.'
+  return count > 0
+    ? [check(`If ${name} fails, the others have no room for about ${count} of its subscribers. ${advice}`)]
+    : []
+}
+
 /** The answers to `/cluster`, by URL. A URL has several answers if it is a proxy in front of several nodes. */
 type Survey = Map<string, readonly SurveyAnswer[]>
 
@@ -283,6 +298,7 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
     ...checkNodes(reports, answers),
     ...reports.flatMap(checkLinks),
     ...reports.flatMap(majorityLines).map(check),
+    ...reports.flatMap(checkFailover),
     ...checkVersions(reports),
     ...checkSecrets(reports),
     ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkCopies(each))),

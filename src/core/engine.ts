@@ -387,10 +387,22 @@ export class Engine {
   }
 
   #gauges(): Status['gauges'] {
-    const { subscriptions, memory, eviction, budgets, room } = this.#usage
-    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap, room }
+    const { subscriptions, memory, eviction, budgets, memoryRoom, subscribers } = this.#usage
+    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap }
+    const rooms = { room_memory: memoryRoom, room_subscribers: subscribers.leastRoom }
+    const { memoryBytes, channelsMax, retentionBytes } = this.#options
+    const limits = { max_memory: memoryBytes, max_channels: channelsMax, max_retained_bytes: retentionBytes }
     const claims = { keys: budgets.keys.holders, producers: budgets.producers.holders }
-    const gauges = { ...kept, ...claims, streams: 0, channels: 0, retained_messages: 0, retained_bytes: 0 }
+    const gauges = {
+      ...kept,
+      ...rooms,
+      ...limits,
+      ...claims,
+      streams: 0,
+      channels: 0,
+      retained_messages: 0,
+      retained_bytes: 0,
+    }
     for (const { subscribers, channels } of this.#log.stores) {
       gauges.streams += subscribers.streams
       gauges.channels += channels.size

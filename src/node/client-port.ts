@@ -112,6 +112,14 @@ export class ClientPort {
     const { requests, refusals, cuts, limits } = context.counters
     const status = context.bus.status()
     const connectionRoom = Math.ceil(context.options.connectionsMax * (1 - roomMargin)) - connections.size
+    const { room_memory = 0, room_subscribers = 0, max_memory = 0 } = status.gauges
+    const rooms = {
+      streams: streams.room,
+      connections: connectionRoom,
+      memory: room_memory,
+      subscribers: room_subscribers,
+    }
+    const room = Math.max(0, Math.min(...Object.values(rooms)))
     const byTransport = (name: keyof TransportCounts): Numbers =>
       Object.fromEntries([...streams.counts].map(([transport, counts]) => [transport, counts[name]]))
     return {
@@ -125,7 +133,13 @@ export class ClientPort {
         connections: connections.size,
         subscribers,
         polls: subscribers - streams.connections,
-        room: Math.max(0, Math.min(streams.room, connectionRoom, status.gauges.room ?? 0)),
+        room,
+        reached: Object.entries(rooms).flatMap(([limit, left]) => (left > 0 ? [] : limit)),
+        maxima: {
+          streams: context.options.streamsMax,
+          connections: context.options.connectionsMax,
+          memory: max_memory,
+        },
         streams: byTransport('open'),
         delivered: byTransport('delivered'),
       },

@@ -36,8 +36,11 @@ const findPrevailing = (nodes: readonly { readonly id: NodeId; readonly access: 
   return voters.sort((a, b) => votesFor(b.access) - votesFor(a.access) || (a.id < b.id ? -1 : 1))[0]?.access
 }
 
-const full =
-  'it is full, so it gets no new subscribers: add a node, or raise --max-streams, --max-connections or --max-memory'
+const describeFull = (limits: readonly string[]): string => {
+  // The limit on subscriptions that wait in one process has no option.
+  const remedies = limits.map((limit) => (limit === 'subscribers' ? '--workers' : `--max-${limit}`)).join(' and ')
+  return `it is full at its limit of ${limits.join(' and ')}, so it gets no new subscribers: add a node, or raise ${remedies}`
+}
 const outvoted =
   'it gets no new clients, and no subscribers are moved, until its access settings equal those of the other nodes'
 
@@ -60,6 +63,9 @@ export class Monitor {
   skew = 0
   /** A warning for the operator if the load has been uneven for longer than `skewMs`. */
   lastingSkew: string | undefined
+  /** How many of this node's subscribers the other nodes would have no room for if it failed. 0 for a single node. */
+  shortfall = 0
+  #reached: readonly string[] = []
   readonly #balancer = new MixedBalancer()
   /** The nodes that an operator has removed recently, each with the time of its removal. */
   readonly #removals = new Map<NodeId, number>()
@@ -77,7 +83,7 @@ export class Monitor {
   /** The warnings about this node that `carillon status` and `carillon doctor` show. */
   get warnings(): readonly string[] {
     const { isFull, isOutvoted } = this.node.standing
-    return [...this.#differences, ...(isOutvoted ? [outvoted] : []), ...(isFull ? [full] : [])]
+    return [...this.#differences, ...(isOutvoted ? [outvoted] : []), ...(isFull ? [describeFull(this.#reached)] : [])]
   }
 
   start(): void {
@@ -115,6 +121,7 @@ export class Monitor {
     const { status, traffic } = http.state()
     for (const [id, ms] of this.#removals) if (nowMs - ms > this.limits.removalMs) this.#removals.delete(id)
     const { subscribers, polls, room } = traffic
+    this.#reached = traffic.reached
     const workers = status.workers?.filter(({ ready }) => ready).length ?? 1
     const processes = http.isReachable && !http.admin.isStopping ? workers : 0
     this.node.standing = this.#assess(subscribers, processes > 0 && room === 0, nowMs)
@@ -150,6 +157,8 @@ export class Monitor {
       (sum, load) => sum + (load.room === 0 || differs(load) ? -load.subscribers : load.room),
       0,
     )
+    const room = others.reduce((sum, load) => sum + (differs(load) ? 0 : load.room), 0)
+    this.shortfall = others.length > 0 ? Math.max(0, subscribers - room) : 0
     return { isFull, isOutvoted, stepsAside: (isFull || isOutvoted) && spare > subscribers }
   }
 

@@ -254,7 +254,7 @@ export class NodeRuntime implements NodeHandle {
     if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
     const now = clock.now()
     const engine = this.#engine.status(now)
-    const { skew, lastingSkew, warnings: ofMonitor } = this.monitor
+    const { skew, shortfall, lastingSkew, warnings: ofMonitor } = this.monitor
     const warnings = [...this.#backend.warnings, ...certificateWarnings(this.#certificateEnds, now.wall), ...ofMonitor]
     const seconds = this.#certificateEnds.map(({ option, endMs }) => [
       gauges[option],
@@ -265,7 +265,13 @@ export class NodeRuntime implements NodeHandle {
     return {
       ...engine,
       counters: { ...engine.counters, ...this.#backend.counters },
-      gauges: { ...engine.gauges, ...Object.fromEntries(seconds), ...processGauges(), skew },
+      gauges: {
+        ...engine.gauges,
+        ...Object.fromEntries(seconds),
+        ...processGauges(),
+        skew,
+        failover_shortfall: shortfall,
+      },
       ...(lastingSkew && { skew: lastingSkew }),
       minMembers: this.#options.minMembers,
       nodeInternals: this.http.server.usesInternals,

@@ -224,8 +224,9 @@ export class Workers {
     const ready = !unready && workers.some(({ ready }) => ready)
     const reports = [...reporting.map(({ report }) => report), ...(this.#past ? [this.#past] : [])]
     const own = http.snapshot()
-    // The main process serves no clients, so it adds no room.
-    const total = reports.reduce(plusWorker, { ...own, traffic: { ...own.traffic, room: 0 } })
+    // The main process serves no clients, so it adds no room. Its memory counts, as it does in `memory_bytes`.
+    const traffic = { ...own.traffic, room: 0, reached: [], maxima: { memory: own.traffic.maxima['memory'] ?? 0 } }
+    const total = reports.reduce(plusWorker, { ...own, traffic })
     const node = { ...total, status: { ...total.status, ready, workers } }
     http.wholeNode = node
     http.admin.othersUnready = ready || unready ? undefined : noWorker

@@ -33,6 +33,8 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
     subscribers: n,
     polls: 1,
     room: 1,
+    reached: ['streams'],
+    maxima: { streams: 2 },
     streams: { sse: n, ws: 0 },
     delivered: { sse: 0, ws: n },
   },
@@ -57,6 +59,8 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
     subscribers: 5,
     polls: 3,
     room: 3,
+    reached: ['streams'],
+    maxima: { streams: 6 },
     streams: { sse: 5, ws: 0 },
     delivered: { sse: 0, ws: 5 },
   })

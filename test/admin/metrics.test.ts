@@ -73,6 +73,8 @@ const snapshot: Snapshot = {
     subscribers: 9,
     polls: 0,
     room: 0,
+    reached: [],
+    maxima: {},
     streams: { sse: 3, ws: 4 },
     delivered: { sse: 10, ws: 50 },
   },

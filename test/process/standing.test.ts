@@ -116,13 +116,22 @@ test('a full node steps aside only while the others have room for its subscriber
   await agreed([small.node])
   for (let i = 0; i < 9; i++) await small.events('channel=a').events.first(1)
   await until('it is full', () => ownInfo(small.node)?.weight === 0)
-  t.match((await run(['doctor', '--server', small.url])).stdout, /^wrong .*: it is full/m)
+  const { stdout } = await run(['doctor', '--server', small.url])
+  t.match(stdout, /^wrong .*: it is full at its limit of streams, .* raise --max-streams\.$/m)
+  t.match(stdout, /^wrong +http\S+ is full at its limit of streams/m)
+  t.notMatch(stdout, /not ready|no room for about/)
   t.equal(await statusAt(small.node), 200, 'alone')
   t.equal((await fetch(`${small.url}/main/bus/events?channel=a`)).headers.get('connection'), 'close')
   const other = await StreamingNode.set(t, { secret, limits, maxStreams: 11, join: [small.node.address] })
   await until('it steps aside', async () => (await statusAt(small.node)) === 503)
   other.events('channel=a')
   await until('it is needed again', async () => (await statusAt(small.node)) === 200)
+  t.equal(small.node.monitor.shortfall, 0)
+  for (let i = 0; i < 3; i++) other.events('channel=a')
+  await until('neither may fail', () => small.node.monitor.shortfall === 3 && other.node.monitor.shortfall === 4)
+  t.match((await run(['doctor', '--server', small.url])).stdout, /^check +If \S+ fails, .* no room for about 4 of/m)
+  const { text } = await askAnew(small.node.http.port, '/metrics')
+  for (const line of ['limit{limit="streams"} 10', 'subscriber_room 0']) t.match(text, `\ncarillon_${line}\n`)
 })
 
 for (const [name, options] of Object.entries({
@@ -135,6 +144,7 @@ for (const [name, options] of Object.entries({
     t.equal(ownInfo(server.node)?.weight, 1)
     for (let i = 0; i < 30; i++) server.events('channel=a')
     await until('it is full', () => ownInfo(server.node)?.weight === 0)
+    t.match(server.node.status().warnings?.join(), `full at its limit of ${name},`)
   })
 
 test('workers add up their room, and share the standing of their node', async (t) => {

@@ -94,11 +94,11 @@ export class Usage {
     ])
   }
 
-  /** An estimate of how many more subscribers of any database fit into the limits, for load balancing. */
-  get room(): number {
+  /** An estimate of how many more subscribers of any database fit into the memory, for load balancing. */
+  get memoryRoom(): number {
     const { memory } = this
     const bytes = Number.isFinite(memory.max) ? memory.leastRoom - memory.max * roomMargin : memory.max
-    return Math.min(this.subscribers.leastRoom, Math.floor(bytes / (costs.subscriber + costs.channel)))
+    return Math.floor(bytes / (costs.subscriber + costs.channel))
   }
 
   /**

@@ -4,7 +4,7 @@ import tap, { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
 import { freePort, host } from '../../support/free-port.js'
 import { ask } from '../../support/request.js'
-import { secret, startNode } from '../../support/test-nodes.js'
+import { secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { startNats, urlsOf } from '../jetstream/nats.js'
@@ -59,4 +59,32 @@ test('Prometheus accepts its configuration', (t) => {
   t.equal(status, 0, stderr)
   t.match(stdout, /\d+ rules found/)
   t.end()
+})
+
+test('the alerts about room fire on the metrics of a full node, and not on those of an empty one', async (t) => {
+  const nodes = await startNodes(t, 2, { maxStreams: 5, balance: 'off' })
+  const scrape = async (instance: string): Promise<readonly object[]> => {
+    const { text } = await ask(nodes[0]?.url ?? '', 'GET', '/metrics', undefined, 30_000)
+    return Array.from(text.matchAll(/^(carillon_\w+)(?:\{(.*)\})? (\d+)$/gm), ([, name, labels = '', value]) => ({
+      series: `${name}{job="carillon",instance="${instance}",${labels}}`,
+      values: `${value}+0x10`,
+    }))
+  }
+  const empty = await scrape('empty')
+  const open = (url: string) => Array.from({ length: 5 }, () => fetch(`${url}/main/bus/events?channel=a`))
+  const streams = await Promise.all(nodes.flatMap(({ url }) => open(url)))
+  await until('no node may fail', () => nodes.every(({ monitor }) => monitor.shortfall === 5))
+  const input_series = [...empty, ...(await scrape('full'))]
+  for (const { body } of streams) await body?.cancel()
+  const expr = 'count by (instance) (ALERTS{alertstate="firing", alertname=~".*(NearLimit|Full|NoFailoverRoom)"})'
+  const promql_expr_test = [{ expr, eval_time: '9m', exp_samples: [{ labels: '{instance="full"}', value: 3 }] }]
+  const cwd = t.testdir({
+    'alerts.yml': read('docs/deploy/alerts.yml'),
+    'test.yml': JSON.stringify({
+      rule_files: ['alerts.yml'],
+      tests: [{ interval: '1m', input_series, promql_expr_test }],
+    }),
+  })
+  const { status, stderr } = spawnSync(requirePackage('prometheus'), ['test', 'rules', 'test.yml'], { cwd })
+  t.equal(status, 0, `${stderr}`)
 })

@@ -53,11 +53,18 @@ export class Site {
     return site
   }
 
-  static async found(t: Teardown): Promise<Site> {
-    for (const name of ['postgresql', 'tryton-server', 'python3-psycopg2', 'tryton-client', 'tryton-sao'])
-      requirePackage(name)
+  /** With an empty database server. */
+  static async withPostgres(t: Teardown): Promise<Site> {
+    requirePackage('postgresql')
     const site = Site.bare(t)
     await site.#startPostgres()
+    return site
+  }
+
+  static async found(t: Teardown): Promise<Site> {
+    for (const name of ['tryton-server', 'python3-psycopg2', 'tryton-client', 'tryton-sao'])
+      requirePackage(name)
+    const site = await Site.withPostgres(t)
     site.#makeDatabase()
     return site
   }

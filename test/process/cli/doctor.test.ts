@@ -197,6 +197,6 @@ test('the empty stream with which a proxy hides a refusal does not count as even
   await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
   t.teardown(() => proxy.close())
   const url = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`
-  t.match(textOf(await examine(url)), /^wrong: .* so it refuses subscribers\.$/m)
+  t.match(textOf(await examine(url)), /^wrong: .* refuses subscribers: its nodes are not ready/m)
   t.match(textOf(await examine(node.url)), /^ok: Events arrive without delay/m)
 })

@@ -1,0 +1,86 @@
+// Runs the table and the relay of docs/outbox.md, as they are printed, against a real PostgreSQL server.
+import { symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import pg from 'pg'
+import tap, { type Test, test } from 'tap'
+import { connect } from '../../../src/client/index.js'
+import { Cli } from '../../support/cli.js'
+import { fromRoot } from '../../support/paths.js'
+import { patienceMs } from '../../support/started-node.js'
+import { startNode, type TestOptions } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { Site } from '../tryton/site.js'
+import { blockWith } from './markdown.js'
+import { projectWith } from './project.js'
+
+tap.setTimeout(400_000)
+const slow = { timeout: 120_000 }
+const printed = (text: string): string => blockWith('docs/outbox.md', text)
+const insert = (order: number): string => printed('INSERT').replace('17', `${order}`)
+const url = `${(await Site.withPostgres(tap)).databaseUrl}/postgres`
+const token = 'the-key-of-all-the-relays'
+
+const openSession = async (t: Test): Promise<pg.Client> => {
+  const session = new pg.Client(url)
+  await session.connect()
+  t.teardown(() => session.end())
+  return session
+}
+
+const prepare = async (t: Test, options: TestOptions = {}) => {
+  const node = await startNode(t, { auth: 'jwt', jwtSecret: 'k'.repeat(32), token, ...options })
+  const db = await openSession(t)
+  await db.query(`DROP TABLE IF EXISTS outbox; ${printed('CREATE TABLE')}`)
+  const folder = projectWith(t, { 'relay.mjs': printed('import pg').replace('http://127.0.0.1:7400', node.url) })
+  symlinkSync(fromRoot('node_modules/pg'), join(folder, 'node_modules/pg'))
+  const bus = connect({ servers: [node.url], token })
+  t.teardown(() => bus.close())
+  const received: unknown[] = []
+  await bus.subscribe('orders', (event) => void received.push(event.message?.['order'])).ready
+  const startRelay = (): Cli => {
+    const env = { DATABASE_URL: url, CARILLON_TOKEN: token }
+    const relay = new Cli([join(folder, 'relay.mjs')], env, undefined, process.execPath)
+    t.teardown(() => relay.kill())
+    return relay
+  }
+  const arrival = (order: number) => until(`order ${order} arrives`, () => received.includes(order), patienceMs)
+  return { node, db, received, startRelay, arrival }
+}
+
+test('two relays are exact through a rollback, a late commit and a bad row', slow, async (t) => {
+  const { db, received, startRelay, arrival } = await prepare(t)
+  const late = await openSession(t)
+  await late.query(`BEGIN; ${insert(0)}`)
+  await db.query(`BEGIN; ${insert(-1)} ROLLBACK`)
+  await db.query(insert(-2).replace('orders', 'x'.repeat(300)))
+  startRelay()
+  startRelay()
+  const sessions = "SELECT FROM pg_stat_activity WHERE backend_type = 'client backend'"
+  await until('both relays run', async () => (await db.query(sessions)).rowCount === 4, patienceMs)
+  const orders = Array.from({ length: 300 }, (_, i) => i + 1)
+  await db.query(orders.map(insert).join(''))
+  await arrival(300)
+  await late.query('COMMIT')
+  await arrival(0)
+  t.strictSame(received, [...orders, 0])
+  t.match((await db.query('SELECT error FROM outbox WHERE error IS NOT NULL')).rows[0].error, /256 bytes/)
+})
+
+for (const [when, retentionSeconds, expected] of [
+  ['in time', 300, [1, 2, 3]],
+  ['after the keys have expired', 1, [1, 2, 1, 2, 3]],
+] as const)
+  test(`a relay dies before its commit, and another starts ${when}`, slow, async (t) => {
+    const { node, db, received, startRelay, arrival } = await prepare(t, { retentionSeconds })
+    await db.query([1, 2, 3].map(insert).join(''))
+    // The lock stops the relay just after it has published the second row.
+    await db.query('BEGIN; SELECT FROM outbox WHERE id = 2 FOR UPDATE')
+    const first = startRelay()
+    await arrival(2)
+    await first.kill()
+    await db.query('ROLLBACK')
+    if (retentionSeconds === 1) await until('expiry', () => node.status().gauges['retained_messages'] === 0, patienceMs)
+    startRelay()
+    await arrival(3)
+    t.strictSame(received, expected)
+  })
