@@ -172,7 +172,7 @@ const retention = {
   retentionCount: { kind: 'count', default: core.retentionCount, min: 1, max: million,
     help: 'Messages kept per channel.' },
   channelRetention: { kind: 'retentions', default: core.channelRetention,
-    help: 'Messages kept in the channels of a pattern, such as answer:*=100000. With state:*=newest, a message replaces the earlier ones without a gap. The first match counts.' },
+    help: 'Messages kept in the channels of a pattern, such as answer:*=100000. With state:*=newest, a message replaces the earlier ones without a gap. With sensor:*=newest:30d, it also stays for that long (s, m, h or d). The first match counts.' },
   retentionSeconds: { kind: 'seconds', default: core.retentionMs / 1000, min: 1, max: 86_400,
     help: 'How long messages and idempotency keys are kept.' },
   retentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 64 * gib,

@@ -1,7 +1,7 @@
 // Parses and checks the values of options, alone and in combination. `createNode` and the commands call
 // `resolveOptions`, which either returns a complete and consistent set of options or throws an error that names the
 // option and the rule. Combinations that would open a node to everyone by accident are refused.
-import { parseRetentionRule } from '../core/channels/retention.js'
+import { hasLastingRule, parseRetentionRule } from '../core/channels/retention.js'
 import { BusError } from '../core/errors.js'
 import { isOrigin } from '../http/access/cors.js'
 import { parseTrytondUrl } from '../protocols/tryton/authenticator.js'
@@ -166,7 +166,7 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
   retentions: createListRules(
     'rule',
     (text) => parseRetentionRule(text) !== undefined,
-    'rules such as answer:*=100000 or state:*=newest',
+    'rules such as answer:*=100000, state:*=newest or sensor:*=newest:30d',
   ),
   databases: createListRules('url', isDatabase, 'URLs such as postgresql://user@host/database'),
 }
@@ -300,6 +300,8 @@ const refuseContradictions = (options: Options): void => {
     refuse('minMembers', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start further nodes on other ports instead')
+  if (hasLastingRule(options.channelRetention) && jetstream !== '')
+    refuse('channelRetention', 'takes no age with jetstream (--jetstream): a stream has one age for all its channels')
   if (keptSeconds > 0 && keptSeconds < retentionSeconds)
     refuse(
       'jetstreamRetentionSeconds',

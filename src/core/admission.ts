@@ -271,7 +271,7 @@ export class Publishing {
     // when each user joined the room, and a refusal here would affect every user in the batch.
     const [{ database = '', channel = '' } = {}] = messages
     if (isLeaseDatabase(database) || isPresenceName(channel)) return undefined
-    return channels.reserve(database, messages, undefined, results.nowMs)
+    return channels.lasting.check(messages) ?? channels.reserve(database, messages, undefined, results.nowMs)
   }
 
   #append(publish: Publish, sinceMs: number, repeats: readonly (Repeat | undefined)[]): void {

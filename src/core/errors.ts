@@ -46,6 +46,7 @@ export type Limit =
   | 'memory'
   | 'databases'
   | 'history'
+  | 'lasting_values'
   | 'publish_rate'
   | 'auth_connections'
   | 'publish_queue'
@@ -98,6 +99,7 @@ export const refusalLimits = [
   'subscriptions',
   'databases',
   'history',
+  'lasting_values',
 ] as const satisfies readonly (Limit | undefined)[]
 
 /** The core's reason for refusing a request, with a text for the client. */

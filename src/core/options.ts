@@ -54,7 +54,7 @@ export const coreDefaults = {
   proposeMs: 1000,
   publishTimeoutMs: 10_000,
   retentionCount: 1000,
-  /** Rules of the form `PATTERN=COUNT` or `PATTERN=newest`, which override `retentionCount` for matching channels. */
+  /** Rules that override `retentionCount` for matching channels. See `parseRetentionRule`. */
   channelRetention: [] as readonly string[],
   retentionMs: 300_000,
   retentionBytes: 256 * 2 ** 20,

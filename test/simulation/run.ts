@@ -7,6 +7,7 @@ import type { Given, Issued, RunFacts } from './chain.js'
 import { Features } from './features.js'
 import { Follower } from './follower.js'
 import { Inject } from './inject.js'
+import { Lasting } from './lasting.js'
 import type { Life } from './life.js'
 import { type Attempt, isChecked, Key, Truth, vectorOf } from './model.js'
 import { Presence } from './presence.js'
@@ -51,6 +52,7 @@ export class Run {
   readonly followers: readonly Follower[]
   readonly features: Features | undefined
   readonly presence: Presence | undefined
+  readonly lasting: Lasting | undefined
   readonly inject: Inject
   readonly facts: RunFacts
   /** Cursors that subscribers have received. */
@@ -84,7 +86,7 @@ export class Run {
       amnesiaMs: () => this.views.amnesiaMs,
       lossTime: () => this.views.lossTime,
       former: this.views.former,
-      isShared: scenario.load.hasFeatures === true,
+      isShared: scenario.load.hasFeatures === true || scenario.load.hasLasting === true,
       mustRepeat: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),
       nowMs: () => this.world.nowMs,
       retentionMs,
@@ -126,6 +128,7 @@ export class Run {
     this.followers = Array.from({ length: followers }, (_, i) => new Follower(this, i))
     const { hasFeatures, hasPresence } = scenario.load
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))
+    this.lasting = scenario.load.hasLasting && new Lasting(this, this.prng.fork('lasting'))
     this.presence =
       hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), scenario.healMs + 5000)
     this.inject = new Inject(this.world, scenario.faults)

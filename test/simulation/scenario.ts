@@ -35,6 +35,8 @@ export interface Load {
   readonly hasProducers?: true
   /** Members come and go. See `Presence`. */
   readonly hasPresence?: true
+  /** Further clients write and read lasting values. See `Lasting`. */
+  readonly hasLasting?: true
 }
 
 /** Everything that a run is made of; all of it follows from the seed and the profile. */
@@ -154,6 +156,25 @@ const withFeatures: Tuning = {
     stepWorkMax: prng.pick([1, 15, 10_000]),
   }),
   load: (prng) => ({ ...lightLoad(prng), hasFeatures: true }),
+}
+
+/** Dead origins are forgotten within seconds, so values are carried over while further faults happen. */
+const withLasting: Tuning = {
+  ...withObservers,
+  kinds: (prng) => ['crash', 'leave', ...(['partition', 'pause', 'cut', 'swizzle'] as const).filter(() => prng.chance(0.6))],
+  hosts: (prng) => prng.pick([2, 3, 3, 4]),
+  observers: (prng) => prng.pick([0, 1, 2]),
+  everyMs: (prng) => prng.between(1500, 5000),
+  faultyMs: (prng) => prng.between(25_000, 50_000),
+  core: (prng) => ({
+    retentionMs: prng.scaled(500, 2000),
+    observerLagMs: 1500,
+    frameBytes: prng.pick([200, 2 ** 18]),
+    channelRetention: ['v.*=newest:30d'],
+    patternChannelsMax: prng.pick([0, 256]),
+    stepWorkMax: prng.pick([15, 10_000]),
+  }),
+  load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 400, hasLasting: true }),
 }
 
 const withPresence: Tuning = {
@@ -316,6 +337,8 @@ export const profiles: { readonly [name: string]: Tuning } = {
   },
   features: withFeatures,
   featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
+  lasting: withLasting,
+  lastingmajority: { ...withLasting, hosts: () => 3, hasMajority: true },
   presence: withPresence,
   presencesplits: { ...withPresence, kinds: () => ['partition', 'crash'] },
   /** Short pauses follow each other beside splits and long pauses. Leases are short, so that a seed costs little. */

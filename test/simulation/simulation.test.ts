@@ -30,6 +30,8 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['producers', 25],
   ['features', 20],
   ['featuresmajority', 5],
+  ['lasting', 10],
+  ['lastingmajority', 4],
   ['presence', 8],
   ['presencesplits', 8],
   ['ghosts', 20],

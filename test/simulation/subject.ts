@@ -1,4 +1,5 @@
 // Everything that tests use of a mutant. A mutant is a bundle of this file.
+import * as lasting from '../core/channels/lasting-scenarios.js'
 import * as channels from '../core/channels/scenarios.js'
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
 import { retrySkippedNumber, useKeyAgain, wakeOldAttempt } from '../core/mesh/key-scenarios.js'
@@ -17,6 +18,7 @@ export const scenarios = {
   ...viewScenarios,
   ...observerScenarios,
   ...channels,
+  ...lasting,
   ...presence,
   ...quorum,
   ...membership,

@@ -8,10 +8,12 @@
 // A channel is its index among the distinct channels of the list, followed by its name when it first occurs. A field is
 // left out if it follows from the previous record, so a typical row has six to ten bytes. Parsing validates every
 // length and index.
+import { isJoined } from '../../core/channels/names.js'
 import { copyContent } from '../../core/log/arena.js'
 import { type NodeId, sameIds } from '../../core/log/node-id.js'
 import {
   type Claim,
+  type Lasting,
   type Mutable,
   type OwnedMessage,
   Piece,
@@ -59,6 +61,7 @@ const has = {
   head: 8192,
   /** The publisher differs from that of the previous record. The empty string stands for none. */
   publisher: 16_384,
+  lasting: 32_768,
 }
 
 /** The optional integers of a claim, each with its largest value. */
@@ -88,6 +91,7 @@ const flagsOf = (record: ReplicatedRecord, before: ReplicatedRecord): number => 
   if (record.attributes !== undefined) flags |= has.attributes
   if (record.head !== '') flags |= has.head
   if (record.publisher !== before.publisher) flags |= has.publisher
+  if (record.lasting) flags |= has.lasting
   return flags
 }
 
@@ -119,6 +123,15 @@ class RowWriter extends BinaryWriter {
     if (record.attributes !== undefined) this.text(record.attributes)
     if (flags & has.head) this.integer(record.head.length)
     if (flags & has.publisher) this.text(record.publisher ?? '')
+    if (record.lasting) this.#lasting(record.lasting)
+  }
+
+  #lasting({ untilMs, original }: Lasting): void {
+    this.integer(untilMs)
+    this.integer(original?.seq ?? 0)
+    if (!original) return
+    this.integer(original.time)
+    this.text(original.origin.id)
   }
 
   /**
@@ -153,7 +166,7 @@ class RowReader extends BinaryReader {
 
   /** Reads the record after `before`. Its payload begins at the offset `at` of `content`. */
   row(before: ReplicatedRecord, content: Buffer, at: number): ReplicatedRecord {
-    const flags = this.integer(2 * has.publisher - 1)
+    const flags = this.integer(2 * has.lasting - 1)
     const time = before.time + this.integer(Number.MAX_SAFE_INTEGER - before.time)
     const tail = new Piece(content, at, this.integer(content.length - at))
     const channel = this.#channels[this.integer(this.#channels.length)] ?? this.#newChannel()
@@ -171,6 +184,7 @@ class RowReader extends BinaryReader {
     if (flags >= has.batchRemaining) this.#rareFields(flags, record)
     const publisher = flags & has.publisher ? this.text(nameBytes) : before.publisher
     if (publisher) record.publisher = publisher
+    if (flags & has.lasting) record.lasting = this.#lasting(record)
     const { claim, number, since = 0, run = 0 } = record
     if (time === before.time || record.database === '' || Math.max(record.seq, number ?? 0) > Number.MAX_SAFE_INTEGER)
       throw badFrame('a record with an invalid time, number or database')
@@ -178,6 +192,13 @@ class RowReader extends BinaryReader {
       throw badFrame('a sequence number without a producer, or a producer without one')
     if (since + run > (number ?? 0)) throw badFrame('record details that contradict each other')
     return record
+  }
+
+  #lasting({ time, channel }: ReplicatedRecord): Lasting {
+    if (isJoined(channel)) throw badFrame('a lasting value on several channels')
+    const [untilMs, seq] = [this.integer(), this.integer()]
+    if (seq === 0) return { untilMs }
+    return { untilMs, original: { seq, time: this.integer(time), origin: { id: nodeId.parse(this.text(64)) } } }
   }
 
   #newChannel(): string {

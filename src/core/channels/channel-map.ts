@@ -38,11 +38,11 @@ export abstract class ChannelMap {
   /** The database that was looked up last, which is cached because most nodes have only one. */
   #recent: DatabaseChannels | undefined
   readonly #records: RecordStore
-  readonly #retentionOf: ReturnType<typeof createRetentionLookup>
+  readonly retentionOf: ReturnType<typeof createRetentionLookup>
 
   constructor(records: RecordStore, options: CoreOptions) {
     this.#records = records
-    this.#retentionOf = createRetentionLookup(options)
+    this.retentionOf = createRetentionLookup(options)
   }
 
   /** Charges heap memory to this channel and its owner, or releases it if `bytes` is negative. */
@@ -96,6 +96,7 @@ export abstract class ChannelMap {
 
   #link(pattern: Pattern, channel: Channel): void {
     pattern.channels.add(channel)
+    pattern.isAllLasting &&= channel.isLasting
     pattern.cover(channel)
     this.addHeap(pattern, costs.match)
   }
@@ -104,7 +105,7 @@ export abstract class ChannelMap {
     const { name: own, channels, patterns } = this.#of(database) ?? this.#begin(detachString(database))
     const channel = isPatternName(name)
       ? new Pattern(own, detachString(name), this.#records)
-      : new Channel(own, detachString(name), this.#records, this.#retentionOf(own, name))
+      : new Channel(own, detachString(name), this.#records, this.retentionOf(own, name))
     channels.set(channel.name, channel)
     if (channel instanceof Pattern) patterns.add(channel)
     return channel

@@ -128,6 +128,8 @@ export class Channel implements ChannelRef {
    * subscribers.
    */
   reservedUntilMs = 0
+  /** True while the ring holds a lasting value, which is then its only record. */
+  hasValue = false
 
   constructor(
     readonly database: string,
@@ -144,7 +146,16 @@ export class Channel implements ChannelRef {
    * different retention rules.
    */
   get losses(): ReadonlyMap<OriginLog, LocalFloor> {
-    return this.retention.isState && this.ring.length > 0 ? noFloors : this.floors
+    return this.hasValue || (this.retention.isState && this.ring.length > 0) ? noFloors : this.floors
+  }
+
+  get value(): Entry | undefined {
+    return this.hasValue ? this.ring.at(0) : undefined
+  }
+
+  /** True if a message that this node accepts for the channel becomes a lasting value. */
+  get isLasting(): boolean {
+    return this.hasValue || this.retention.lastsMs !== undefined
   }
 
   /** True if the channel has no messages, and no longer remembers any that it evicted. */
@@ -195,15 +206,10 @@ export class Channel implements ChannelRef {
    */
   mergeFloors(atMs: number): void {
     for (const [origin, floor] of this.floors) {
-      if (floor.atMs > atMs) continue
+      if (floor.atMs > atMs && origin.slot >= 0) continue
       origin.evictedUpTo = Math.max(origin.evictedUpTo, floor.seq)
-      this.forget(origin)
+      this.floors.delete(origin)
     }
-  }
-
-  /** Removes this channel's eviction mark for an origin. */
-  forget(origin: OriginLog): void {
-    this.floors.delete(origin)
     if (this.floors.size === 0) this.floors = noFloors
   }
 }
@@ -222,6 +228,8 @@ export class Pattern extends Channel {
    * complete.
    */
   searchFrom: string | undefined
+  /** True if this pattern has matched only channels for lasting values so far. */
+  isAllLasting = true
 
   constructor(database: string, name: string, records: RecordStore) {
     super(database, name, records, { count: 0, isState: false })

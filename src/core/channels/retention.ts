@@ -16,15 +16,22 @@ export interface Retention {
    * messages.
    */
   readonly pinnedMs?: number
+  /** Set if the messages that this node accepts for the channel are lasting values, which are kept for this long. */
+  readonly lastsMs?: number
 }
 
-/** Reads `PATTERN=COUNT` or `PATTERN=newest`. Returns undefined for any other text. */
+const unitMs: Record<string, number> = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
+
+/** Reads `PATTERN=COUNT`, `PATTERN=newest` or `PATTERN=newest:AGE`. Returns undefined for any other text. */
 export const parseRetentionRule = (text: string): (Retention & { readonly glob: Glob }) | undefined => {
-  const [, pattern, count] = /^(.+)=(newest|[1-9]\d{0,6})$/.exec(text) ?? []
+  const [, pattern, count, age, unit = ''] = /^(.+)=(?:([1-9]\d{0,6})|newest(?::([1-9]\d{0,4})([smhd]))?)$/.exec(text) ?? []
   if (pattern === undefined) return undefined
-  const isState = count === 'newest'
-  return { glob: new Glob(pattern), count: isState ? 1 : Number(count), isState }
+  const rule = { glob: new Glob(pattern), count: Number(count ?? 1), isState: count === undefined }
+  return age ? { ...rule, lastsMs: Number(age) * (unitMs[unit] ?? 0) } : rule
 }
+
+export const hasLastingRule = (rules: readonly string[]): boolean =>
+  rules.some((text) => parseRetentionRule(text)?.lastsMs !== undefined)
 
 /** Returns a function that finds the retention of a channel. The first rule that matches counts. */
 export const createRetentionLookup = (options: CoreOptions): ((database: string, name: string) => Retention) => {

@@ -9,7 +9,7 @@ import { MessageStore } from '../delivery/message-store.js'
 import { UnknownOrigins } from '../delivery/read-position.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
-import type { Lamport, Now } from '../log/lamport-order.js'
+import { type Lamport, type Now, ticksPerMs } from '../log/lamport-order.js'
 import { isStreamId, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
@@ -88,10 +88,12 @@ export abstract class ClusterLog {
       isOver: (id, reached) => this.tombstones.isOver(id, reached),
     })
     this.#unknownOrigins = unknownOrigins
-    this.store = new MessageStore({ options, results, usage, onPresence, unknownOrigins, ageMs: this.ageMs.bind(this) })
+    const ageMs = ({ time }: Entry): number => this.clockMs - time / ticksPerMs
+    this.store = new MessageStore({ options, results, usage, onPresence, unknownOrigins, ageMs })
     this.store.hasClusterClock = true
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
+    this.orderedLog.clockMs = () => (this.isCaughtUp ? this.clockMs : 0)
     this.tombstones = new Tombstones(this.orderedLog, options)
     this.followers = new Followers(this)
     this.sender = new PageSender(this)
@@ -118,8 +120,8 @@ export abstract class ClusterLog {
   abstract readonly rank: number
   /** Returns the latest sign of life of a member, which this node passes on to its observers. */
   abstract pulse(): Pulse
-  /** Returns how many milliseconds ago some node accepted this message, by the cluster's clock. */
-  abstract ageMs(entry: Entry): number
+  /** The time of the cluster's clock, in milliseconds since 1970. */
+  abstract readonly clockMs: number
   /** Handles a publish that an observer has forwarded on behalf of its client. */
   abstract forwarded(from: NodeId, forward: Forward): void
 

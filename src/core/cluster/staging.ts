@@ -80,7 +80,9 @@ export class Staging {
 
   /** True if more is staged than a sender can retain and have in flight, so that the copy may never end. */
   get isFull(): boolean {
-    return this.bytes > this.#context.options.retentionBytes + windowLimits.most
+    // Lasting values may take as many bytes again as the other messages.
+    const { options, store } = this.#context
+    return this.bytes > options.retentionBytes * (store.channels.lasting.isInUse ? 2 : 1) + windowLimits.most
   }
 
   /** True if no batch is staged only in part. */

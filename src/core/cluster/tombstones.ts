@@ -105,6 +105,12 @@ export class Tombstones {
    * the log would look incomplete to a member that still has it.
    */
   expired(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): LogEnd[] {
+    const carried = this.due(members, view, proposed, nowMs).filter(({ lastingSeqs }) => lastingSeqs.size === 0)
+    return carried.map(({ id, time }) => [id, time])
+  }
+
+  /** Returns the logs that have `expired`, or will have once their lasting values are carried over. */
+  due(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
     const atMs = nowMs - lives * this.options.retentionMs
     const isPresent = (id: NodeId): boolean => view.includes(id) || members.isAlive(members.get(id), nowMs)
     // True if some node has served clients separately from this view since the log's last record arrived. Those clients
@@ -131,7 +137,7 @@ export class Tombstones {
           !origin.oldest() &&
           !isNews(origin) &&
           (this.#isGapRevealed(origin, nowMs) || isRead(origin))
-    return dead.filter(isOver).map(({ id, time }) => [id, time])
+    return dead.filter(isOver)
   }
 
   /**

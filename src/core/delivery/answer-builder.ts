@@ -2,12 +2,12 @@
 // subscriber lacks, decides whether it must report a gap, and computes the next cursor. `Subscribers` calls it. A
 // cursor never moves past a lost message unless the same answer reports the gap.
 
-import { type Channel, SharedChannels, type WaitingSubscription } from '../channels/channel.js'
+import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from '../channels/channel.js'
 import type { Channels, PresenceListener } from '../channels/channels.js'
 import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
 import { type Cursor, formatId, parseCursor, withReported } from '../log/cursor.js'
-import { byOrder } from '../log/lamport-order.js'
+import { byPlace, placeOf } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
@@ -134,8 +134,8 @@ export class AnswerBuilder {
   }
 
   #page(limit: number, bytes = this.context.options.answerBytes, workMax = Number.POSITIVE_INFINITY): PageBudget {
-    const { results, options } = this.context
-    return { limit, bytes, step: results, workMax, mergedMax: options.patternChannelsMax }
+    const { results, options, channels } = this.context
+    return { limit, bytes, step: results, workMax, mergedMax: options.patternChannelsMax, lasting: channels.lasting }
   }
 
   /**
@@ -143,7 +143,8 @@ export class AnswerBuilder {
    */
   find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
     const { options } = this.context
-    if (start.last === undefined && start.recentMs === undefined)
+    // A channel of a lasting value has only its last message, so any number of them can be read in ordinary pages.
+    if (start.recentMs === undefined && (start.last === undefined || areManyLasting(channels, options)))
       return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
     // yet, so it could not be resumed in a later step.
@@ -157,7 +158,7 @@ export class AnswerBuilder {
     const { recentMs, last = 1 } = start
     const found =
       recentMs === undefined ? newest(all, last, start, page) : recent(all, page.step.nowMs - recentMs, start, page)
-    if (found[0]) start.startAt(found[0])
+    if (found[0]) start.startAt(placeOf(found[0]))
     return found
   }
 
@@ -203,10 +204,12 @@ export class AnswerBuilder {
     entries: readonly Entry[],
     gap: GapReason | undefined,
   ): Answer {
-    const { orderedLog, results, options } = this.context
+    const { orderedLog, results } = this.context
     if (gap === 'unknown_origin') reading.markGapReported()
     // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
+    const hasValues = this.context.channels.lasting.count > 0
+    if (hasValues && (gap || reading.isFresh)) reading.reported = excusedLosses(channels, reading)
     let last = ''
     // Fill the array in a loop instead of using `map`. In V8, `map` would give the array a different element kind,
     // which makes the code that reads answers polymorphic.
@@ -218,7 +221,7 @@ export class AnswerBuilder {
     for (const entry of entries) {
       const late = entry.time < reading.time
       last = reading.take(entry)
-      const message = toDelivered(entry, last, late)
+      const message = toDelivered(entry, entry.lasting ? withReported(last, reading.reported, reading.lastOrigin) : last, late)
       results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
       if (entry.channelRef instanceof SharedChannels) {
         isSelected ??= selecting(reading.names ?? channels.map(({ name }) => name))
@@ -234,24 +237,34 @@ export class AnswerBuilder {
     if (reading.scanned) {
       // Format a new cursor instead of reusing the record's id, because the id of an old record may refer to logs that
       // have since been discarded.
-      reading.take(reading.scanned)
+      reading.pass(reading.scanned)
       last = reading.text()
     }
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
-    const first =
-      gap && (oldest(countMatches(channels) > options.patternChannelsMax ? [] : listed(channels)) ?? entries[0])
-    const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, first && formatId(first))
+    const oldestId = gap && this.#findOldestId(channels, entries)
+    const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, oldestId)
     if (!reading.hasMore) return answer
     // Note in the cursor which evictions the subscriber has been told about, so that the next pages do not report the
     // same gap again. The cursor itself may still be before those evictions, because a quiet channel can have messages
     // older than those that a busy channel has evicted.
-    if (gap || reading.reported || reading.isFresh) reading.reported = lossesAhead(channels, reading)
-    const cursor = reading.reported ? withReported(answer.cursor, reading.reported) : answer.cursor
+    if (!hasValues && (gap || reading.reported || reading.isFresh)) reading.reported = lossesAhead(channels, reading)
+    const cursor = withReported(answer.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined)
     // Avoid the object spread in the common case, because it would add a fifth to the cost of a short page.
     return gap ? { ...answer, cursor, more: true } : { messages, cursor, more: true }
   }
+
+  /** Returns the id of the oldest message that is left after a gap. A copy of a lasting value has no id of its own. */
+  #findOldestId(channels: readonly Channel[], entries: readonly Entry[]): string | undefined {
+    const isMany = countMatches(channels) > this.context.options.patternChannelsMax
+    const first = oldest(isMany ? [] : listed(channels)) ?? entries[0]
+    return first && !first.lasting?.original ? formatId(first) : undefined
+  }
 }
+
+const areManyLasting = (channels: readonly Channel[], { lastChannelsMax }: CoreOptions): boolean =>
+  countMatches(channels) > lastChannelsMax &&
+  channels.every((each) => (each instanceof Pattern ? each.isAllLasting : each.retention.isState))
 
 /**
  * Returns a message that was published to several channels in the form for a subscriber that follows only `channels` of
@@ -295,11 +308,24 @@ const lossesAhead = (channels: readonly Channel[], reading: ReadPosition): Posit
   return reading.time < horizon || seqs.some((seq) => seq > 0) ? { time: horizon, origins: ids, seqs } : undefined
 }
 
+/**
+ * Like `lossesAhead`, but reaches at least up to the oldest ordinary message of each log. A subscriber that reads old
+ * lasting values stays behind that point for many pages, while marks are merged and origins forgotten ahead of it.
+ * Neither concerns a message that it could still have received.
+ */
+const excusedLosses = (channels: readonly Channel[], reading: ReadPosition): Position => {
+  const { origins, ids, horizon, lastTime } = reading.orderedLog
+  const lost = lossesAhead(channels, reading)?.seqs ?? []
+  const firsts = origins.map((origin) => origin.oldest() ?? { seq: origin.committed + 1, time: lastTime + 1 })
+  const time = Math.max(horizon, Math.min(...firsts.map((first) => first.time - 1)))
+  return { time, origins: ids, seqs: firsts.map(({ seq }, slot) => Math.max(seq - 1, lost[slot] ?? 0)) }
+}
+
 const oldest = (channels: readonly Channel[]): Entry | undefined =>
   channels
     .map(({ ring }) => ring.at(0))
     .filter((entry) => entry !== undefined)
-    .sort(byOrder)[0]
+    .sort(byPlace)[0]
 
 /**
  * True if this message's id equals the end of the log, so that the answer can use the id as its cursor instead of

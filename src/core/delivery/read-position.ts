@@ -7,10 +7,10 @@
 
 import { isPresenceName } from '../channels/names.js'
 import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
-import type { Now } from '../log/lamport-order.js'
+import { type Now, placeOf } from '../log/lamport-order.js'
 import { bornAt, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { Position } from '../log/record.js'
+import type { Place, Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { GapReason } from '../step.js'
 
@@ -59,9 +59,11 @@ export class ReadPosition {
   reported: Position | undefined
   /**
    * If a scan of the log has used up its work budget, the last record that it examined. The next cursor continues after
-   * that record.
+   * that record. For a lasting value that was carried over, it is the place of the original.
    */
-  scanned: Entry | undefined
+  scanned: Entry | Place | undefined
+  /** See `Cursor.lastOrigin`. If it is undefined, all lasting values up to and including `time` have been passed. */
+  lastOrigin: NodeId | undefined
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
   hasMore = false
   originsMax = Number.POSITIVE_INFINITY
@@ -81,6 +83,7 @@ export class ReadPosition {
     const { originsMax } = unknownOrigins.options
     reading.originsMax = originsMax
     if ('reported' in cursor) reading.reported = cursor.reported
+    if ('lastOrigin' in cursor) reading.lastOrigin = cursor.lastOrigin
     if (isOurs) return reading
     // Track whether the cursor names any node that is known here. If it does, its unknown nodes are on the other side
     // of a network split, and their messages are delayed but not lost.
@@ -123,7 +126,7 @@ export class ReadPosition {
 
   #meet(id: NodeId, seq: number, mark: OriginMark, unknownOrigins: UnknownOrigins): void {
     const originStatus = unknownOrigins.options.originStatus(id, seq)
-    if (originStatus === 'missed') this.missed = 'evicted'
+    if (originStatus === 'missed' && unknownOrigins.options.originStatus(id, this.#reportedOf(id)) === 'missed') this.missed = 'evicted'
     if (originStatus === 'other_log' || originStatus === 'replaced') {
       this.missed = originStatus === 'replaced' ? 'unknown_origin' : originStatus
       // Reset the cursor's Lamport time, because it comes from a different log and cannot be compared with the times in
@@ -139,8 +142,13 @@ export class ReadPosition {
       })
   }
 
-  covers(entry: Entry): boolean {
-    return (this.seqs[entry.origin.slot] ?? 0) >= entry.seq
+  /** True if the subscriber has passed this record, or if its origin is forgotten and it only awaits its removal. */
+  covers({ origin, seq }: Entry): boolean {
+    return (this.seqs[origin.slot] ?? seq) >= seq
+  }
+
+  #isBefore({ time, origin }: Place): boolean {
+    return this.time < time || (this.time === time && (this.lastOrigin ?? origin.id) < origin.id)
   }
 
   /**
@@ -149,6 +157,9 @@ export class ReadPosition {
    */
   wants(entry: Entry, nowMs: number): boolean {
     if (this.covers(entry) || entry.expiresMs <= nowMs) return false
+    const { lasting } = entry
+    if (lasting && lasting.untilMs <= this.orderedLog.clockMs()) return false
+    if (lasting?.original) return this.#isBefore(lasting.original)
     return entry.time >= this.time || !isPresenceName(entry.channel)
   }
 
@@ -157,8 +168,11 @@ export class ReadPosition {
    * either.
    */
   lacks({ id, slot }: OriginLog, seq: number): boolean {
-    const { seqs, reported } = this
-    return (seqs[slot] ?? 0) < seq && (reported?.seqs[reported.origins.indexOf(id)] ?? 0) < seq
+    return (this.seqs[slot] ?? seq) < seq && this.#reportedOf(id) < seq
+  }
+
+  #reportedOf(id: NodeId): number {
+    return this.reported?.seqs[this.reported.origins.indexOf(id)] ?? 0
   }
 
   /** True if the subscriber has read something that this node has not committed yet, or does not know. */
@@ -219,15 +233,23 @@ export class ReadPosition {
    * message's own id cannot be used for this: after a network split, the id covers only the messages of the side that
    * accepted it.
    */
-  startAt({ time, origin: { id } }: Entry): void {
+  startAt({ time, origin: { id } }: Place): void {
     for (const origin of this.orderedLog.origins)
       this.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(origin.id < id ? time : time - 1))
   }
 
   /** Advances the subscriber past a message, and returns the id that it receives for that message. */
   take(entry: Entry): string {
-    const { position } = entry
-    return position && this.merge(position) ? formatId(entry) : this.text()
+    // The own id of a lasting value is of no use if it names origins that have been forgotten since.
+    const isExact = this.pass(placeOf(entry)) && !(entry.lasting && this.reported)
+    return isExact ? formatId(entry) : this.text()
+  }
+
+  /** Advances the subscriber past a record or a place. Returns true if it is now exactly at the id of that record. */
+  pass(place: Place & { readonly position?: Position | undefined }): boolean {
+    const { time, origin, seq, position } = place
+    if (this.#isBefore(place)) this.lastOrigin = origin.id
+    return this.merge(position ?? { time, origins: [origin.id], seqs: [seq] }) && position !== undefined
   }
 
   /**

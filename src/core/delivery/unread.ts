@@ -5,7 +5,9 @@
 // then sets `reading.hasMore`, so that a costly poll continues later instead of blocking other clients.
 
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
-import { byOrder, precedes } from '../log/lamport-order.js'
+import type { LastingValues } from '../channels/lasting.js'
+import { byPlace, comparePlaces, placeOf, precedes } from '../log/lamport-order.js'
+import type { Place } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ReadPosition } from './read-position.js'
 
@@ -25,6 +27,7 @@ export interface PageBudget {
    * channels' message lists.
    */
   readonly mergedMax: number
+  readonly lasting: LastingValues
 }
 
 /**
@@ -118,7 +121,7 @@ export const recent = (
   reading: ReadPosition,
   page: PageBudget,
 ): readonly Entry[] => {
-  const startOf = ({ ring }: Channel): number => ring.search(({ bornMs }) => bornMs < sinceMs)
+  const startOf = ({ ring }: Channel): number => ring.search(({ bornMs, lasting }) => bornMs < sinceMs || !!lasting?.original)
   return first(merged(channels, startOf, reading, page), reading, page)
 }
 
@@ -186,9 +189,9 @@ const siftDown = (heap: Head[], from: number): void => {
     let child = 2 * at + 1
     const [left, right] = [heap[child], heap[child + 1]]
     if (!left) break
-    if (right && byOrder(right.entry, left.entry) < 0) child++
+    if (right && byPlace(right.entry, left.entry) < 0) child++
     const least = heap[child] as Head
-    if (byOrder(moved.entry, least.entry) <= 0) break
+    if (byPlace(moved.entry, least.entry) <= 0) break
     heap[at] = least
     at = child
   }
@@ -241,27 +244,46 @@ const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number
 /** Returns an origin's first committed record whose sequence number is above `seq`. */
 const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
 
+const earliestOf = (heads: readonly (Entry | undefined)[]): Entry | undefined => {
+  let entry: Entry | undefined
+  for (const head of heads) if (head && (!entry || precedes(head, entry))) entry = head
+  return entry
+}
+
+/**
+ * Yields the records after the subscriber's position, each with the place at which it is met. A copy of a lasting value
+ * is met twice: at the place of its original, and again in its log.
+ */
+function* walk(reading: ReadPosition, lasting: LastingValues): Generator<readonly [Entry, Place]> {
+  const heads = reading.orderedLog.origins.map((origin) => recordAfter(origin, reading.seqs[origin.slot] ?? 0))
+  const copies = lasting.copiesAfter(reading.time, reading.lastOrigin)
+  let copy = copies.next().value
+  for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
+    for (; copy && comparePlaces(placeOf(copy), entry) <= 0; copy = copies.next().value) yield [copy, placeOf(copy)]
+    yield [entry, entry]
+    heads[entry.origin.slot] = recordAfter(entry.origin, entry.seq)
+  }
+}
+
 /** Scans the logs of all origins in the total order, and yields the unread messages that belong to these channels. */
 function* scanned(
   channels: readonly Channel[],
   reading: ReadPosition,
-  { step, workMax }: PageBudget,
+  { step, workMax, lasting }: PageBudget,
 ): Generator<Entry> {
   const isSelected = selecting(channels.map(({ name }) => name))
   const database = channels[0]?.database
-  const heads = reading.orderedLog.origins.map((origin) => recordAfter(origin, reading.seqs[origin.slot] ?? 0))
-  let previous: Entry | undefined
-  for (const untilWork = step.work + workMax; ; ) {
-    let entry: Entry | undefined
-    for (const head of heads) if (head && (!entry || precedes(head, entry))) entry = head
-    if (!entry) return
-    if (step.work >= untilWork) break
-    const holders = entry.kept && entry.database === database ? channelsOf(entry) : []
+  const untilWork = step.work + workMax
+  let previous: Place | undefined
+  for (const [entry, place] of walk(reading, lasting)) {
+    if (step.work >= untilWork) {
+      reading.hasMore = true
+      reading.scanned = previous
+      return
+    }
+    const holders = entry.kept && entry.database === database && place === placeOf(entry) ? channelsOf(entry) : []
     if (holders.some(isSelected) && reading.wants(entry, step.nowMs)) yield entry
     step.work += holders.reduce((sum, { patterns }) => sum + 1 + patterns.length, 1)
-    heads[entry.origin.slot] = recordAfter(entry.origin, entry.seq)
-    previous = entry
+    previous = place
   }
-  reading.hasMore = true
-  reading.scanned = previous
 }

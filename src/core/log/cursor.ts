@@ -20,6 +20,11 @@ export interface Cursor extends Position {
    * unfinished `last:N` read (see `jetstream/history.ts`).
    */
   readonly reported?: Position
+  /**
+   * Of the lasting values with exactly the cursor's Lamport time, only those up to this origin have been passed. In the
+   * text, it follows `reported` as a third position with this one origin.
+   */
+  readonly lastOrigin?: NodeId
 }
 
 /**
@@ -171,19 +176,22 @@ const originAt = (text: string, from: number, expected: NodeId | undefined): Nod
 
 const reportedMark = '..'
 
-export const withReported = (cursor: string, reported: Position): string =>
-  cursor + reportedMark + formatPosition(reported)
+export const withReported = (cursor: string, reported: Position | undefined, lastOrigin?: NodeId): string => {
+  if (!reported) return cursor
+  const text = cursor + reportedMark + formatPosition(reported)
+  return lastOrigin ? withReported(text, { time: 0, origins: [lastOrigin], seqs: [1] }) : text
+}
 
 /**
  * Parses a cursor, and returns undefined if the text is not valid. If the cursor lists exactly the node ids in `known`,
  * the result reuses that array instead of a copy.
  */
 export const parseCursor = (text: string, originsMax: number, known: readonly NodeId[] = none): Cursor | undefined => {
-  const at = text.indexOf(reportedMark)
-  if (at < 0) return parsePosition(text, originsMax, known)
-  const cursor = parsePosition(text.slice(0, at), originsMax, known)
-  const reported = parsePosition(text.slice(at + reportedMark.length), originsMax, known)
-  return cursor && reported && { ...cursor, reported }
+  if (!text.includes(reportedMark)) return parsePosition(text, originsMax, known)
+  const [cursor, reported, ...rest] = text.split(reportedMark, 4).map((part) => parsePosition(part, originsMax, known))
+  const lastOrigin = rest[0]?.origins[0]
+  if (!cursor || !reported || rest.length > (lastOrigin ? 1 : 0)) return undefined
+  return { ...cursor, reported, ...(lastOrigin && { lastOrigin }) }
 }
 
 const parsePosition = (text: string, originsMax: number, known: readonly NodeId[]): Cursor | undefined => {

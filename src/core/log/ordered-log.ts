@@ -21,6 +21,8 @@ export class OrderedLog {
    * cursor may have missed messages, and is sent a gap event.
    */
   horizon = 0
+  /** Returns the time of the cluster's clock in milliseconds, or 0 while this node cannot trust its copy of it. */
+  clockMs = (): number => 0
   readonly records = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
   /**
@@ -65,6 +67,8 @@ export class OrderedLog {
   }
 
   remove(id: NodeId): void {
+    const origin = this.#byId.get(id)
+    if (origin) origin.slot = -1
     if (this.#byId.delete(id)) this.#arrange()
   }
 

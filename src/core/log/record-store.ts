@@ -10,6 +10,7 @@ import type { NodeId } from './node-id.js'
 import type {
   BorrowedRecord,
   Claim,
+  Lasting,
   Mutable,
   NewMessage,
   OwnedMessage,
@@ -59,11 +60,12 @@ export class Slab {
    */
   readonly held = new Uint8Array(slabCells)
   /**
-   * `numbers` and `attributes` are optional columns, allocated when the first record needs them. `numbers` has three
+   * The following columns are optional, and allocated when the first record needs them. `numbers` has three
    * values per record, which `Entry` exposes as `number`, `since` and `run`.
    */
   numbers: Float64Array | undefined
   attributes: (string | undefined)[] | undefined
+  lasting: (Lasting | undefined)[] | undefined
   /** A stack of the indexes of free cells. The lowest indexes are used first. */
   readonly #free = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
   #freeCount = slabCells
@@ -100,6 +102,7 @@ export class Slab {
     this.claims[index] = undefined
     this.held[index] = 0
     if (this.attributes) this.attributes[index] = undefined
+    if (this.lasting) this.lasting[index] = undefined
     this.#free[this.#freeCount++] = index
   }
 }
@@ -325,6 +328,15 @@ export class Entry {
     this.slab.publishers[this.index] = publisher
   }
 
+  get lasting(): Lasting | undefined {
+    return this.slab.lasting?.[this.index]
+  }
+
+  set lasting(lasting: Lasting) {
+    this.slab.lasting ??= new Array<Lasting | undefined>(slabCells).fill(undefined)
+    this.slab.lasting[this.index] = lasting
+  }
+
   get attributes(): string | undefined {
     return this.slab.attributes?.[this.index]
   }
@@ -456,6 +468,7 @@ export class Entry {
     if (claim && claim.digest === undefined) record.number = this.number
     if (attributes !== undefined) record.attributes = attributes
     if (ttlMs !== undefined) record.ttlMs = ttlMs
+    if (this.lasting) record.lasting = this.lasting
     if (batchRemaining > 0) record.batchRemaining = batchRemaining
     return record
   }
@@ -500,6 +513,7 @@ export const storeRecord = (
   if (slab.numbers) slab.numbers[3 * index] = number
   entry.since = since
   entry.run = run
+  if (message.lasting) entry.lasting = message.lasting
   if (attributes !== undefined) {
     slab.attributes ??= new Array<string | undefined>(slabCells).fill(undefined)
     slab.attributes[index] = attributes
@@ -517,7 +531,10 @@ export const storeRecord = (
  * a missing record was committed and then evicted, either here or at the node from which the log was copied.
  */
 export class OriginLog {
-  /** The index of this origin in the vectors of `OrderedLog`. It changes when origins are added or removed. */
+  /**
+   * The index of this origin in the vectors of `OrderedLog`. It changes when origins are added or removed, and is -1
+   * once this origin itself has been removed.
+   */
   slot = 0
   received = 0
   committed = 0
@@ -545,6 +562,8 @@ export class OriginLog {
    * this time.
    */
   touchedMs = 0
+  /** The sequence numbers of the lasting values that channels keep in this log. */
+  readonly lastingSeqs = new Set<number>()
   readonly slabsWithSpace: Slab[] = []
   readonly #cells = new CellIndex()
   /** Where `oldest()` starts its search: no record with a smaller sequence number can be evicted from a channel. */

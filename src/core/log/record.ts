@@ -98,6 +98,23 @@ export interface NewMessage {
   readonly attributes?: string
   /** The time to live in milliseconds. An expired message is skipped, and no gap is reported. */
   readonly ttlMs?: number
+  /** Set for a lasting value, by the member that accepts it. */
+  readonly lasting?: Lasting
+}
+
+/** Where a record stands in the total order, and in the log of its origin. */
+export interface Place {
+  readonly time: number
+  readonly origin: { readonly id: NodeId }
+  readonly seq: number
+}
+
+/** What makes a record a lasting value. See `LastingValues`. */
+export interface Lasting {
+  /** When the value ends, in integer milliseconds of the cluster's clock. */
+  readonly untilMs: number
+  /** Set if the record is a copy that has carried the value out of a dead node's log: where it was first published. */
+  readonly original?: Place
 }
 
 /** A message whose payload is a string of its own, so that it stays valid after the current step. */

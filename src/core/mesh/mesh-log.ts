@@ -10,9 +10,9 @@ import { ClusterLog, type MemberContext } from '../cluster/cluster-log.js'
 import { FailureDetector, type PeerState } from '../cluster/failure-detector.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
-import { Lamport, type Now, ticksPerMs } from '../log/lamport-order.js'
+import { Lamport, type Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { Entry, OriginLog } from '../log/record-store.js'
+import type { OriginLog } from '../log/record-store.js'
 import {
   compareViews,
   type Direct,
@@ -172,8 +172,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return { member: this.self, counter: ++this.#pulses }
   }
 
-  ageMs({ time }: Entry): number {
-    return this.lamport.clockMs(this.now.ms) - time / ticksPerMs
+  get clockMs(): number {
+    return this.lamport.clockMs(this.now.ms)
   }
 
   get #nextCheckMs(): number {
@@ -386,6 +386,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     if (!viewChange.hasSteppedOut) replication.resend()
     if (this.readiness.check()) this.clocks.start()
     this.clocks.check()
+    if (!this.serves || viewChange.busy) return
+    this.own.carryValues()
+    replication.commit()
   }
 
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */

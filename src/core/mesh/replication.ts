@@ -7,6 +7,7 @@
 
 import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
 import { completeClaims, type Repeat } from '../channels/claims.js'
+import { copyValues } from '../channels/lasting.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { formatPosition } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
@@ -16,6 +17,9 @@ import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
 import type { RecordBatch } from '../peer-messages.js'
 import type { Outcome, Publish } from '../step.js'
 import { Replicator } from './replicator.js'
+
+/** How long each member in turn carries lasting values over. If two turns overlap, a few values are copied twice. */
+const carryTurnMs = 2000
 
 const timedOut: Outcome = {
   ok: false,
@@ -36,6 +40,8 @@ export class OwnLog implements PublishLog {
    */
   uncommittedBytes = 0
   readonly #mesh: MemberContext
+  /** The sequence number of the last copy of a lasting value in this log. */
+  #carriedSeq = 0
 
   constructor(mesh: MemberContext) {
     const { results, options } = mesh
@@ -66,9 +72,27 @@ export class OwnLog implements PublishLog {
     const { nowMs } = results
     const channel = store.channels.find(message.database, message.channel)
     const entry = storeRecord(origin, origin.received + 1, lamport.stamp(nowMs), message, nowMs, channel)
+    if (channel?.isLasting && !message.lasting) store.channels.lasting.accept(entry, channel)
     origin.append(entry)
     this.uncommittedBytes += entry.size
     return entry
+  }
+
+  /**
+   * Appends copies of the lasting values that keep dead origins from being forgotten, if it is this member's turn. It
+   * appends one frame's worth, and the next only when those are committed, so that publishes wait behind few copies.
+   */
+  carryValues(): void {
+    const { origin, viewChange, tombstones, detector, lamport, options, store, now } = this.#mesh
+    const { members } = viewChange.view
+    const carrier = members[Math.floor(lamport.clockMs(now.ms) / carryTurnMs) % members.length]
+    if (carrier !== origin.id || origin.committed < this.#carriedSeq || store.channels.lasting.count === 0) return
+    let bytes = 0
+    for (const copy of copyValues(tombstones.due(detector, members, members, now.ms), now.ms)) {
+      bytes += this.#stamp(copy).size
+      this.#carriedSeq = origin.received
+      if (bytes >= options.frameBytes) return
+    }
   }
 
   /**

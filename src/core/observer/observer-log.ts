@@ -123,8 +123,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     return this.source.pulse ?? { member: this.self, counter: 0 }
   }
 
-  ageMs({ time }: Entry): number {
-    return this.clockTimes.clusterMs - time / ticksPerMs
+  get clockMs(): number {
+    return this.clockTimes.clusterMs
   }
 
   get nextMs(): number {

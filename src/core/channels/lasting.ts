@@ -1,0 +1,147 @@
+// Lasting values: the newest message of a channel with a rule such as `sensor:*=newest:30d`.
+//
+// `Channels` keeps these records pinned in their rings, and reports them here. Nothing evicts a lasting value to make
+// room, so this file refuses those that exceed their share of the memory. It also makes the copies by which values move
+// out of the log of a dead node, and lists the copies in the order in which subscribers read them. ARCHITECTURE.md has
+// the rules.
+import type { Refusal } from '../errors.js'
+import { ticksPerMs } from '../log/lamport-order.js'
+import type { NewMessage } from '../log/record.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
+import type { CoreOptions } from '../options.js'
+import type { Channel } from './channel.js'
+import type { ChannelMap } from './channel-map.js'
+import { NameIndex } from './name-index.js'
+import { isJoined, namesIn } from './names.js'
+import { hasLastingRule } from './retention.js'
+import { Quota, shareLimits } from './shares.js'
+import { costs, type Usage } from './usage.js'
+
+/**
+ * - `share`: the fraction of the memory for channels, and of their number, that lasting values may take.
+ * - `leastBytes`: the smallest size that a payload is charged, so that a deletion fits in the place of any value.
+ */
+export const lastingLimits = { share: 0.5, leastBytes: 512 }
+
+const full: Refusal = {
+  code: 'too_many_requests',
+  limit: 'lasting_values',
+  reason:
+    'the share of this subject or database for lasting values is full: reuse channels, or raise --retention-bytes and the heap',
+}
+
+const shared: Refusal = {
+  code: 'bad_request',
+  reason: 'a lasting value (--channel-retention with an age) has one channel: publish one message for each channel',
+}
+
+/** The memory that a value needs which this node has accepted, and may not have committed yet. */
+type Reservation = Pick<Entry, 'origin' | 'seq' | 'database' | 'publisher'> & { readonly bytes: number }
+
+/** The accounts and the index of the lasting values in one store. */
+export class LastingValues {
+  /** The number of values, including deleted ones. */
+  count = 0
+  readonly #channels: ChannelMap
+  readonly #hasRules: boolean
+  readonly #quota: Quota<never>
+  readonly #reservations = new Set<Reservation>()
+  /** The copies, sorted by the places of their originals. */
+  readonly #copies = new NameIndex<{ readonly name: string; readonly channel: Channel }>()
+
+  constructor(channels: ChannelMap, options: CoreOptions, usage: Usage) {
+    const channelBytes = Math.min(usage.memory.max, options.channelsMax * costs.channel)
+    this.#channels = channels
+    this.#hasRules = hasLastingRule(options.channelRetention)
+    const bytesMax = Math.min(options.retentionBytes, channelBytes * lastingLimits.share)
+    this.#quota = new Quota(bytesMax, options, undefined, shareLimits.wideReserve)
+  }
+
+  get isInUse(): boolean {
+    return this.#hasRules || this.count > 0
+  }
+
+  /** Returns a refusal unless the lasting values among the messages of one publish can all be kept. */
+  check(messages: readonly NewMessage[]): Refusal | undefined {
+    if (!this.isInUse) return undefined
+    for (const reservation of this.#reservations) {
+      if (reservation.seq > reservation.origin.committed) break
+      this.#reservations.delete(reservation)
+      this.#quota.add(reservation.database, -reservation.bytes, payerOf(reservation))
+    }
+    const [{ database = '', publisher = '' } = {}] = messages
+    let bytes = 0
+    for (const { channel, head, tail, attributes } of messages) {
+      if (!namesIn(channel).some((name) => this.#isLasting(database, name))) continue
+      if (isJoined(channel)) return shared
+      const value = { channel, attributes, contentBytes: head.length + tail.length }
+      bytes += growthOf(value, this.#channels.find(database, channel))
+    }
+    return bytes === 0 || this.#quota.admits(database, bytes, payerOf({ database, publisher })) ? undefined : full
+  }
+
+  #isLasting(database: string, name: string): boolean {
+    return this.#channels.find(database, name)?.isLasting ?? 'lastsMs' in this.#channels.retentionOf(database, name)
+  }
+
+  /** Makes a record that this node has just accepted a lasting value, and reserves its memory until it is committed. */
+  accept(entry: Entry, channel: Channel): void {
+    const { origin, seq, time, publisher } = entry
+    const untilMs = Math.ceil(time / ticksPerMs) + (channel.retention.lastsMs ?? 0)
+    // Outlast the replaced value even if this node has another rule, because a node that is away may still hold it.
+    entry.lasting = { untilMs: Math.max(untilMs, channel.value?.lasting?.untilMs ?? 0) }
+    const bytes = growthOf(entry, channel)
+    this.#reservations.add({ origin, seq, database: channel.database, publisher, bytes })
+    this.#quota.add(channel.database, bytes, payerOf(entry))
+  }
+
+  /** Updates the accounts for a value: `count` is 1 when its channel takes it, and -1 when it is removed. */
+  charge(entry: Entry, count: 1 | -1): void {
+    const channel = entry.channelRef as Channel
+    channel.hasValue = count > 0
+    this.count += count
+    this.#quota.add(entry.database, count * costOf(entry), payerOf(entry))
+    entry.origin.lastingSeqs[count > 0 ? 'add' : 'delete'](entry.seq)
+    const original = entry.lasting?.original
+    if (original) this.#copies[count > 0 ? 'add' : 'delete']({ name: keyOf(original.time, original.origin.id), channel })
+  }
+
+  /**
+   * Yields the copies whose originals come after this Lamport time and origin, in the order of the originals. The default
+   * origin sorts after every node id.
+   */
+  *copiesAfter(time: number, origin = '~'): Generator<Entry, undefined> {
+    for (const { channel } of this.#copies.from(`${keyOf(time, origin)}\0`)) yield channel.value as Entry
+  }
+}
+
+/** Yields a copy of each lasting value in these logs, for a member to append to its own log. */
+export function* copyValues(origins: readonly OriginLog[], nowMs: number): Generator<NewMessage> {
+  for (const origin of origins)
+    for (const seq of origin.lastingSeqs) {
+      const { database, channel, head, tail, publisher, attributes, time, expiresMs, lasting } = origin.at(seq) as Entry
+      const { untilMs = 0, original = { seq, time, origin: { id: origin.id } } } = lasting ?? {}
+      const ttl = Number.isFinite(expiresMs) && { ttlMs: Math.max(0, Math.floor(expiresMs - nowMs)) }
+      const content = { head, tail, ...(attributes && { attributes }) }
+      yield { database, channel, publisher, ...content, ...ttl, lasting: { untilMs, original } }
+    }
+}
+
+/** Returns a text that sorts like the place of a record. */
+const keyOf = (time: number, origin: string): string => String(time).padStart(16, '0') + origin
+
+const payerOf = ({ database, publisher }: Pick<Entry, 'database' | 'publisher'>): string => `${database}\0${publisher}`
+
+type Sized = Pick<Entry, 'channel' | 'contentBytes' | 'attributes'>
+
+/**
+ * Returns the bytes that a value counts towards the share. Its content is rounded up to a power of two, so that a value
+ * of about the same size can replace it when the share is full.
+ */
+const costOf = ({ channel, contentBytes, attributes = '' }: Sized): number => {
+  const bytes = Math.max(lastingLimits.leastBytes, contentBytes + attributes.length)
+  return costs.channel + costs.message + channel.length + 2 ** Math.ceil(Math.log2(bytes))
+}
+
+const growthOf = (value: Sized, channel: Channel | undefined): number =>
+  Math.max(0, costOf(value) - (channel?.value ? costOf(channel.value) : 0))

@@ -1,0 +1,90 @@
+// One scenario for each rule of lasting values in ARCHITECTURE.md. The mutants of those rules must fail them.
+import { message } from '../../support/single-node.js'
+import type { Scenario } from '../mesh/scenarios.js'
+import { LastingCluster } from './lasting-cluster.js'
+
+const expect = (got: string, wanted: string): string | undefined =>
+  got === wanted ? undefined : `the subscriber read "${got}", and should have read "${wanted}"`
+
+const deletion = (channel: string) => message(channel, 'deleted', { ttlMs: 1 })
+
+export const valuesOutliveTheirOrigin: Scenario = () => {
+  const cluster = new LastingCluster('ab', { frameBytes: 1 })
+  const numbers = Array.from({ length: 100 }, (_, n) => n)
+  cluster.net.observe('o', [cluster.node('b')])
+  cluster.publish('a', ...numbers.map((n) => message(`v:${n}`, n)))
+  cluster.forget('o', cluster.restart('a', 'b'))
+  return expect(cluster.read('a'), numbers.join(' ')) ?? expect(cluster.read('o', { last: 1 }, 7), numbers.join(' '))
+}
+
+export const copyIsNoNews: Scenario = () => {
+  const cluster = new LastingCluster('ab')
+  cluster.publish('a', message('v:1', 1))
+  const old = cluster.restart('a', 'b')
+  const { cursor } = cluster.page('a', 'now')
+  cluster.forget('a', old)
+  return expect(cluster.read('a', { cursor }) + cluster.read('a', { recentMs: 9000 }), '')
+}
+
+/** Both origins use the same Lamport times. The subscriber is interrupted before, between and after the copies. */
+export const pagesAcrossCopies: Scenario = () => {
+  for (const patternChannelsMax of [0, 256]) {
+    const cluster = new LastingCluster('ab', { patternChannelsMax, stepWorkMax: 5 })
+    const [first = '', second = ''] = cluster.node('a').id < cluster.node('b').id ? 'ab' : 'ba'
+    cluster.node(first).publish([1, 3, 5].map((n) => message(`v:${n}`, n)))
+    cluster.publish(second, ...[2, 4, 6].map((n) => message(`v:${n}`, n)))
+    const old = cluster.restart(second, first)
+    cluster.net.pass(2000)
+    const cursor = cluster.page('a', { last: 1 }).messages[2]?.id ?? ''
+    cluster.forget('a', old)
+    const fault = expect(`${cluster.read('a', { cursor })}, ${cluster.read('b')}`, '4 5 6, 1 2 3 4 5 6')
+    if (fault) return fault
+  }
+  return undefined
+}
+
+/** One side replaces and deletes values. Later, the other side carries the old values over. */
+export const copyMeetsNewerValue: Scenario = () => {
+  const cluster = new LastingCluster('ab', { goneMs: 5000 })
+  const [a, b] = [cluster.node('a'), cluster.node('b')]
+  cluster.publish('a', message('v:1', 'kept'), message('v:2', 'old'), message('v:3', 'old'))
+  cluster.net.cut(a, b)
+  cluster.publish('a', message('v:2', 'new'), deletion('v:3'))
+  cluster.net.pass(1000)
+  cluster.publish('b', message('other', 0))
+  cluster.forget('b', a)
+  cluster.net.mend(a, b)
+  cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
+  return expect(`${cluster.read('a')}, ${cluster.read('b')}`, 'kept new, kept new')
+}
+
+/** A machine sleeps until the deletion has been carried over, or until even its tombstone has ended. */
+export const sleeperKeepsDeletedValue: Scenario = () => {
+  for (const age of ['30d', '15s']) {
+    const cluster = new LastingCluster('abc', { goneMs: 5000, channelRetention: [`v:*=newest:${age}`] })
+    const { net } = cluster
+    cluster.publish('c', message('v:1', 'old'))
+    net.suspend(cluster.node('c'))
+    cluster.publish('a', deletion('v:1'))
+    cluster.forget('b', cluster.restart('a', 'b'))
+    net.pass(5000)
+    net.wake(cluster.node('c'))
+    net.until(() => net.nodes.every(({ view, state }) => view === 'abc' && state === 'ready'))
+    const fault = expect(cluster.read('a') + cluster.read('c'), '')
+    if (fault) return fault
+  }
+  return undefined
+}
+
+export const nodeWithoutRule: Scenario = () => {
+  const cluster = new LastingCluster('ab')
+  cluster.restart('b', 'a', { channelRetention: [] })
+  const { cursor } = cluster.page('b', 'now')
+  cluster.publish('b', message('v:1', 'plain'), message('v:1', 'plain'))
+  cluster.publish('a', message('v:1', 1), message('v:2', 'old'))
+  cluster.net.pass(10)
+  cluster.publish('b', message('v:2', 2))
+  const followed = cluster.read('b', { cursor })
+  cluster.forget('b', cluster.restart('a', 'b'))
+  return expect(`${followed}, ${cluster.read('a')}, ${cluster.read('b')}`, '1 2, 1 2, 1 2')
+}

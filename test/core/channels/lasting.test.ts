@@ -1,0 +1,81 @@
+import { test } from 'tap'
+import { parseRetentionRule } from '../../../src/core/channels/retention.js'
+import { play } from '../../support/play.js'
+import { message } from '../../support/single-node.js'
+import { LastingCluster, rollValues } from './lasting-cluster.js'
+import * as scenarios from './lasting-scenarios.js'
+
+for (const [name, scenario] of Object.entries(scenarios)) test(name, async (t) => play(t, scenario))
+
+test('an age is a whole number with a unit, and only follows newest', async (t) => {
+  const ages = ['90s', '5m', '2h', '30d'].map((age) => parseRetentionRule(`a:*=newest:${age}`)?.lastsMs)
+  t.strictSame(ages, [90_000, 300_000, 7_200_000, 2_592_000_000])
+  for (const rule of ['newest:', 'newest:30', 'newest:0d', 'newest:1.5d', 'newest:1w', 'newest:100000d', '5:30d'])
+    t.equal(parseRetentionRule(`a=${rule}`), undefined, rule)
+})
+
+test('values survive rolling restarts, and cursors stay short', async (t) => {
+  const { origins, ...rest } = rollValues(300, 5, 7000, { lastChannelsMax: 100 })
+  t.strictSame(rest, { complete: [true, true, true], repeated: 0, broken: [] })
+  t.ok(origins <= 9, `${origins} origins`)
+})
+
+test('values survive more restarts within the retention time than a cursor can name', async (t) => {
+  const { origins, ...rest } = rollValues(300, 10, 0, { retentionMs: 300_000, cursorOriginsMax: 18 })
+  t.strictSame(rest, { complete: [true, true, true], repeated: 0, broken: [] })
+  t.ok(origins <= 18, `${origins} origins`)
+})
+
+test('last refuses too many channels unless all are lasting', async (t) => {
+  const cluster = new LastingCluster('a', { lastChannelsMax: 2, channelRetention: ['v:x=9', 'v:*=newest:1d'] })
+  cluster.publish('a', ...[1, 2, 3].map((n) => message(`v:${n}`, n)))
+  t.equal(cluster.read('a'), '1 2 3')
+  cluster.publish('a', message('v:x', 4))
+  t.throws(() => cluster.read('a'), /bad_request/)
+})
+
+test('a value ends at its age, also after it was carried over, and frees its share', async (t) => {
+  const cluster = new LastingCluster('ab', { channelRetention: ['v:*=newest:20s'], retentionBytes: 3000 })
+  const endMs = cluster.net.ms + 20_000
+  cluster.publish('a', message('v:1', 1))
+  cluster.forget('b', cluster.restart('a', 'b'))
+  t.throws(() => cluster.publish('a', message('v:2', 2)), /lasting values is full/)
+  cluster.net.pass(endMs - 10 - cluster.net.ms)
+  t.equal(cluster.read('b'), '1')
+  cluster.net.pass(20)
+  t.equal(cluster.read('b'), '')
+  cluster.net.pass(1000)
+  t.doesNotThrow(() => cluster.publish('a', message('v:2', 2)))
+})
+
+test('values that are not committed yet count towards the share', async (t) => {
+  for (const limit of [{ retentionBytes: 25_000 }, { channelsMax: 56 }, { memoryBytes: 67_000 }]) {
+    const cluster = new LastingCluster('ab', limit)
+    for (let n = 0; n < 40; n++) cluster.node('a').publish(message(`v:${n}`, n))
+    cluster.net.pass(100)
+    t.equal(cluster.read('b'), '0 1 2 3 4 5 6 7 8 9', JSON.stringify(limit))
+  }
+})
+
+test('a node whose clock is a year ahead keeps the values that it copies', async (t) => {
+  const cluster = new LastingCluster('a')
+  cluster.publish('a', message('v:1', 1))
+  const { net } = cluster
+  net.link(net.add('b', { founder: false }, 365 * 86_400_000), cluster.node('a'))
+  net.pass(5000)
+  t.equal(cluster.read('b'), '1')
+})
+
+test('the messages of a forgotten origin are removed over several steps, and nobody reads them meanwhile', async (t) => {
+  const options = { channelRetention: [], retentionMs: 300_000, cursorOriginsMax: 5, stepWorkMax: 10 }
+  const cluster = new LastingCluster('ab', options)
+  const [a, b] = [cluster.node('a'), cluster.node('b')]
+  cluster.publish('a', ...Array.from({ length: 1000 }, (_, n) => message('v:1', n, { key: `${n}` })))
+  while (cluster.page('b', 'now').cursor.includes(a.id)) cluster.restart('a', 'b')
+  t.ok(b.gauge('retained_messages') > 100)
+  t.equal(cluster.read('b'), '')
+  t.strictSame(b.engine.audit(), [])
+  cluster.net.pass(1000)
+  t.ok(b.gauge('retained_messages') < 10)
+  t.equal(b.gauge('keys'), 0)
+})

@@ -1,0 +1,74 @@
+// Lasting values as an application meets them: with tokens and the client library, at each kind of node.
+import { setTimeout as sleep } from 'node:timers/promises'
+import tap, { test } from 'tap'
+import { createNode, signToken } from '../../src/index.js'
+import { embed } from '../support/embedded.js'
+import { clientAt, startWays, type Way } from '../support/kinds-of-nodes.js'
+import { rollProcesses } from '../support/lasting-processes.js'
+import { secret, startNode } from '../support/test-nodes.js'
+
+const timeout = 300_000
+tap.setTimeout(2 * timeout)
+
+const rule = 'sensor:*=newest:30d'
+const options = { channelRetention: [rule], retentionSeconds: 1 }
+const rights = { publish: ['*'], subscribe: ['*'], patterns: true }
+const sensors = { patterns: ['sensor:*'] }
+
+test('a dashboard opens with its values long after the retention time', { timeout }, async (t) => {
+  const ways = await startWays(t, options, ['--channel-retention', rule, '--retention-seconds', '1'])
+  const embedded = await embed(t, options)
+  const numbers = Array.from({ length: 1200 }, (_, n) => n)
+  for (const bus of [clientAt(t, ways[3] as Way, { sub: 'backend', ...rights }), embedded]) {
+    await bus.publish('sensor:gone', { n: -1 })
+    await Promise.all(numbers.map((n) => bus.publish(`sensor:${n}`, { n })))
+    await bus.publish('sensor:gone', {}, { ttl: 0.001 })
+    await bus.publish('chat', {})
+  }
+  // After four retention times, the eviction of the chat has become a mark for all channels.
+  await sleep(5000)
+  for (const bus of [...ways.map((way) => clientAt(t, way, { sub: 'ann', ...rights })), embedded]) {
+    const all = await bus.history(sensors, { from: 'last' })
+    const rest = await bus.history(sensors, { from: all.messages[99]?.id ?? '' })
+    t.strictSame([all.gap, rest.gap], [undefined, undefined])
+    t.strictSame(all.messages.map(({ message }) => message['n']), numbers)
+    t.strictSame(rest.messages.map(({ message }) => message['n']), numbers.slice(100))
+  }
+})
+
+test('a token that fills its share harms nobody else', { timeout }, async (t) => {
+  const jwtSecret = 'k'.repeat(32)
+  const shared = { channelRetention: [rule], retentionBytes: 2 ** 20, auth: 'jwt', jwtSecret, secret } as const
+  const member = await startNode(t, shared)
+  const observer = await startNode(t, { ...shared, observe: [member.address] })
+  const reader = clientAt(t, { name: '', url: observer.url, transport: 'poll' }, { sub: 'ann', ...rights })
+  await reader.publish('sensor:first', { n: 1 })
+  const publish = async (sub: string, body: object, database = 'main'): Promise<string> => {
+    const token = await signToken({ sub, databases: [database], ...rights }, jwtSecret)
+    const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
+    const request = { method: 'POST', headers, body: JSON.stringify({ message: {}, ...body }) }
+    const response = await fetch(`${observer.url}/${database}/bus/publish`, request)
+    return `${response.status} ${await response.text()}`
+  }
+  const sized = (channel: string, length: number) => ({ channel, message: { text: 'x'.repeat(length) } })
+  let count = 0
+  for (const length of [10_000, 1])
+    while (count < 1000 && (await publish('eve', sized(`sensor:${count}`, length))).startsWith('200')) count++
+  t.match(await publish('eve', { channel: 'sensor:new' }), /^429 .*lasting values is full.*"limit":"lasting_values"/)
+  t.match(await publish('eve', sized('sensor:0', 100_000)), /^429/, 'a value cannot grow much')
+  t.match(await publish('eve', sized('sensor:0', 11_000)), /^200/, 'a value can be replaced')
+  t.match(await publish('ann', { channel: 'sensor:ann' }), /^200/, 'another user has room')
+  t.match(await publish('eve', { channel: 'sensor:1' }, 'other'), /^200/, 'another database has room')
+  t.match(await publish('eve', { channel: 'sensor:0', ttl: 0.001 }), /^200/, 'a value can be deleted')
+  t.match(await publish('eve', { channel: 'sensor:new' }), /^200/, 'which frees its content')
+  t.match(await publish('ann', { channels: ['chat', 'sensor:2'] }), /^400 .*has one channel/)
+  for (let i = 0; i < 20; i++) t.match(await publish('ann', sized('chat', 100_000)), /^200/)
+  t.equal((await reader.history('chat')).gap?.reason, 'evicted')
+  t.equal((await reader.history(sensors, { from: 'last' })).messages.length, count + 2, 'other traffic evicts no value')
+})
+
+test('a node on JetStream refuses the rule', async (t) => {
+  await t.rejects(createNode({ ...options, jetstream: 'nats://127.0.0.1:1' }), /a stream has one age/)
+})
+
+test('values survive the replacement of every node', { timeout }, (t) => rollProcesses(t, 2000, 1))

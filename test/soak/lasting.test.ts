@@ -1,0 +1,15 @@
+// 100,000 lasting values through rolling restarts. Smaller versions are in test/core and test/process.
+import tap, { test } from 'tap'
+import { rollValues } from '../core/channels/lasting-cluster.js'
+import { rollProcesses } from '../support/lasting-processes.js'
+
+const timeout = 3_000_000
+tap.setTimeout(timeout)
+
+test('two rolling restarts of real nodes', { timeout }, (t) => rollProcesses(t, 100_000, 2))
+
+test('100 rolling restarts in virtual time', { timeout }, async (t) => {
+  const { origins, ...rest } = rollValues(100_000, 100, 20_000)
+  t.strictSame(rest, { complete: [true, true, true], repeated: 0, broken: [] })
+  t.ok(origins <= 12, `at most ${origins} origins in a cursor or id`)
+})
