@@ -210,6 +210,21 @@ export const mutants = {
     edits: [['channel.raise(origin, seq, nowMs)', '']],
     caughtBy: ['tiny', 4],
   },
+  /** R8: the publisher who holds most gives way, at every node. */
+  publisherIsCopied: {
+    edits: [["if (this.publisher !== '') record.publisher = this.publisher", '']],
+    caughtBy: ['crowded', 4],
+  },
+  /** R8: the floors of a channel outlive its early removal. */
+  prefixFloors: {
+    edits: [['origin.prefixFloors.add(channel.database, channel.name, seq, origin.evictedUpTo)', '']],
+    caughtBy: ['crowded', 4],
+  },
+  /** R8: a node that copies learns of the floors of removed channels. */
+  prefixFloorsAreCopied: {
+    edits: [['origin.prefixFloors.highest, this.staging', 'this.staging']],
+    caughtBy: ['crowded', 4],
+  },
   /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
   keepReported: {
     edits: [["originStatus === 'beyond')", "originStatus === 'beyond' && mark !== gapReported)"]],
@@ -525,7 +540,7 @@ export const mutants = {
   },
   /** Each later eviction raises the floors of a pattern. */
   patternFollowsFloors: {
-    edits: [['if (hasLost) pattern.cover(channel)', '']],
+    edits: [['if (hasLost) for (const pattern of channel.patterns) pattern.cover(channel)', '']],
     caughtBy: ['features', 2],
   },
   /** A pattern learns of new channels. */
@@ -535,7 +550,7 @@ export const mutants = {
   },
   /** A message wakes the subscribers of its patterns. */
   patternWakes: {
-    edits: [['this.#touch(pattern)', '']],
+    edits: [['for (const pattern of channel.patterns) this.#touch(pattern)', '']],
     caughtBy: ['features', 1],
   },
   /** A poll whose search stops answers at once. */
@@ -567,6 +582,46 @@ export const mutants = {
   signalsLeaveNoFloor: {
     edits: [['entry.expiresMs > this.#nowMs && !isReplaced', '!isReplaced']],
     caughtBy: 'signalExpires',
+  },
+  /** An origin is not forgotten before its lasting values are carried over. */
+  lastingKeepsOrigin: {
+    edits: [['lastingSeqs.size === 0', 'true']],
+    caughtBy: 'valuesOutliveTheirOrigin',
+  },
+  /** A copy of a lasting value never overwrites a later write. */
+  lastingPlace: {
+    edits: [['as Entry).sort(byPlace)', 'as Entry)']],
+    caughtBy: 'copyMeetsNewerValue',
+  },
+  /** A copy is no new message. */
+  lastingOnce: {
+    edits: [['return this.#isBefore(lasting.original)', 'return true']],
+    caughtBy: ['lasting', 1],
+  },
+  /** A cursor between two values of the same Lamport time knows which of them it has passed. */
+  lastingTie: {
+    edits: [['if (this.#isBefore(place)) this.lastOrigin = origin.id', '']],
+    caughtBy: 'pagesAcrossCopies',
+  },
+  /** A subscriber that reads old values gets no gap for what is forgotten ahead of it. */
+  lastingExcuse: {
+    edits: [['reading.reported = excusedLosses(channels, reading)', 'reading.reported = lossesAhead(channels, reading)']],
+    caughtBy: 'pagesAcrossCopies',
+  },
+  /** A cursor that lacks a carried original gets a gap. */
+  lastingGap: {
+    edits: [['comparePlaces(entry, placeOf(latest)) === 0', 'false']],
+    caughtBy: 'lateValueIsCarried',
+  },
+  /** A deletion stays after its time to live. */
+  lastingTombstone: {
+    edits: [['entry.lasting ? entry.lasting.untilMs', 'entry.lasting && endMs > nowMs ? entry.lasting.untilMs']],
+    caughtBy: 'deletionMeetsOlderValue',
+  },
+  /** No value ends before the one that it replaces. */
+  lastingInherits: {
+    edits: [['channel.value?.lasting?.untilMs ?? 0', '0']],
+    caughtBy: 'nodeWithoutRule',
   },
   /** A replaced state is no gap. */
   replacedState: {

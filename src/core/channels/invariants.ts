@@ -17,11 +17,11 @@ export const auditCommitted = (orderedLog: OrderedLog): string[] =>
  * Checks that all allocated payload bytes and record slots belong to some record in a log. Anything else is a memory
  * leak.
  */
-export const auditMemory = (orderedLog: OrderedLog): string[] => {
+export const auditMemory = ({ orderedLog, forgetting }: Channels): string[] => {
   const { records, origins } = orderedLog
   let bytes = 0
   let count = 0
-  for (const origin of origins)
+  for (const origin of new Set([...origins, ...forgetting.keys()]))
     for (const entry of origin.between(0)) {
       bytes += entry.heldBytes
       count++

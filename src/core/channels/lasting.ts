@@ -98,7 +98,6 @@ export class LastingValues {
   /** Updates the accounts for a value: `count` is 1 when its channel takes it, and -1 when it is removed. */
   charge(entry: Entry, count: 1 | -1): void {
     const channel = entry.channelRef as Channel
-    channel.hasValue = count > 0
     this.count += count
     this.#quota.add(entry.database, count * costOf(entry), payerOf(entry))
     entry.origin.lastingSeqs[count > 0 ? 'add' : 'delete'](entry.seq)

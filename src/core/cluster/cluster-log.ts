@@ -154,10 +154,12 @@ export abstract class ClusterLog {
     const { orderedLog, tombstones, store, self } = this
     for (const origin of orderedLog.origins) {
       if (origin.id === self) continue
-      store.channels.forget(origin)
       orderedLog.remove(origin.id)
+      store.channels.forget(origin)
       this.#unknownOrigins.see(origin.id, Number.NEGATIVE_INFINITY)
     }
+    // This node serves nobody now, and may copy the same records again in its next step.
+    store.channels.removeForgotten(false)
     tombstones.clear()
     this.staging.clear()
     this.receiver.streams.clear()
@@ -182,7 +184,7 @@ export abstract class ClusterLog {
   }
 
   lostUpTo(origin: OriginLog): number {
-    return Math.max(origin.evictedUpTo, this.staging.lostUpTo(origin))
+    return Math.max(origin.evictedUpTo, origin.prefixFloors.highest, this.staging.lostUpTo(origin))
   }
 
   get unready(): string | undefined {

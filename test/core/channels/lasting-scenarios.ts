@@ -88,3 +88,34 @@ export const nodeWithoutRule: Scenario = () => {
   cluster.forget('b', cluster.restart('a', 'b'))
   return expect(`${followed}, ${cluster.read('a')}, ${cluster.read('b')}`, '1 2, 1 2, 1 2')
 }
+
+export const deletionMeetsOlderValue: Scenario = () => {
+  const cluster = new LastingCluster('ab')
+  const [a, b] = [cluster.node('a'), cluster.node('b')]
+  cluster.net.cut(a, b)
+  cluster.publish('a', message('v:1', 'old'))
+  cluster.publish('b', deletion('v:1'))
+  cluster.net.pass(10_000)
+  cluster.net.mend(a, b)
+  cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
+  return expect(cluster.read('a') + cluster.read('b'), '')
+}
+
+/** A cursor from one side of a split is later than a value of the other side, which is carried before it is read. */
+export const lateValueIsCarried: Scenario = () => {
+  const cluster = new LastingCluster('ab')
+  const { net } = cluster
+  const [a, b] = [cluster.node('a'), cluster.node('b')]
+  net.cut(a, b)
+  cluster.publish('a', message('v:1', 1))
+  cluster.publish('b', message('v:2', 2))
+  const { cursor } = cluster.page('b', 'now')
+  net.mend(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  net.kill(a)
+  net.until(() => b.view === 'b')
+  cluster.publish('b', message('v:2', 3))
+  const { committed } = b.status.counters
+  net.until(() => b.status.counters['committed'] !== committed)
+  return expect(cluster.read('b', { cursor }), 'gap 3')
+}
