@@ -31,8 +31,14 @@ test('a dashboard opens with its values long after the retention time', { timeou
     const all = await bus.history(sensors, { from: 'last' })
     const rest = await bus.history(sensors, { from: all.messages[99]?.id ?? '' })
     t.strictSame([all.gap, rest.gap], [undefined, undefined])
-    t.strictSame(all.messages.map(({ message }) => message['n']), numbers)
-    t.strictSame(rest.messages.map(({ message }) => message['n']), numbers.slice(100))
+    t.strictSame(
+      all.messages.map(({ message }) => message['n']),
+      numbers,
+    )
+    t.strictSame(
+      rest.messages.map(({ message }) => message['n']),
+      numbers.slice(100),
+    )
   }
 })
 

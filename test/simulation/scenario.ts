@@ -163,7 +163,11 @@ const withFeatures: Tuning = {
 /** Dead origins are forgotten within seconds, so values are carried over while further faults happen. */
 const withLasting: Tuning = {
   ...withObservers,
-  kinds: (prng) => ['crash', 'leave', ...(['partition', 'pause', 'cut', 'swizzle'] as const).filter(() => prng.chance(0.6))],
+  kinds: (prng) => [
+    'crash',
+    'leave',
+    ...(['partition', 'pause', 'cut', 'swizzle'] as const).filter(() => prng.chance(0.6)),
+  ],
   hosts: (prng) => prng.pick([2, 3, 3, 4]),
   observers: (prng) => prng.pick([0, 1, 2]),
   everyMs: (prng) => prng.between(1500, 5000),

@@ -8,8 +8,9 @@ tap.setTimeout(timeout)
 
 test('two rolling restarts of real nodes', { timeout }, (t) => rollProcesses(t, 100_000, 2))
 
-test('100 rolling restarts in virtual time', { timeout }, async (t) => {
+test('100 rolling restarts in virtual time', { timeout }, (t) => {
   const { origins, ...rest } = rollValues(100_000, 100, 20_000)
   t.strictSame(rest, { complete: [true, true, true], repeated: 0, broken: [] })
   t.ok(origins <= 12, `at most ${origins} origins in a cursor or id`)
+  t.end()
 })

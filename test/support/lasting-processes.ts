@@ -40,6 +40,10 @@ export const rollProcesses = async (t: Test, count: number, rounds: number): Pro
     const { messages, gap } = await reader.history(sensors, { from: 'last' }).finally(() => reader.close())
     t.equal(gap, undefined)
     t.equal(messages.length, count)
-    t.equal(messages.findIndex(({ message }, n) => message['n'] !== n), -1, 'in the order of their publishes')
+    t.equal(
+      messages.findIndex(({ message }, n) => message['n'] !== n),
+      -1,
+      'in the order of their publishes',
+    )
   }
 }

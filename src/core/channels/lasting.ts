@@ -102,7 +102,8 @@ export class LastingValues {
     this.#quota.add(entry.database, count * costOf(entry), payerOf(entry))
     entry.origin.lastingSeqs[count > 0 ? 'add' : 'delete'](entry.seq)
     const original = entry.lasting?.original
-    if (original) this.#copies[count > 0 ? 'add' : 'delete']({ name: keyOf(original.time, original.origin.id), channel })
+    if (original)
+      this.#copies[count > 0 ? 'add' : 'delete']({ name: keyOf(original.time, original.origin.id), channel })
   }
 
   /**

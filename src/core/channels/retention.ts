@@ -24,7 +24,8 @@ const unitMs: Record<string, number> = { s: 1000, m: 60_000, h: 3_600_000, d: 86
 
 /** Reads `PATTERN=COUNT`, `PATTERN=newest` or `PATTERN=newest:AGE`. Returns undefined for any other text. */
 export const parseRetentionRule = (text: string): (Retention & { readonly glob: Glob }) | undefined => {
-  const [, pattern, count, age, unit = ''] = /^(.+)=(?:([1-9]\d{0,6})|newest(?::([1-9]\d{0,4})([smhd]))?)$/.exec(text) ?? []
+  const [, pattern, count, age, unit = ''] =
+    /^(.+)=(?:([1-9]\d{0,6})|newest(?::([1-9]\d{0,4})([smhd]))?)$/.exec(text) ?? []
   if (pattern === undefined) return undefined
   const rule = { glob: new Glob(pattern), count: Number(count ?? 1), isState: count === undefined }
   return age ? { ...rule, lastsMs: Number(age) * (unitMs[unit] ?? 0) } : rule

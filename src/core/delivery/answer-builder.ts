@@ -227,7 +227,11 @@ export class AnswerBuilder {
     for (const entry of entries) {
       const late = entry.time < reading.time
       last = reading.take(entry)
-      const message = toDelivered(entry, entry.lasting ? withReported(last, reading.reported, reading.lastOrigin) : last, late)
+      const message = toDelivered(
+        entry,
+        entry.lasting ? withReported(last, reading.reported, reading.lastOrigin) : last,
+        late,
+      )
       results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
       if (entry.channelRef instanceof SharedChannels) {
         isSelected ??= selecting(reading.poll?.channels ?? channels.map(({ name }) => name))

@@ -127,7 +127,8 @@ export class ReadPosition {
 
   #meet(id: NodeId, seq: number, mark: OriginMark, unknownOrigins: UnknownOrigins): void {
     const originStatus = unknownOrigins.options.originStatus(id, seq)
-    if (originStatus === 'missed' && unknownOrigins.options.originStatus(id, this.#reportedOf(id)) === 'missed') this.missed = 'evicted'
+    if (originStatus === 'missed' && unknownOrigins.options.originStatus(id, this.#reportedOf(id)) === 'missed')
+      this.missed = 'evicted'
     if (originStatus === 'other_log' || originStatus === 'replaced') {
       this.missed = originStatus === 'replaced' ? 'unknown_origin' : originStatus
       // Reset the cursor's Lamport time, because it comes from a different log and cannot be compared with the times in

@@ -121,7 +121,8 @@ export const recent = (
   reading: ReadPosition,
   page: PageBudget,
 ): readonly Entry[] => {
-  const startOf = ({ ring }: Channel): number => ring.search(({ bornMs, lasting }) => bornMs < sinceMs || !!lasting?.original)
+  const startOf = ({ ring }: Channel): number =>
+    ring.search(({ bornMs, lasting }) => bornMs < sinceMs || !!lasting?.original)
   return startFresh(channels, startOf, reading, page)
 }
 

@@ -93,7 +93,8 @@ export const rollValues = (count: number, rounds: number, restMs: number, option
       isBehind = answer.more === true
     }
     const id = cluster.page('a', { last: 1 }, 1).messages[0]?.id ?? ''
-    for (const part of [cursor, ...id.split('..')]) origins = Math.max(origins, parseCursor(part, 999)?.origins.length ?? 999)
+    for (const part of [cursor, ...id.split('..')])
+      origins = Math.max(origins, parseCursor(part, 999)?.origins.length ?? 999)
   }
   const complete = [...'abc'].map((name) => cluster.read(name, { last: 1 }, 1000) === numbers.join(' '))
   return { complete, repeated, origins, broken: cluster.net.nodes.flatMap(({ engine }) => engine.audit()) }
