@@ -22,7 +22,7 @@ test('a dashboard opens with its values long after the retention time', { timeou
   for (const bus of [clientAt(t, ways[3] as Way, { sub: 'backend', ...rights }), embedded]) {
     await bus.publish('sensor:gone', { n: -1 })
     await Promise.all(numbers.map((n) => bus.publish(`sensor:${n}`, { n })))
-    await bus.publish('sensor:gone', {}, { ttl: 0.001 })
+    await bus.publish('sensor:gone', {}, { ttlMs: 1 })
     await bus.publish('chat', {})
   }
   // After four retention times, the eviction of the chat has become a mark for all channels.

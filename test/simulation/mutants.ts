@@ -268,7 +268,7 @@ export const mutants = {
   },
   /** R8: the messages of a forgotten origin leave the rings. */
   evictForgotten: {
-    edits: [['entry && entry.seq <= seq; entry', 'false; entry']],
+    edits: [['this.forgetting.set(origin, seq)', '']],
     caughtBy: ['retention', 42],
   },
   /** R8: a joining node learns where dead origins end, or it would report false gaps. */

@@ -226,8 +226,13 @@ export class Channel implements ChannelRef {
     for (const [origin, floor] of this.floors) {
       if (floor.atMs > atMs && origin.slot >= 0) continue
       origin.evictedUpTo = Math.max(origin.evictedUpTo, floor.seq)
-      this.floors.delete(origin)
+      this.forget(origin)
     }
+  }
+
+  /** Removes this channel's eviction mark for an origin. */
+  forget(origin: OriginLog): void {
+    this.floors.delete(origin)
     if (this.floors.size === 0) this.floors = noFloors
   }
 }

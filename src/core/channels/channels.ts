@@ -1,8 +1,9 @@
 // Retention: which committed messages each channel keeps, and when they are evicted. The message store adds messages
 // here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor, a low-water
 // mark for each origin, so that a subscriber behind it receives a gap and never a silent loss.
-import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'
+
 import { overBudget, type Refusal } from '../errors.js'
+import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'

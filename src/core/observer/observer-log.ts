@@ -9,7 +9,7 @@ import { ClusterLog } from '../cluster/cluster-log.js'
 import { withoutClaim } from '../cluster/followers.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
-import { type Now } from '../log/lamport-order.js'
+import type { Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import {
   type Committed,

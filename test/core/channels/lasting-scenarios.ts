@@ -31,8 +31,12 @@ export const pagesAcrossCopies: Scenario = () => {
   for (const patternChannelsMax of [0, 256]) {
     const cluster = new LastingCluster('ab', { patternChannelsMax, stepWorkMax: 5 })
     const [first = '', second = ''] = cluster.node('a').id < cluster.node('b').id ? 'ab' : 'ba'
-    cluster.node(first).publish([1, 3, 5].map((n) => message(`v:${n}`, n)))
-    cluster.publish(second, ...[2, 4, 6].map((n) => message(`v:${n}`, n)))
+    const valuesOf = (name: string) => (name === first ? [1, 3, 5] : [2, 4, 6]).map((n) => message(`v:${n}`, n))
+    // The clock of b is one millisecond behind, and b must not hear of a's values before it accepts its own.
+    cluster.net.delay = () => 2
+    cluster.node('a').publish(valuesOf('a'))
+    cluster.net.pass(1)
+    cluster.publish('b', ...valuesOf('b'))
     const old = cluster.restart(second, first)
     cluster.net.pass(2000)
     const cursor = cluster.page('a', { last: 1 }).messages[2]?.id ?? ''

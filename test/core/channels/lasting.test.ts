@@ -5,10 +5,11 @@ import { message } from '../../support/single-node.js'
 import { LastingCluster, rollValues } from './lasting-cluster.js'
 import * as scenarios from './lasting-scenarios.js'
 
-for (const [name, scenario] of Object.entries(scenarios)) test(name, (t) => {
-play(t, scenario)
-t.end()
- })
+for (const [name, scenario] of Object.entries(scenarios))
+  test(name, (t) => {
+    play(t, scenario)
+    t.end()
+  })
 
 test('an age is a whole number with a unit, and only follows newest', (t) => {
   const ages = ['90s', '5m', '2h', '30d'].map((age) => parseRetentionRule(`a:*=newest:${age}`)?.lastsMs)
