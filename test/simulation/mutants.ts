@@ -268,7 +268,7 @@ export const mutants = {
   },
   /** R8: the messages of a forgotten origin leave the rings. */
   evictForgotten: {
-    edits: [['entry && entry.seq <= seq; entry', 'false; entry']],
+    edits: [['this.forgetting.set(origin, seq)', '']],
     caughtBy: ['retention', 42],
   },
   /** R8: a joining node learns where dead origins end, or it would report false gaps. */
@@ -582,6 +582,48 @@ export const mutants = {
   signalsLeaveNoFloor: {
     edits: [['entry.expiresMs > this.#nowMs && !isReplaced', '!isReplaced']],
     caughtBy: 'signalExpires',
+  },
+  /** An origin is not forgotten before its lasting values are carried over. */
+  lastingKeepsOrigin: {
+    edits: [['lastingSeqs.size === 0', 'true']],
+    caughtBy: 'valuesOutliveTheirOrigin',
+  },
+  /** A copy of a lasting value never overwrites a later write. */
+  lastingPlace: {
+    edits: [['as Entry).sort(byPlace)', 'as Entry)']],
+    caughtBy: 'copyMeetsNewerValue',
+  },
+  /** A copy is no new message. */
+  lastingOnce: {
+    edits: [['return this.#isBefore(lasting.original)', 'return true']],
+    caughtBy: ['lasting', 1],
+  },
+  /** A cursor between two values of the same Lamport time knows which of them it has passed. */
+  lastingTie: {
+    edits: [['if (this.#isBefore(place)) this.lastOrigin = origin.id', '']],
+    caughtBy: 'pagesAcrossCopies',
+  },
+  /** A subscriber that reads old values gets no gap for what is forgotten ahead of it. */
+  lastingExcuse: {
+    edits: [
+      ['reading.reported = excusedLosses(channels, reading)', 'reading.reported = lossesAhead(channels, reading)'],
+    ],
+    caughtBy: 'pagesAcrossCopies',
+  },
+  /** A cursor that lacks a carried original gets a gap. */
+  lastingGap: {
+    edits: [['comparePlaces(entry, placeOf(latest)) === 0', 'false']],
+    caughtBy: 'lateValueIsCarried',
+  },
+  /** A deletion stays after its time to live. */
+  lastingTombstone: {
+    edits: [['entry.lasting ? entry.lasting.untilMs', 'entry.lasting && endMs > nowMs ? entry.lasting.untilMs']],
+    caughtBy: 'deletionMeetsOlderValue',
+  },
+  /** No value ends before the one that it replaces. */
+  lastingInherits: {
+    edits: [['channel.value?.lasting?.untilMs ?? 0', '0']],
+    caughtBy: 'nodeWithoutRule',
   },
   /** A replaced state is no gap. */
   replacedState: {

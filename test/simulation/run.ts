@@ -8,6 +8,7 @@ import { Crowding } from './crowding.js'
 import { Features } from './features.js'
 import { Follower } from './follower.js'
 import { Inject } from './inject.js'
+import { Lasting } from './lasting.js'
 import type { Life } from './life.js'
 import { type Attempt, isChecked, Key, Truth, vectorOf } from './model.js'
 import { Presence } from './presence.js'
@@ -52,6 +53,7 @@ export class Run {
   readonly followers: readonly Follower[]
   readonly features: Features | undefined
   readonly presence: Presence | undefined
+  readonly lasting: Lasting | undefined
   readonly inject: Inject
   readonly facts: RunFacts
   /** Cursors that subscribers have received. */
@@ -85,7 +87,7 @@ export class Run {
       amnesiaMs: () => this.views.amnesiaMs,
       lossTime: () => this.views.lossTime,
       former: this.views.former,
-      isShared: scenario.load.hasFeatures === true,
+      isShared: scenario.load.hasFeatures === true || scenario.load.hasLasting === true,
       mustRepeat: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),
       nowMs: () => this.world.nowMs,
       retentionMs,
@@ -128,6 +130,7 @@ export class Run {
     if (scenario.load.hasCrowding) new Crowding(this, this.prng.fork('crowding'))
     const { hasFeatures, hasPresence } = scenario.load
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))
+    this.lasting = scenario.load.hasLasting && new Lasting(this, this.prng.fork('lasting'))
     this.presence =
       hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), scenario.healMs + 5000)
     this.inject = new Inject(this.world, scenario.faults)

@@ -133,6 +133,8 @@ export class Channel implements ChannelRef {
    * subscribers.
    */
   reservedUntilMs = 0
+  /** True while the ring holds a lasting value, which is then its only record. */
+  hasValue = false
 
   constructor(
     readonly database: string,
@@ -149,7 +151,16 @@ export class Channel implements ChannelRef {
    * different retention rules.
    */
   get losses(): ReadonlyMap<OriginLog, LocalFloor> {
-    return this.retention.isState && this.ring.length > 0 ? noFloors : this.floors
+    return this.hasValue || (this.retention.isState && this.ring.length > 0) ? noFloors : this.floors
+  }
+
+  get value(): Entry | undefined {
+    return this.hasValue ? this.ring.at(0) : undefined
+  }
+
+  /** True if a message that this node accepts for the channel becomes a lasting value. */
+  get isLasting(): boolean {
+    return this.hasValue || this.retention.lastsMs !== undefined
   }
 
   /**
@@ -213,7 +224,7 @@ export class Channel implements ChannelRef {
    */
   mergeFloors(atMs: number): void {
     for (const [origin, floor] of this.floors) {
-      if (floor.atMs > atMs) continue
+      if (floor.atMs > atMs && origin.slot >= 0) continue
       origin.evictedUpTo = Math.max(origin.evictedUpTo, floor.seq)
       this.forget(origin)
     }
@@ -240,6 +251,8 @@ export class Pattern extends Channel {
    * complete.
    */
   searchFrom: string | undefined
+  /** True if this pattern has matched only channels for lasting values so far. */
+  isAllLasting = true
 
   constructor(database: string, name: string, records: RecordStore) {
     super(database, name, records, { count: 0, isState: false })

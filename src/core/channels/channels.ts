@@ -1,7 +1,9 @@
 // Retention: which committed messages each channel keeps, and when they are evicted. The message store adds messages
 // here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor, a low-water
 // mark for each origin, so that a subscriber behind it receives a gap and never a silent loss.
+
 import { overBudget, type Refusal } from '../errors.js'
+import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
@@ -12,6 +14,7 @@ import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Claims, type Repeat } from './claims.js'
 import { Glob } from './glob.js'
+import { LastingValues } from './lasting.js'
 import { isJoined, isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
 import { costs, Usage } from './usage.js'
 
@@ -58,6 +61,9 @@ export type PresenceListener = (channel: Channel, isKept: boolean) => void
 export class Channels extends ChannelMap {
   #dirty: Channel[] = []
   readonly claims: Claims
+  readonly lasting: LastingValues
+  /** The discarded logs that still have records, each with the sequence number up to which those must go. */
+  readonly forgetting = new Map<OriginLog, number>()
   /** Channels that have neither messages nor subscribers any more, and are waiting to be removed. */
   readonly #released: Channel[] = []
   #sweep: IterableIterator<Channel> | undefined
@@ -84,6 +90,7 @@ export class Channels extends ChannelMap {
     private readonly onPresence?: PresenceListener,
   ) {
     super(orderedLog.records, options)
+    this.lasting = new LastingValues(this, options, usage)
     this.claims = new Claims({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
     this.#accounts = new Accounts(usage, { evict: this.#evict.bind(this), drop: this.#drop.bind(this) })
   }
@@ -297,7 +304,8 @@ export class Channels extends ChannelMap {
   /** Tells the accounts, presence and the patterns that a channel has gained or lost messages. */
   #changed(channel: Channel, hasLost: boolean): void {
     const { last } = channel.ring
-    const isPinned = last && channel.retention.pinnedMs !== undefined
+    if (!last) channel.hasValue = false
+    const isPinned = last && (channel.retention.pinnedMs !== undefined || last.lasting)
     this.#accounts.assign(channel, isPinned ? undefined : (last?.publisher ?? channel.publisher ?? ''))
     // For a presence channel, notify the listener, unless the channel briefly holds two messages. In that case the
     // older message is about to be evicted, which calls this method again.
@@ -360,14 +368,30 @@ export class Channels extends ChannelMap {
     }
     entry.kept = true
     entry.isPinned = channels[0]?.retention.pinnedMs !== undefined
+    if (entry.lasting) entry.isPinned = true
     entry.origin.keep(entry.seq)
     this.#charge(entry, 1)
+    for (const channel of channels) if (channel.hasValue || entry.lasting) this.#keepLatest(channel)
     // Immediately evict a message that is already older than the retention time. Such a message comes from a node that
     // was cut off for long, and other nodes may have evicted it already.
-    if (this.#nowMs - entry.bornMs > this.options.retentionMs) this.#evict(entry)
+    if (this.#nowMs - entry.bornMs > this.options.retentionMs && entry.kept && !entry.lasting) this.#evict(entry)
     for (const channel of channels)
       while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
     this.usage.eviction.fitMessages()
+  }
+
+  /** Leaves only the record with the latest place in a channel that has a lasting value, whatever this node's rule is. */
+  #keepLatest(channel: Channel): void {
+    const { ring } = channel
+    const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byPlace)
+    const latest = entries.pop() as Entry
+    channel.hasValue = latest.lasting !== undefined
+    for (const entry of entries) {
+      // A subscriber that lacks the original of a copy may skip the copy, so it needs a gap.
+      const { origin, seq } = entry
+      if (comparePlaces(entry, placeOf(latest)) === 0) origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
+      this.#evictFrom(channel, entry)
+    }
   }
 
   #openFor({ database, channel }: Entry): Channel | SharedChannels {
@@ -378,6 +402,7 @@ export class Channels extends ChannelMap {
 
   /** Updates the memory accounting for a message: `count` is 1 when it is retained, and -1 when it is evicted. */
   #charge(entry: Entry, count: 1 | -1): void {
+    if (entry.lasting) this.lasting.charge(entry, count)
     if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
     else {
       this.count += count
@@ -412,7 +437,10 @@ export class Channels extends ChannelMap {
     this.usage.eviction.work += 1 + Math.floor(channel.patterns.length * removalWork.pattern)
     channel.ring.remove(entry)
     const isReplaced = entry.isPinned || (channel.retention.isState && channel.ring.length > 0)
-    if (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced))
+    // Cursors that lack a forgotten log, or the original of a carried value, get their gap without the channel's help.
+    const { origin, seq, lasting } = entry
+    const isMarked = origin.slot < 0 || (lasting && (lasting.original || seq <= origin.evictedUpTo))
+    if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced)))
       this.#raise(channel, entry.origin, entry.seq, this.#nowMs)
     this.#changed(channel, true)
     const { channelRef } = entry
@@ -442,6 +470,7 @@ export class Channels extends ChannelMap {
     this.#nowMs = nowMs
     const { eviction } = this.usage
     const bornMs = nowMs - this.options.retentionMs
+    this.removeForgotten()
     for (const origin of this.orderedLog.origins)
       for (let entry = origin.oldest(); entry && entry.bornMs <= bornMs; entry = origin.oldest()) {
         if (!eviction.mayContinue()) return
@@ -505,11 +534,13 @@ export class Channels extends ChannelMap {
   /**
    * Evicts a channel's oldest messages while they have expired. A presence message is kept for `pinnedMs` regardless of
    * its time to live, because after a network split it must still override an older presence message from the other
-   * side. Returns false if the work of this step is used up before the channel is done.
+   * side. A lasting value stays until its end for the same reason.
+   * Returns false if the work of this step is used up before the channel is done.
    */
   #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
-      if ((pinnedMs === undefined ? entry.expiresMs : entry.bornMs + pinnedMs) > nowMs) break
+      const endMs = pinnedMs === undefined ? entry.expiresMs : entry.bornMs + pinnedMs
+      if (entry.lasting ? entry.lasting.untilMs > this.orderedLog.clockMs() : endMs > nowMs) break
       if (!this.usage.eviction.mayContinue()) return false
       this.#evict(entry)
     }
@@ -517,19 +548,28 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Removes the messages, idempotency keys and eviction marks that belong to one node's log, up to `seq`, because the
-   * cluster has agreed to discard that log.
+   * Removes the messages and idempotency keys of one node's log, up to `seq`, because the cluster has agreed to discard
+   * that log. Later steps remove what this one has no time for, and the sweep removes the log's eviction marks.
    */
   forget(origin: OriginLog, seq = Number.POSITIVE_INFINITY): void {
-    for (let entry = origin.oldest(); entry && entry.seq <= seq; entry = origin.oldest()) this.#evict(entry)
     // Drop uncommitted records directly from the log, because no channel holds them yet.
     for (const unseen of origin.between(origin.committed, seq)) origin.drop(unseen.seq)
-    this.claims.forget(origin, seq)
-    for (const channel of this.all()) {
-      const first = channel.ring.at(0)
-      if (first?.isPinned && first.origin === origin && first.seq <= seq) this.#evict(first)
+    this.forgetting.set(origin, seq)
+    this.removeForgotten()
+  }
+
+  /** Continues the work of `forget`, as far as this step allows, or else to its end. */
+  removeForgotten(isBounded = true): void {
+    const { eviction } = this.usage
+    for (const [origin, seq] of this.forgetting) {
+      for (const entry of origin.between(0, seq)) {
+        if (isBounded && !eviction.mayContinue()) return
+        eviction.work++
+        if (entry.kept) this.#evict(entry)
+        this.claims.release(entry)
+      }
+      this.forgetting.delete(origin)
     }
-    for (const channel of this.all()) if ((channel.floors.get(origin)?.seq ?? 0) <= seq) channel.forget(origin)
   }
 }
 

@@ -9,7 +9,7 @@ import { MessageStore } from '../delivery/message-store.js'
 import { UnknownOrigins } from '../delivery/read-position.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
-import type { Lamport, Now } from '../log/lamport-order.js'
+import { type Lamport, type Now, ticksPerMs } from '../log/lamport-order.js'
 import { isStreamId, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
@@ -88,10 +88,12 @@ export abstract class ClusterLog {
       isOver: (id, reached) => this.tombstones.isOver(id, reached),
     })
     this.#unknownOrigins = unknownOrigins
-    this.store = new MessageStore({ options, results, usage, onPresence, unknownOrigins, ageMs: this.ageMs.bind(this) })
+    const ageMs = ({ time }: Entry): number => this.clockMs - time / ticksPerMs
+    this.store = new MessageStore({ options, results, usage, onPresence, unknownOrigins, ageMs })
     this.store.hasClusterClock = true
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
+    this.orderedLog.clockMs = () => (this.isCaughtUp ? this.clockMs : 0)
     this.tombstones = new Tombstones(this.orderedLog, options)
     this.followers = new Followers(this)
     this.sender = new PageSender(this)
@@ -118,8 +120,8 @@ export abstract class ClusterLog {
   abstract readonly rank: number
   /** Returns the latest sign of life of a member, which this node passes on to its observers. */
   abstract pulse(): Pulse
-  /** Returns how many milliseconds ago some node accepted this message, by the cluster's clock. */
-  abstract ageMs(entry: Entry): number
+  /** The time of the cluster's clock, in milliseconds since 1970. */
+  abstract readonly clockMs: number
   /** Handles a publish that an observer has forwarded on behalf of its client. */
   abstract forwarded(from: NodeId, forward: Forward): void
 
@@ -152,10 +154,12 @@ export abstract class ClusterLog {
     const { orderedLog, tombstones, store, self } = this
     for (const origin of orderedLog.origins) {
       if (origin.id === self) continue
-      store.channels.forget(origin)
       orderedLog.remove(origin.id)
+      store.channels.forget(origin)
       this.#unknownOrigins.see(origin.id, Number.NEGATIVE_INFINITY)
     }
+    // This node serves nobody now, and may copy the same records again in its next step.
+    store.channels.removeForgotten(false)
     tombstones.clear()
     this.staging.clear()
     this.receiver.streams.clear()

@@ -133,6 +133,6 @@ export class MessageStore {
   }
 
   audit(): readonly string[] {
-    return [...auditCommitted(this.orderedLog), ...auditChannels(this.channels), ...auditMemory(this.orderedLog)]
+    return [...auditCommitted(this.orderedLog), ...auditChannels(this.channels), ...auditMemory(this.channels)]
   }
 }

@@ -9,9 +9,8 @@ import { ClusterLog } from '../cluster/cluster-log.js'
 import { withoutClaim } from '../cluster/followers.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
-import { type Now, ticksPerMs } from '../log/lamport-order.js'
+import type { Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { Entry } from '../log/record-store.js'
 import {
   type Committed,
   type Following,
@@ -123,8 +122,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     return this.source.pulse ?? { member: this.self, counter: 0 }
   }
 
-  ageMs({ time }: Entry): number {
-    return this.clockTimes.clusterMs - time / ticksPerMs
+  get clockMs(): number {
+    return this.clockTimes.clusterMs
   }
 
   get nextMs(): number {
