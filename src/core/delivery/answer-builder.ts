@@ -7,7 +7,7 @@ import type { Channels, PresenceListener } from '../channels/channels.js'
 import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
 import { type Cursor, formatId, parseCursor, withReported } from '../log/cursor.js'
-import { byPlace, placeOf } from '../log/lamport-order.js'
+import { byPlace, placeOf, ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
@@ -360,5 +360,6 @@ const toDelivered = ({ channel, head, tail, attributes }: Entry, id: string, lat
 
 const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance'] => ({
   publisher: entry.publisher,
-  ageMs: nowMs - entry.bornMs,
+  // A copy of a lasting value is as old as its original.
+  ageMs: nowMs - entry.bornMs + (entry.time - placeOf(entry).time) / ticksPerMs,
 })
