@@ -6,7 +6,7 @@
 import type { Channels } from './channels/channels.js'
 import type { Repeat } from './channels/claims.js'
 import { isLeaseDatabase, isPresenceName } from './channels/names.js'
-import { Headroom } from './channels/shares.js'
+import { Headroom } from './channels/quota.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
 import { formatId } from './log/cursor.js'
 import type { NewMessage } from './log/record.js'
@@ -266,7 +266,8 @@ export class Publishing {
     const channels = this.#context.channels()
     const copies = this.#context.copies()
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
-    if (!channels.usage.unconfirmed.take(payer, sizeOfAll(messages), this.#context.unconfirmedBytes()))
+    const used = this.#context.unconfirmedBytes() + channels.usage.eviction.excess
+    if (!channels.usage.unconfirmed.take(payer, sizeOfAll(messages), used))
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
     // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked
     // when each user joined the room, and a refusal here would affect every user in the batch.

@@ -1,12 +1,13 @@
 // Memory accounting: what channels, subscribers and messages cost, and whether there is room for more. Stores and
-// presence ask here before they keep anything for a client. `shares.ts` has the rule by which databases and users
+// presence ask here before they keep anything for a client. `quota.ts` has the rule by which databases and users
 // (payers) share each limit.
 import { overBudget, overQuota, type Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
 import type { Channel, WaitingSubscription } from './channel.js'
 import { ClaimBudget } from './claim-budget.js'
-import { Headroom, Holdings, Quota, shareLimits } from './shares.js'
+import { Eviction } from './eviction.js'
+import { Headroom, Holdings, Quota, shareLimits } from './quota.js'
 
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. The values were
@@ -25,13 +26,18 @@ export const costs = {
   /** The cost of recording that one pattern matches one channel. */
   match: 50,
   origin: 110,
+  /** The cost of knowing what one publisher holds. */
+  account: 800,
 } as const
 
 /**
- * The fraction of `memoryBytes` for retained messages, beyond which the oldest are evicted. It is fixed, so that
+ * The fraction of `memoryBytes` for retained messages, beyond which some are evicted. It is fixed, so that
  * messages and subscribers never compete for memory.
  */
 const messageShare = 0.25
+
+/** The fractions of the limits on memory and on channels that eviction keeps free for new channels. */
+const keptFree = { memory: 0.4, channels: 0.2 }
 
 /**
  * The memory budgets for idempotency keys and for producers, as fractions of `memoryBytes`. They come on top of
@@ -64,11 +70,7 @@ export class Usage {
   readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
   /** The heap memory of channels and subscribers, in bytes. */
   readonly memory: Quota<Holding>
-  /** The size of the kept messages of all stores. */
-  messageBytes = 0
-  /** The heap memory of all retained messages, in bytes. Its limit is `messageHeapMax`. */
-  messageHeap = 0
-  readonly messageHeapMax: number
+  readonly eviction: Eviction
   readonly subscribers: Quota<Holding>
   readonly holdings = new Holdings<Holding>()
   /** Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited. */
@@ -78,7 +80,6 @@ export class Usage {
 
   constructor(options: CoreOptions) {
     const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY
-    this.messageHeapMax = memoryBytes * messageShare
     const createBudget = (kind: keyof typeof claimShares): ClaimBudget =>
       new ClaimBudget(kind, Math.min(options.keysMax, Math.floor((memoryBytes * claimShares[kind]) / costs.key)))
     this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
@@ -87,6 +88,10 @@ export class Usage {
     this.memory = new Quota(memoryBytes * (1 - messageShare), options, this.holdings, shareLimits.wideReserve)
     this.channels = new Quota(options.channelsMax, options)
     this.unconfirmed = new Headroom(options.unacknowledgedBytes)
+    this.eviction = new Eviction(options, memoryBytes * messageShare, [
+      { limit: this.memory, unitBytes: 1, free: keptFree.memory },
+      { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },
+    ])
   }
 
   /** An estimate of how many more subscribers of any database fit into the limits, for load balancing. */

@@ -1,5 +1,5 @@
 // Buffers request bodies that arrive in several parts, within a limit that all clients share.
-import { Quota } from '../../core/channels/shares.js'
+import { Quota } from '../../core/channels/quota.js'
 import { BusError, displaced, shareHint } from '../../core/errors.js'
 import type { Identity } from '../access/authenticator.js'
 import type { HttpOptions } from '../limits.js'

@@ -184,6 +184,22 @@ test('unacknowledgedBytes and queueMax limit unconfirmed messages', (t) => {
   t.end()
 })
 
+for (const limit of ['unacknowledged_bytes', 'publish_queue'])
+  test(`small publishes of one user leave room in ${limit} for the others`, (t) => {
+    const net = new SimulatedNetwork()
+    const options = limit === 'publish_queue' ? { queueMax: 100 } : { unacknowledgedBytes: 100_000 }
+    const [a, b, c] = net.start(['a', 'b', 'c'], options) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    net.lose = (_, __, { type }) => type === 'state' || type === 'synced'
+    net.kill(c)
+    net.until(() => a.state === 'frozen' || b.state === 'frozen')
+    const frozen = a.state === 'frozen' ? a : b
+    const publish = (payer: string) => frozen.outcomes.get(frozen.publish(message('a', 1), { payer }))
+    for (let i = 0; i < 1000; i++) publish('eve')
+    t.match(publish('eve'), { limit })
+    t.equal(publish('bo'), undefined)
+    t.end()
+  })
+
 test('unconfirmed messages cannot bring more channels than the memory holds', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { memoryBytes: 100_000 }) as [SimulatedNode, SimulatedNode]
