@@ -58,9 +58,9 @@ for (const sub of ['app:backend', undefined])
 
 test('visitors without sub at one address are not refused for what another user holds', async (t) => {
   const { hoard, gauge } = await start(t, smallMemory)
-  await hoard(await tokenOf('eve'), names('metric', 100))
+  const eve = await hoard(await tokenOf('eve'), names('metric', 100))
   t.equal((await hoard(await tokenOf(), names('page', 10), 50)).taken, 50)
-  t.ok(gauge('subscribers') > 65, 'the largest holder loses only what the others need')
+  t.equal(gauge('subscribers'), 50 + eve.taken - 7, 'she loses only the 7 subscriptions that weigh as much as theirs')
 })
 
 for (const isFollowed of [true, false])
