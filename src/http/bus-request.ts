@@ -257,12 +257,8 @@ export abstract class BusRequest implements ResultHandler {
    * parsing it was as much work as for a valid one.
    */
   failPublish(error: unknown, bytes: number): void {
-    try {
-      if (error instanceof BusError && !error.limit) this.context.publishRate.charge(1, this, bytes)
-      this.fail(error)
-    } catch (tooFast) {
-      this.fail(tooFast)
-    }
+    if (error instanceof BusError && !error.limit) this.context.publishRate.chargeRefused(this, bytes)
+    this.fail(error)
   }
 
   fail(error: unknown): void {

@@ -63,10 +63,10 @@ test('a database and a subject leave inbound bytes to others, but the largest re
   const sender = (database: string, subject: string) => ({
     database,
     identity: { ...anonymous, subject },
-    clientAddress: '',
+    client: `${database} ${subject}`,
   })
   const take = (database: string, subject: string): number => {
-    const hold = inbound.openAccount(sender(database, subject))
+    const hold = inbound.openAccount(sender(database, subject), () => hold(0))
     let bytes = 0
     t.throws(
       () => {
@@ -76,9 +76,11 @@ test('a database and a subject leave inbound bytes to others, but the largest re
     )
     return bytes
   }
-  t.same([take('one', 'alice'), take('one', 'bob')], [810, 81])
+  t.same([take('one', 'alice'), take('one', 'bob')], [810, 810], 'the larger body gives way')
   t.ok(take('two', 'alice') > 0)
-  t.doesNotThrow(() => new Inbound({ ...options, batchBytes: 1000 }).openAccount(sender('one', 'alice'))(1000))
+  t.doesNotThrow(() =>
+    new Inbound({ ...options, batchBytes: 1000 }).openAccount(sender('one', 'alice'), () => {})(1000),
+  )
   t.end()
 })
 

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { SharedLimit } from '../../src/core/channels/usage.js'
+import { SharedLimit } from '../../src/core/channels/quota.js'
 import type { NodeHandle } from '../../src/http/bus.js'
 import type { Counters } from '../../src/http/counters.js'
 import { httpDefaults } from '../../src/http/limits.js'

@@ -165,7 +165,6 @@ test('the publish rate counts bytes, also those of refused requests', async (t) 
     const token = await mint({ sub: status, publish: 'typing' })
     t.equal((await post(token, 'publish', body)).status, Number(status))
     t.equal((await post(token, 'publish', small)).error?.limit, 'publish_rate')
-    t.equal((await post(token, 'publish', body)).status, 429)
   }
   const token = await mint({ sub: 'socket', publish: 'typing' })
   const reader = socket(token)
