@@ -207,6 +207,19 @@ test('behind a proxy, discovery asks only at the start', (t) => {
   t.end()
 })
 
+for (const transport of ['ws', 'sse'] as const)
+  for (const isBehindProxy of [true, false])
+    test(`${transport}: a served client ${isBehindProxy ? 'behind a proxy asks for no' : 'asks for the'} list in an outage`, (t) => {
+      const world = new World({ servers: ['http://a'], discover: true, transport })
+      if (!isBehindProxy) world.loads = new Map([['http://a', 0]])
+      world.subscribe(['a'])
+      world.run(5000)
+      world.set('http://a', 'dead')
+      world.run(30_000)
+      t.equal(world.of('other').length === 0, isBehindProxy)
+      t.end()
+    })
+
 test('a backlog is also limited by its size', (t) => {
   const backlog = new Backlog('c0', 1000)
   const gap = { type: 'gap', reason: 'evicted' } as const

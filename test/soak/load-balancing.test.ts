@@ -1,16 +1,17 @@
 // 3,000 clients of all transports behind the documented proxies. It prints how long the load takes to even out.
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Worker } from 'node:worker_threads'
 import tap, { type Test, test } from 'tap'
 import { type Edit, type ProxyName, startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
-import { Crowd } from '../support/crowd.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
+import type { CrowdPlan, CrowdResult } from './crowd-thread.js'
 
 tap.setTimeout(1_190_000)
 
 const clients = 3000
-const publishEveryMs = 3000
 
 const asDocumented: Edit = (text) => text
 const roundRobin: Edit = (text) => text.replace('least_conn;', '').replaceAll('leastconn', 'roundrobin')
@@ -52,29 +53,23 @@ const setUp = async (t: Test, proxy: ProxyName, edit: Edit) => {
   const url = await startProxy(Site.bare(t), proxy, cluster.urls, (text) =>
     edit(text).replace(/^.*:7402 ?.*$/gm, addFourth),
   )
-  const crowd = new Crowd(t, cluster.urls)
-  await crowd.open(url, clients)
-  await until('all clients are connected', () => crowd.isReady, 120_000)
-  let isOver = false
-  const publishing = (async () => {
-    for (; !isOver; await sleep(publishEveryMs)) await crowd.publish()
-  })()
-  const finish = async (): Promise<void> => {
-    isOver = true
-    await publishing
-    await until('every client has every message once', () => crowd.wronged.length === 0, 60_000)
-    t.same(crowd.left, [], 'no member has left a room')
+  const workerData: CrowdPlan = { url, nodes: cluster.urls, clients }
+  const crowd = new Worker(new URL('./crowd-thread.js', import.meta.url), { workerData })
+  t.teardown(() => crowd.terminate())
+  await once(crowd, 'message')
+  const finish = async (): Promise<CrowdResult> => {
+    crowd.postMessage('finish')
+    const [result] = (await once(crowd, 'message')) as [CrowdResult]
+    t.strictSame(result.left, [], 'no member has left a room')
+    return result
   }
-  t.teardown(() => {
-    isOver = true
-  })
-  return { three, fourth, crowd, finish }
+  return { three, fourth, finish }
 }
 
 for (const proxy of ['nginx', 'haproxy'] as const)
   for (const [policy, edit] of Object.entries({ asDocumented, roundRobin }))
     test(`the load evens out behind ${proxy}: ${policy}`, { timeout: 600_000 }, async (t) => {
-      const { three, fourth, crowd, finish } = await setUp(t, proxy, edit)
+      const { three, fourth, finish } = await setUp(t, proxy, edit)
       for (const node of three) {
         await node.stop()
         node.start()
@@ -86,8 +81,8 @@ for (const proxy of ['nginx', 'haproxy'] as const)
       await until('the fourth node has joined', () => fourth.joined(4), 60_000)
       await evensOut(t, 'after a fourth node has joined', [...three, fourth])
       await sleep(20_000)
-      t.ok(crowd.mostMoves <= 3, `a client has moved ${crowd.mostMoves} times at most`)
-      await finish()
+      const { mostMoves } = await finish()
+      t.ok(mostMoves <= 3, `a client has moved ${mostMoves} times at most`)
     })
 
 for (const [policy, edit] of Object.entries({ ipHash, asDocumented }))

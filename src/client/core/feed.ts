@@ -190,6 +190,8 @@ export class Feed {
    */
   #unprovenMax = Number.POSITIVE_INFINITY
   #hasReported = false
+  /** True if the last working stream brought no ping, by which a node shows that the client has no other server. */
+  #isBehindProxy = false
   #page: PageState = 'active'
 
   constructor(
@@ -209,8 +211,12 @@ export class Feed {
     return this.#connection?.server
   }
 
-  /** True if no stream will bring the list of nodes: the client polls, or every node that it knows has failed. */
+  /**
+   * True if no stream will bring the list of nodes: the client polls, or every node that it knows has failed. Behind a
+   * proxy there is no list, and asking for it would double the new connections just when all clients reconnect.
+   */
   get lacksList(): boolean {
+    if (this.#isBehindProxy) return false
     return this.#connection ? this.#connection.transport === 'poll' : this.#failover.rounds > 0
   }
 
@@ -691,7 +697,9 @@ export class Feed {
    * chooses.
    */
   #disconnect(server: string | undefined): void {
-    this.network.abort(this.#connection?.exchange)
+    const { exchange, transport, isLive, isPinged } = this.#connection ?? {}
+    if (isLive && transport !== 'poll') this.#isBehindProxy = !isPinged
+    this.network.abort(exchange)
     for (const entry of this.#connection?.entries.values() ?? [])
       Object.assign(entry, { state: 'off', number: undefined })
     this.#connection = undefined

@@ -51,7 +51,7 @@ export const httpsFor = (site: Site): Edit => {
   site.write('proxy.pem', cert + key)
   return (text) =>
     text
-      .replace(/^ *(listen|bind) 127\.0\.0\.1:8080;?\n/m, '')
+      .replace(/^ *(listen|bind) 127\.0\.0\.1:8080.*\n/m, '')
       .replace(/^( *)#(listen |bind |ssl_certificate|http: |tls:| {2}certificates:)/gm, '$1$2')
       .replace('listen 443', 'listen 127.0.0.1:8080')
       .replace('bind :443', 'bind 127.0.0.1:8080')

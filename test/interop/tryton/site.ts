@@ -98,7 +98,7 @@ export class Site {
     nodes: readonly string[],
     trytond: string,
     text = proxyFile('nginx.conf'),
-    main = 'events { worker_connections 16000; }',
+    main = 'events { worker_connections 16000; multi_accept on; }',
   ): Promise<string> {
     const port = await freePort()
     const server = adapted(text, port, nodes, trytond)
