@@ -11,7 +11,7 @@ info:
 paths:
   /{database}/bus/publish:
     post:
-      summary: Publish one message, or a batch that is accepted or refused as a whole
+      summary: Publish one message, or a batch
       parameters:
         - $ref: '#/components/parameters/database'
         - $ref: '#/components/parameters/cluster'
@@ -694,7 +694,14 @@ components:
                   code: { type: string }
                   message: { type: string }
                   status: { type: integer }
-        outcome: { const: unknown, description: The message may still be delivered. Retry with the same key. }
+        outcome:
+          enum: [unknown, partial]
+          description: >-
+            Without it, nothing was stored. With `unknown`, the message may still be delivered, so retry with the same key.
+            With `partial`, the batch is stored except for its `faults`, and the next three fields describe it.
+        message_ids: { type: array, items: { type: string } }
+        copies: { $ref: '#/components/schemas/Copies' }
+        duplicates: { $ref: '#/components/schemas/Duplicates' }
         retry_after: { type: number, description: 'Seconds, as in the header `Retry-After`.' }
     Ticket:
       type: object

@@ -4,7 +4,7 @@
 // duplicates with the id of their original, keeps the requests of a producer in order, and tracks accepted publishes
 // until they have a result. Every publisher gets exactly one outcome, at the latest after `publishTimeoutMs`.
 import type { Channels } from './channels/channels.js'
-import type { Repeat } from './channels/claims.js'
+import { findConflicts, type Repeat } from './channels/claims.js'
 import { isLeaseDatabase, isPresenceName } from './channels/names.js'
 import { reserve } from './channels/usage.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
@@ -29,7 +29,9 @@ export class PendingPublish {
   firstSeq = 0
   next: PendingPublish | undefined
   previous: PendingPublish | undefined
-  #failure: Refusal | undefined
+  #hasFailed = false
+  /** The conflicts that were found at the commit, at the indexes of their messages. */
+  #conflicts: (Refusal | undefined)[] | undefined
 
   constructor(
     { publisher, minCopies, messages }: Publish,
@@ -66,18 +68,24 @@ export class PendingPublish {
     const message = this.fresh[index] ?? 0
     this.ids[message] = first?.id ?? formatId(entry)
     this.duplicates[message] = first !== undefined
-    if (first?.conflict) this.#failure = first.conflict
-    if (entry.origin.failedSeq === entry.seq) this.#failure = internalError
+    if (entry.origin.failedSeq === entry.seq) this.#hasFailed = true
+    if (!first?.conflict) return
+    this.#conflicts ??= new Array(this.ids.length)
+    this.#conflicts[message] = first.conflict
   }
 
   outcome(copies: number): Outcome {
     const { ids, duplicates, minCopies } = this
-    if (this.#failure) return { ok: false, ...this.#failure, unknown: this.#failure === internalError }
+    if (this.#hasFailed) return { ok: false, ...internalError, unknown: true }
+    const conflict = this.#conflicts && joinConflicts(this.#conflicts)
+    // Records are committed one by one, so a conflict is a refusal only if no other message of the batch is new.
+    if (conflict && !duplicates.includes(false)) return { ok: false, ...conflict, unknown: false }
     if (copies < minCopies) {
       const reason = `held by ${copies} node${copies === 1 ? '' : 's'}, not ${minCopies}: the view has shrunk meanwhile`
       return { ok: false, code: 'too_few_copies', reason, unknown: true }
     }
-    if (!ids.includes(undefined)) return { ok: true, ids: ids as string[], copies, duplicates }
+    const stored = { ok: true, ids: ids as string[], copies, duplicates } as const
+    if (!ids.includes(undefined)) return conflict?.faults ? { ...stored, faults: conflict.faults } : stored
     const reason = 'the other nodes continued while this node was cut off: retry with the same key'
     return { ok: false, code: 'outcome_unknown', reason, unknown: true }
   }
@@ -223,7 +231,7 @@ export class Publishing {
     let refusal: Refusal | undefined = internalError
     try {
       repeats = publish.messages.map((message) => claims.find(message, results.nowMs))
-      const conflict = findConflict(repeats)
+      const conflict = joinConflicts(findConflicts(publish.messages, repeats))
       refusal = this.#context.refusal() ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
       results.contain(error)
@@ -304,13 +312,11 @@ export class Publishing {
   }
 }
 
-/** Returns a refusal if messages reuse the keys or numbers of other messages. For a batch, it names all of them. */
-const findConflict = (repeats: readonly (Repeat | undefined)[]): Refusal | undefined => {
-  const first = repeats.find((repeat) => repeat?.conflict)?.conflict
-  if (!first || repeats.length === 1) return first
-  const faults = repeats.flatMap((repeat, index) =>
-    repeat?.conflict ? { index, code: repeat.conflict.code, message: repeat.conflict.reason } : [],
-  )
+/** Returns one refusal for the conflicts of a request's messages, if there are any. For a batch, it names them all. */
+const joinConflicts = (conflicts: readonly (Refusal | undefined)[]): Refusal | undefined => {
+  const first = conflicts.find(Boolean)
+  if (!first || conflicts.length === 1) return first
+  const faults = conflicts.flatMap((each, index) => (each ? { index, code: each.code, message: each.reason } : []))
   return { ...first, faults }
 }
 

@@ -285,7 +285,9 @@ export class Engine {
    */
   #refusesForward(input: LogInput): boolean {
     if (input.type !== 'received' || input.message.type !== 'forward') return false
-    const { observer, number, messages } = input.message
+    const { observer, number, messages, more } = input.message
+    // Decide at the last part of a large publish. Otherwise its later parts could be stored after the refusal.
+    if (more) return false
     if (!isLeaseDatabase(messages[0]?.database ?? '') || !this.#leases.mayBeOutdated(this.#results.nowMs)) return false
     const publisher = new ForwardedPublisher(input.from, { observer, number })
     this.#results.published(publisher, { ok: false, ...outdated, unknown: false })

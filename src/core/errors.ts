@@ -105,7 +105,7 @@ export interface Refusal {
   readonly code: (typeof refusalCodes)[number]
   readonly reason: string
   readonly limit?: (typeof refusalLimits)[number]
-  /** The messages of a batch that have caused the refusal. Peers do not pass this on. */
+  /** The messages of a batch that have caused the refusal. */
   readonly faults?: readonly MessageFault[]
 }
 
@@ -117,6 +117,11 @@ export type Outcome =
       readonly copies: number
       /** For each message, true if it was a duplicate. Its id is then that of the original message. */
       readonly duplicates: readonly boolean[]
+      /**
+       * Set if only a part of a batch is stored, because a concurrent request has taken the keys of these messages for
+       * other content. They count as duplicates of that request's messages.
+       */
+      readonly faults?: readonly MessageFault[]
     }
   /**
    * If `unknown` is true, the messages may still be delivered, and the client should retry with the same key. Otherwise

@@ -241,8 +241,11 @@ export abstract class BusRequest implements ResultHandler {
   settle(effect: Effect): void {
     if (effect.type !== 'published' || !this.#format) return
     const { outcome } = effect
-    if (outcome.ok) this.succeed(this.#format(outcome))
-    else this.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
+    if (!outcome.ok) this.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
+    else if (outcome.faults) {
+      const why = 'a concurrent request has taken the keys of the messages in faults; all other messages are stored'
+      this.refuse(createErrorResponse('key_conflict', why, { faults: outcome.faults, stored: this.#format(outcome) }))
+    } else this.succeed(this.#format(outcome))
   }
 
   /** Returns the response for an error. Anything but a BusError is a bug, which is logged. */

@@ -85,6 +85,8 @@ export class ErrorWithHeaders extends BusError {
 interface More extends Circumstances {
   /** True if the publish may have succeeded despite this error. */
   readonly unknown?: boolean
+  /** For a batch that is stored except for its `faults`: the JSON text that a success would have had. */
+  readonly stored?: string
 }
 
 /** Creates an error response. The body repeats the value of `Retry-After`, because WebSocket frames have no headers. */
@@ -94,6 +96,7 @@ export const createErrorResponse = (code: Code, message: string, more: More = {}
   const body = {
     error: { code, message, limit, faults: more.faults?.map((each) => ({ ...each, status: statuses[each.code] })) },
     ...(unknown ? { outcome: 'unknown' } : {}),
+    ...(more.stored && { outcome: 'partial', ...JSON.parse(more.stored) }),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),
   }
   return {

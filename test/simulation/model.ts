@@ -41,6 +41,8 @@ export class Payload {
     readonly index: number,
     readonly channel: string,
     readonly key: Key | undefined,
+    /** Two payloads with one key conflict if their digests differ. */
+    readonly digest = 1,
   ) {}
 
   toString(): string {
@@ -94,7 +96,7 @@ export class Attempt {
     // A producer repeats the same content, so its tries differ in their attributes only.
     if (claim && key?.number !== undefined)
       this.message = { ...plain, tail: `"p":${payload.index}}`, attributes: `,${tries}`, claim, number: key.number }
-    else this.message = key ? { ...plain, claim: { subject: '', key: key.name, digest: 1 } } : plain
+    else this.message = key ? { ...plain, claim: { subject: '', key: key.name, digest: payload.digest } } : plain
     payload.attempts.push(this)
     key?.attempts.push(this)
   }
@@ -157,8 +159,8 @@ export class Truth {
     return firstMs
   }
 
-  payload(channel: string, key?: Key): Payload {
-    const payload = new Payload(this.payloads.length, channel, key)
+  payload(channel: string, key?: Key, digest?: number): Payload {
+    const payload = new Payload(this.payloads.length, channel, key, digest)
     this.payloads.push(payload)
     return payload
   }

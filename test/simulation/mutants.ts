@@ -40,6 +40,16 @@ export const mutants = {
     edits: [["ack === 'local' && this.#mesh.options.minMembers === 1", 'true']],
     caughtBy: ['crashes', 1],
   },
+  /** A refused batch has stored nothing, even if its conflict is found at the commit. */
+  refusedBatch: {
+    edits: [['conflict && !duplicates.includes(false)', 'conflict']],
+    caughtBy: ['conflicts', 1],
+  },
+  /** A batch that is stored in part names the messages that are not stored. */
+  partialBatch: {
+    edits: [['{ ...stored, faults: conflict.faults }', 'stored']],
+    caughtBy: ['conflicts', 1],
+  },
   /** R2: only agreed views exclude members. A node does not ignore members that it cannot reach. */
   agreedViews: {
     edits: [

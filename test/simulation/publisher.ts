@@ -142,7 +142,11 @@ export class Publisher {
       return truth.payload(key.channel, key)
     }
     const channel = this.#prng.pick(channels)
-    return truth.payload(channel, isKeyed ? new Key(`key ${truth.payloads.length}`, channel) : undefined)
+    const key = isKeyed ? new Key(`key ${truth.payloads.length}`, channel) : undefined
+    if (!key || !this.#run.scenario.load.hasConflicts) return truth.payload(channel, key)
+    const contested = (this.#prng.chance(0.4) && this.#run.contested) || key
+    this.#run.contested = contested
+    return truth.payload(contested.channel, contested, this.#prng.whole(1, 2))
   }
 
   #attempt(job: Job): void {
@@ -185,13 +189,10 @@ export class Publisher {
     if (!outcome.ok) {
       if (job.host)
         throw new Violation('serves', `${life.host.name} does not take a publish, with all well: ${outcome.reason}`)
-      if (outcome.unknown) return
-      for (const attempt of attempts) {
-        attempt.refused = true
-        if (attempt.seen) throw new Violation('C6', `${attempt} was shown, and then refused: ${outcome.code}`)
-      }
+      if (!outcome.unknown) for (const attempt of attempts) markRefused(attempt, outcome.code)
       return
     }
+    for (const { index, code } of outcome.faults ?? []) markRefused(attempts[index] as Attempt, code)
     this.#run.acknowledged++
     this.#answeredMs.set(outcome, this.#run.world.nowMs)
     const { isObserver } = life.host
@@ -238,6 +239,9 @@ export class Publisher {
       if (payload.key === undefined) throw new Violation('C10', `${attempt} is called a duplicate, and has no key`)
       const holder = named(payload.key.attempts)
       if (holder === attempt) throw new Violation('key', `${attempt} is called a repeat of itself`)
+      const isFault = outcome.faults?.some(({ index }) => index === i) === true
+      if (holder && (holder.payload.digest !== payload.digest) !== isFault)
+        throw new Violation('key', `${attempt} is wrongly called a ${isFault ? 'rival' : 'repeat'} of ${holder}`)
       if (job.producer && !holder && this.#isKnown(attempt))
         throw new Violation('key', `${attempt} is called a repeat of ${outcome.ids[i]}, which is no try of it`)
       if (holder && !job.producer && this.#run.isExpired(holder, attempt))
@@ -316,4 +320,10 @@ export class Publisher {
     if (result.type !== 'published' || result.outcome.ok || result.outcome.code === 'key_conflict') return false
     return result.outcome.unknown ? job.keyed : true
   }
+}
+
+/** C6: a message that a node has refused must never be delivered, before or afterwards. */
+const markRefused = (attempt: Attempt, code: string): void => {
+  attempt.refused = true
+  if (attempt.seen) throw new Violation('C6', `${attempt} was shown, and then refused: ${code}`)
 }

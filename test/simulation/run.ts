@@ -46,6 +46,8 @@ export class Run {
   readonly channels: readonly string[]
   /** Keys that all publishers use again and again; none: each message has its own. */
   readonly keys: readonly Key[]
+  /** The key for which publishers race at present, if the load has conflicts. */
+  contested: Key | undefined
   readonly publishers: readonly Publisher[]
   readonly subscribers: readonly Subscriber[]
   readonly followers: readonly Follower[]

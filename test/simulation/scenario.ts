@@ -25,6 +25,8 @@ export interface Load {
   readonly lostAnswers: number
   /** Number of idempotency keys that publishers reuse. With 0 each message has its own. */
   readonly keys: number
+  /** True if publishers reuse keys for other content, and race for each new key. */
+  readonly hasConflicts?: boolean
   readonly localAck: boolean
   readonly twoCopies: boolean
   readonly batches: boolean
@@ -228,6 +230,13 @@ export const profiles: { readonly [name: string]: Tuning } = {
     longerRetention: (prng) => prng.pick([1, 1, 3]),
     ...seldom,
     load: (prng) => ({ ...lightLoad(prng), keys: prng.whole(1, 12) }),
+  },
+  /** Batches whose keys conflict with each other, with stored messages, and with concurrent batches. */
+  conflicts: {
+    kinds: () => ['crash', 'partition', 'leave'],
+    hosts: (prng) => prng.whole(2, 3),
+    ...seldom,
+    load: (prng) => ({ ...lightLoad(prng), publishers: 4, batches: true, hasConflicts: true }),
   },
   /** A node restarts more often than a cursor can name. */
   lives: {

@@ -18,6 +18,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['retention', 10],
   ['calm', 10],
   ['keys', 20],
+  ['conflicts', 10],
   ['cables', 10],
   ['suspend', 10],
   ['names', 10],

@@ -4,7 +4,7 @@
 // `Links` calls `encode` and `Link` calls `decode`. Decoding validates the type and size of every field and never
 // throws, so the core only has to check what depends on the state of the cluster.
 import { Packr, Unpackr } from 'msgpackr'
-import { refusalCodes, refusalLimits } from '../../core/errors.js'
+import { type Code, type MessageFault, refusalCodes, refusalLimits } from '../../core/errors.js'
 import {
   type ClockTimes,
   type ClosedLog,
@@ -108,7 +108,7 @@ const ack: Field<Forward['ack']> = oneOf('all', 'local')
 type AcceptedOutcome = Extract<Outcome, { ok: true }>
 type RefusedOutcome = Extract<Outcome, { ok: false }>
 
-const accepted = struct<Omit<AcceptedOutcome, 'ok'>>({
+const accepted = struct<Omit<AcceptedOutcome, 'ok' | 'faults'>>({
   ids: list(text(idBytes), messagesMax),
   copies: count,
   duplicates: list(flag, messagesMax),
@@ -119,12 +119,22 @@ const refused = struct<Omit<Required<RefusedOutcome>, 'ok' | 'faults'>>({
   unknown: flag,
   limit: oneOf(...refusalLimits),
 })
+const faults = list(
+  struct<MessageFault>({ index: count, code: oneOf<Code[]>(...refusalCodes), message: text(1024) }),
+  messagesMax,
+)
 
 const outcome: Field<Outcome> = {
-  pack: (value) => (value.ok ? [true, accepted.pack(value)] : [false, refused.pack({ limit: undefined, ...value })]),
+  pack: (value) => {
+    const rest = value.ok ? accepted.pack(value) : refused.pack({ limit: undefined, ...value })
+    return value.faults ? [value.ok, rest, faults.pack(value.faults)] : [value.ok, rest]
+  },
   parse: (raw) => {
-    const [ok, rest] = array(raw, 2, 2)
-    return flag.parse(ok) ? { ok: true, ...accepted.parse(rest) } : { ok: false, ...refused.parse(rest) }
+    const [ok, rest, named] = array(raw, 2, 3)
+    const more = named !== undefined && { faults: faults.parse(named) }
+    return flag.parse(ok)
+      ? { ok: true, ...accepted.parse(rest), ...more }
+      : { ok: false, ...refused.parse(rest), ...more }
   },
 }
 

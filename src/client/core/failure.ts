@@ -18,9 +18,11 @@ export interface Failure {
   readonly hintMs?: number
   /** The messages for which a node has refused a batch. */
   readonly faults?: readonly BatchFault[]
+  /** The body of the response, if the node has stored all messages of the batch except for its `faults`. */
+  readonly partial?: object
 }
 
-interface BatchFault {
+export interface BatchFault {
   readonly index: number
   readonly code: string
   readonly message: string
@@ -109,7 +111,8 @@ export const parseErrorReply = (
     const inDoubt = body.outcome === 'unknown' || (status >= 500 && status !== 503)
     const why = body.error?.message ?? `status ${status}`
     const faults = Array.isArray(body.error?.faults) ? body.error.faults.filter((each) => isNodeCode(each?.code)) : []
-    return { why, code, status, hintMs, inDoubt, isRefusal, isFromNode: true, faults }
+    const partial = body.outcome === 'partial' && { partial: body }
+    return { why, code, status, hintMs, inDoubt, isRefusal, isFromNode: true, faults, ...partial }
   }
   const isPeerPort = status === 426 && upgrade === 'websocket'
   const why = isPeerPort

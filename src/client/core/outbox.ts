@@ -3,7 +3,7 @@
 // Kafka's idempotent producer (KIP-98). `ClientMachine` calls it on each step.
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { Failover } from './failover.js'
-import { type Failure, type HttpReply, messageOf, parseErrorReply, parseJson } from './failure.js'
+import { type BatchFault, type Failure, type HttpReply, messageOf, parseErrorReply, parseJson } from './failure.js'
 import type { Attempt, Exchange, Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
@@ -265,7 +265,10 @@ export class Outbox {
     parts.push(`]${batch[0]?.terms}${numbering}}`)
     const body = parts.join('')
     const sentMs = network.now.ms
-    const failed = (failure: Failure): void => this.#failed(request, failure)
+    const failed = (failure: Failure): void =>
+      failure.partial
+        ? this.#resolve(request, failure.partial as PublishResponse, failure.faults)
+        : this.#failed(request, failure)
     const answered = (reply: HttpReply): void => {
       const response = parseJson(reply.text) as PublishResponse | undefined
       network.measureUpload(exchange, network.now.ms - sentMs)
@@ -345,11 +348,15 @@ export class Outbox {
   #refused(batch: readonly QueuedMessage[], refusal: RefusedError, { faults = [] }: Failure): void {
     // A missing permission is final only if it was the reason for the refusal, and so was checked with a newer token.
     const named = faults.filter(({ index, code }) => batch[index] && (code !== 'forbidden' || code === refusal.code))
-    for (const { index, code, message, status } of named)
-      this.#refuseOne(batch[index] as QueuedMessage, new RefusedError(code, message, status, refusal.server))
+    this.#refuseNamed(batch, named, refusal.server)
     if (named.length > 0) return
     if (batch.length > 1 && causedByOne.has(refusal.status)) this.#batchCount = batch.length >> 1
     else for (const item of batch) this.#refuseOne(item, refusal)
+  }
+
+  #refuseNamed(batch: readonly QueuedMessage[], faults: readonly BatchFault[], server: string): void {
+    for (const { index, code, message, status } of faults)
+      if (batch[index]) this.#refuseOne(batch[index], new RefusedError(code, message, status, server))
   }
 
   #refuseOne(item: QueuedMessage, refusal: RefusedError): void {
@@ -362,7 +369,8 @@ export class Outbox {
     } else this.#reject(item, refusal)
   }
 
-  #resolve(request: PublishRequest, response: PublishResponse): void {
+  /** Resolves the messages of a request, except for `faults`, which the node has not stored. */
+  #resolve(request: PublishRequest, response: PublishResponse, faults: readonly BatchFault[] = []): void {
     const { attempt, batch } = request
     const { message_ids: ids, copies, duplicates } = response
     const repeated = new Set(duplicates)
@@ -371,7 +379,8 @@ export class Outbox {
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
     // More bad messages may follow a refusal, and a request behind a refused one waits at the node for a second in vain.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
-    const open = batch.map(({ publish }) => this.#items.delete(publish))
+    const open = batch.map(({ publish }, i) => !faults.some(({ index }) => index === i) && this.#items.delete(publish))
+    this.#refuseNamed(batch, faults, attempt.server)
     this.network.notify(() =>
       batch.forEach(({ publish }, i) => {
         const published = { message_id: ids[i] ?? '', copies }

@@ -123,7 +123,8 @@ export class Claims {
       const distance = later.number - number
       if (distance > later.run) continue
       const first = later.origin.at(later.seq - distance)
-      return { id: idBefore(later, distance), conflict: first && differs(first, message) ? keyConflict : undefined }
+      const isOther = first && first.contentBytes > 0 && differs(first.borrow(), message)
+      return { id: idBefore(later, distance), conflict: isOther ? keyConflict : undefined }
     }
     // The original was stored, but its exact id is no longer known. Answer with the id of a later message from the same
     // producer, which is still a valid cursor.
@@ -310,6 +311,26 @@ export class Claims {
   }
 }
 
+/**
+ * Returns the conflict of each message of a request, if it has one: with the stored message in `repeats`, or with an
+ * earlier message of the request. At the commit, it would be too late to refuse the request's other messages.
+ */
+export const findConflicts = (messages: readonly NewMessage[], repeats: readonly (Repeat | undefined)[]) => {
+  // A producer's consecutive numbers cannot collide, so most batches need no search.
+  const hasKeys = messages.length > 1 && messages.some(({ claim }) => claim && claim.settled === undefined)
+  const firsts = hasKeys ? new Map<string, NewMessage>() : undefined
+  return messages.map((message, i): Refusal | undefined => {
+    const { claim, number } = message
+    if (!firsts || !claim || repeats[i]) return repeats[i]?.conflict
+    const key = claim.digest === undefined ? `carillon:${claim.key}:${number}` : claim.key
+    const first = firsts.get(key)
+    if (!first) firsts.set(key, message)
+    const isOther =
+      first && (claim.digest === undefined ? differs(first, message) : claim.digest !== first.claim?.digest)
+    return isOther ? keyConflict : undefined
+  })
+}
+
 const listCells = (holders: Holders | undefined): number[] =>
   typeof holders === 'number' ? [holders] : (holders ?? [])
 
@@ -334,11 +355,8 @@ const continues = (previous: Entry, entry: Entry): boolean =>
  * True if a retry has another channel or payload than the stored message. It compares without copying the payload,
  * because one batch may repeat hundreds of megabytes of stored messages.
  */
-const differs = (first: Entry, { channel, tail }: NewMessage): boolean => {
-  if (first.contentBytes === 0) return false
-  const stored = first.borrow().tail
-  return stored.length !== tail.length || first.channel !== channel || `${stored}` !== `${tail}`
-}
+const differs = (first: NewMessage, { channel, tail }: NewMessage): boolean =>
+  first.tail.length !== tail.length || first.channel !== channel || `${first.tail}` !== `${tail}`
 
 /**
  * Returns a function that copies a claim and adds `keyCheckedUpTo` and `holdMs` to it. Consecutive messages that share

@@ -33,9 +33,10 @@ class Client(BaseClient):
 
     def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_copies: int = 1, *,
                       ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
-        """Publish up to 1,000 messages atomically: either all are stored, or none.
+        """Publish up to 1,000 messages in one request. If it is refused, none of them is stored.
 
-        Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish().
+        Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish(), or
+        PartialBatchError if a concurrent request takes one of the keys for another message.
         """
         call = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent)
         return call.read_results(self._run(call)) if call else []

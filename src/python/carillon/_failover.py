@@ -127,7 +127,7 @@ class Call:
             why = f'the server redirects to {headers.get("Location")}: correct its URL in `servers`'
         self._in_doubt |= body.get('outcome') == 'unknown' or not (300 <= status < 500 or code in _UNAVAILABLE)
         retry_after = int(delay) if re.fullmatch('[0-9]{1,4}', delay) else 0
-        self._record(_Failure(f'{why} (status {status})', status, code), retry_after)
+        self._record(_Failure(f'{why} (status {status})', status, code, details.get('faults', ())), retry_after)
         return None
 
     def fail(self, error: Exception) -> None:
@@ -186,12 +186,12 @@ class Call:
     def error(self) -> CarillonError:
         why = '; '.join(f'{url}: {failure.why}' for url, failure in self._failures.items())
         why = 'the client was closed' if self.is_closed() else why
-        status = self._refusal[1].status if self._refusal else 0
+        status, faults = (self._refusal[1].status, self._refusal[1].faults) if self._refusal else (0, ())
         if self._in_doubt and self._keys:
-            return UnknownOutcomeError(f'the outcome is unknown: {why}', 'outcome_unknown', status, self._keys)
+            return UnknownOutcomeError(f'the outcome is unknown: {why}', 'outcome_unknown', status, self._keys, faults)
         if self._refusal:
             url, failure = self._refusal
-            return RefusedError(f'{url} refused: {failure.why}', failure.code or 'refused', status, self._keys)
+            return RefusedError(f'{url} refused: {failure.why}', failure.code or 'refused', status, self._keys, faults)
         lacks_copies = any(each.code == 'too_few_copies' for each in self._failures.values())
         code = 'too_few_copies' if lacks_copies else 'unreachable'
         return UnreachableError(f'no node took the request: {why}', code, keys=self._keys)
@@ -203,6 +203,7 @@ class _Failure:
     why: str
     status: int = 0
     code: str = ''
+    faults: Sequence[JsonObject] = ()
 
 
 class Servers:

@@ -6,8 +6,8 @@ import uuid
 from typing import Any, Mapping
 
 from ._failover import Call
-from ._json import JsonObject, encode
-from ._types import Published
+from ._json import JsonObject, decode, encode
+from ._types import PartialBatchError, Published
 
 # A producer id that has been idle for this long is not used again.
 _PAUSE_SECONDS = 1
@@ -36,6 +36,8 @@ class PublishCall(Call):
             producer.sequence += key is None
 
     def finish(self, status: int, headers: Mapping[str, str], data: bytes) -> JsonObject | None:
+        if status == 409 and decode(data).get('outcome') == 'partial':
+            status = 200  # Another attempt would change nothing. `read_results` raises the error.
         # A conflict may mean that an unnoticed copy of this process has taken the numbers, so try once with new ones.
         if status == 409 and self._is_reused and not self._in_doubt:
             self._is_reused = False
@@ -44,6 +46,10 @@ class PublishCall(Call):
         return super().finish(status, headers, data)
 
     def read_results(self, response: JsonObject) -> list[Published]:
+        if error := response.get('error'):
+            refused = {fault['index'] for fault in error['faults']}
+            ids = [None if i in refused else each for i, each in enumerate(response['message_ids'])]
+            raise PartialBatchError(error['message'], error['code'], 409, self._keys, error['faults'], ids)
         # Release the producer id for reuse only now, after a success. The id of a failed call is never reused, so the
         # cluster keeps its sequence numbers and can deduplicate a later retry.
         self._producer.wall_time, self._producer.cpu_time = time.time(), time.process_time()

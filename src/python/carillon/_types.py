@@ -63,12 +63,15 @@ class CarillonError(Exception):
     """Base class of the client's errors. `code` is a stable identifier that programs can rely on.
 
     `status` is the HTTP status if a server refused the request. `keys` are the idempotency keys of a failed publish.
+    `faults` lists the bad messages of a batch, each as a dict with `index` (from 0), `code`, `message` and `status`.
     """
 
-    def __init__(self, text: str, code: str = '', status: int = 0, keys: Sequence[str] = ()) -> None:
+    def __init__(self, text: str, code: str = '', status: int = 0, keys: Sequence[str] = (),
+                 faults: Sequence[dict[str, Any]] = (), message_ids: Sequence[str | None] = ()) -> None:
         # Pass all fields to Exception, because task queues such as Celery rebuild an error in another process from `args`
         # alone.
-        super().__init__(text, code, status, keys)
+        super().__init__(text, code, status, keys, faults, message_ids)
+        self.faults, self.message_ids = faults, message_ids
         self.code, self.status, self.keys, self.key = code, status, keys, keys[0] if keys else None
 
     def __str__(self) -> str:
@@ -77,6 +80,13 @@ class CarillonError(Exception):
 
 class RefusedError(CarillonError):
     """The request is invalid or forbidden, and nothing was stored. The code and the text come from the node."""
+
+
+class PartialBatchError(CarillonError):
+    """A batch is stored except for its `faults`, whose keys a concurrent request has taken for other messages.
+
+    `message_ids` has the id of each stored message, and None for the others. Do not publish the stored ones again.
+    """
 
 
 class UnreachableError(CarillonError):

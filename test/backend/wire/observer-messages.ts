@@ -36,6 +36,10 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
     unknown: fc.boolean(),
     limit: fc.constantFrom(...refusalLimits),
   })
+  const fault = fc.record({ index: count, code: fc.constant('key_conflict' as const), message: text })
+  const withFaults = fc
+    .tuple(fc.oneof(accepted, refused), fc.array(fault, { maxLength: 4 }))
+    .map(([outcome, faults]): Outcome => ({ ...outcome, faults }))
   return fc.oneof(
     fc.record({ type: fc.constant('unfollow' as const) }),
     fc.record({ type: fc.constant('ping' as const), sentMs: count }),
@@ -80,7 +84,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
       type: fc.constant('forwarded' as const),
       observer: id,
       number: count,
-      outcome: fc.oneof(accepted, refused),
+      outcome: fc.oneof(accepted, refused, withFaults),
     }),
   )
 }

@@ -9,6 +9,7 @@ import type { StreamDescription, StreamMessage } from '../../../src/core/jetstre
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { pollAt, publishTo } from '../../backend/conformance/live.js'
 import type { Page } from '../../backend/conformance/world.js'
+import { checkKeyConflicts, conflictSecret } from '../../support/key-conflicts.js'
 import { ask } from '../../support/request.js'
 import { publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
@@ -129,6 +130,14 @@ test('keys past the time in which the servers know them, and messages of others'
   t.match(await send(other, 2, 'k'), { code: 'key_conflict' })
   await send(other, 3)
   t.same((await read(other, 'earliest')).texts, [1, 3], 'what is none of ours is passed over')
+})
+
+test('conflicting keys in a batch', async (t) => {
+  const withTokens = { auth: 'jwt', jwtSecret: conflictSecret, publishTimeout: 10 }
+  const { server, node } = await begin(t, withTokens)
+  const other = await startNode(t, { ...withTokens, jetstream: server.url, name: 'other' })
+  await ready(other)
+  await checkKeyConflicts(t, [node.url, other.url])
 })
 
 test('more than the servers take at a time', async (t) => {

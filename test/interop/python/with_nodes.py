@@ -48,6 +48,34 @@ class Publish(unittest.TestCase):
         event = next(client.subscribe('keys', 'earliest'))
         self.assertEqual(event, carillon.Message('keys', content, first.message_id, False))
 
+    def test_a_batch_with_one_key_twice_stores_nothing(self):
+        with self.assertRaises(carillon.RefusedError) as caught:
+            client.publish_batch([('twice', {}), ('twice', {'n': 1}, 'twice'), ('twice', {'n': 2}, 'twice')])
+        self.assertEqual([(each['index'], each['code']) for each in caught.exception.faults], [(2, 'key_conflict')])
+        client.publish('end', {})
+        self.assertEqual(client.history('twice').messages, [])
+
+    def test_the_loser_of_a_race_for_a_key_learns_what_is_stored(self):
+        def race(channel, n):
+            try:
+                client.publish_batch([(channel, {'n': n}), (channel, {'n': n}, channel)])
+            except carillon.CarillonError as error:
+                return type(error)(*json.loads(json.dumps(error.args)))  # As Celery passes it to another process.
+
+        with ThreadPoolExecutor(2) as pool:
+            for channel in (f'race:{n}' for n in range(1000)):
+                error, = filter(None, pool.map(race, [channel] * 2, range(2)))
+                client.publish('end', {})
+                ids = [each.id for each in client.history(channel).messages]
+                if not isinstance(error, carillon.RefusedError):
+                    break
+                self.assertEqual(len(ids), 2)
+        self.assertIsInstance(error, carillon.PartialBatchError)
+        self.assertEqual([each['index'] for each in error.faults], [1])
+        self.assertEqual(len(ids), 3)
+        self.assertIn(error.message_ids[0], ids)
+        self.assertIsNone(error.message_ids[1])
+
     def test_a_refusal_has_the_code_and_text_of_the_node(self):
         client.publish('refused', {'n': 1}, key='used')
         narrow = Client(SERVERS, token=sign(['other']))
