@@ -124,6 +124,9 @@ test('an answer resumes at any server', async (t) => {
   t.equal(logged().length, 1)
   await Promise.all(pieces.map((piece) => nodes[0]?.publish('answer:short', { text: piece })))
   await t.rejects(textOf(await b.resumeExistingStream('short')), /no longer kept/)
+  await nodes[1]?.publish('answer:headless', { at: 'Do not '.length, text: 'delete the files.' })
+  const headless = await b.resumeExistingStream('headless')
+  await t.rejects(headless.getReader().read(), /no longer kept/, 'a beginning that is lost without a gap')
 
   const { child, lines } = start(t, cwd, 'writer.js', nodes[0]?.url ?? '')
   await lines.nth(0)
