@@ -3,12 +3,14 @@
 // JetStream) and to presence. Given the same inputs, times and random numbers, it always returns the same effects.
 
 import { stopping } from './admission.js'
+import { Channel } from './channels/channel.js'
 import { listChannels } from './channels/channel-list.js'
 import type { PresenceListener } from './channels/channels.js'
 import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from './channels/names.js'
-import { Usage } from './channels/usage.js'
+import type { Quota } from './channels/shares.js'
+import { type Holding, Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
-import { overloaded, type Refusal } from './errors.js'
+import { displaced, overloaded, type Refusal } from './errors.js'
 import type { Now } from './log/lamport-order.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
@@ -174,10 +176,10 @@ export class Engine {
   }
 
   /**
-   * How much work the last step did for subscribers, counted in records skipped and names compared. See `Results.work`.
+   * How much work the last step did for subscribers and on removals. See `Results.work` and `Eviction.work`.
    */
   get work(): number {
-    return this.#results.work
+    return this.#results.work + this.#usage.eviction.work
   }
 
   /** After the input `leave`, true once the other nodes no longer need this node's acknowledgements. */
@@ -187,6 +189,7 @@ export class Engine {
 
   /** When the engine next needs a `tick`, by the monotonic clock. */
   get wakeAt(): number {
+    if (this.#usage.eviction.isBehind) return this.#results.nowMs
     let wakeAt = Math.min(this.#log.nextMs, this.#sweptMs + sweepMs)
     if (this.#log.touchedStores) return wakeAt
     for (const { subscribers } of this.#log.stores) wakeAt = Math.min(wakeAt, subscribers.nextMs)
@@ -204,8 +207,13 @@ export class Engine {
     this.#effects = nothing
     this.#results.nowMs = now.ms
     this.#results.work = 0
+    this.#usage.eviction.work = 0
     this.#log.begin(now)
     this.#take(input, now.ms)
+    const { memory, subscribers, subscriptions } = this.#usage
+    if (memory.debt) this.#takeBack(memory)
+    if (subscribers.debt) this.#takeBack(subscribers)
+    if (subscriptions.debt) this.#takeBack(subscriptions)
     for (const { orderedLog } of this.#log.touchedStores ?? this.#log.stores) orderedLog.records.endStep()
     return this.#effects
   }
@@ -311,6 +319,20 @@ export class Engine {
     }
   }
 
+  /** Ends subscriptions and patterns of the largest holder, at whose expense this step has admitted a request. */
+  #takeBack(quota: Quota<Holding>): void {
+    const workMax = this.#results.work + this.#options.stepWorkMax
+    for (const held of quota.takeBack()) {
+      if (!(held instanceof Channel)) {
+        this.#take({ type: 'cancel', subscriber: held.subscriber }, this.#results.nowMs)
+        this.#emit({ type: 'refuse', subscriber: held.subscriber, ...displaced })
+      }
+      for (const channel of held instanceof Channel ? [held] : held.channels)
+        this.#log.storeOf(channel.database)?.channels.takeBack(channel)
+      if (this.#results.work > workMax) return
+    }
+  }
+
   #reserveRooms({ subscriber: { payer }, database, memberships }: Poll): Refusal | undefined {
     if (!memberships) return undefined
     const leases = memberships.map((membership) => ({ channel: leaseName(membership) }))
@@ -326,11 +348,19 @@ export class Engine {
     this.#log.tick()
     const isDue = nowMs >= this.#sweptMs + sweepMs
     if (isDue) this.#sweptMs = nowMs
-    for (const store of this.#log.stores) {
-      if (isDue) store.sweep(nowMs)
-      store.subscribers.expire(nowMs)
-    }
+    if (isDue || this.#usage.eviction.isBehind) this.#sweep(nowMs, isDue)
+    for (const { subscribers } of this.#log.stores) subscribers.expire(nowMs)
     if (isDue && (this.ready || this.#log.isStarting)) this.#publishPresence(nowMs)
+  }
+
+  /** Removes what has expired, and then what does not fit, as far as the work of one step allows. */
+  #sweep(nowMs: number, isNew: boolean): void {
+    const { eviction } = this.#usage
+    eviction.isBehind = false
+    for (const store of this.#log.stores) store.sweep(nowMs, isNew)
+    eviction.fitMessages()
+    eviction.fitChannels()
+    eviction.report(this.#results)
   }
 
   #publishPresence(nowMs: number): void {
@@ -360,8 +390,8 @@ export class Engine {
   }
 
   #gauges(): Status['gauges'] {
-    const { subscriptions, memory, messageHeap, budgets, room } = this.#usage
-    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + messageHeap, room }
+    const { subscriptions, memory, eviction, budgets, room } = this.#usage
+    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap, room }
     const claims = { keys: budgets.keys.holders, producers: budgets.producers.holders }
     const gauges = { ...kept, ...claims, streams: 0, channels: 0, retained_messages: 0, retained_bytes: 0 }
     for (const { subscribers, channels } of this.#log.stores) {

@@ -77,8 +77,10 @@ const computeDigest = (channel: string, { head, tail }: MessagePayload): number 
 export interface ClaimSource {
   readonly options: HttpOptions
   readonly database: string
-  /** The subject of the publisher's token. */
+  /** Who publishes. See `Identity.publisher`. */
   readonly subject?: string | undefined
+  /** The subject in the short form that records store. */
+  readonly publisher?: string | undefined
   /**
    * The JSON text `,"sender":…` that tells subscribers who published the message. Set only if the publisher's token
    * asks for it.
@@ -89,7 +91,8 @@ export interface ClaimSource {
 export const createClaimSource = ({ context, database, identity }: BusRequest): ClaimSource => ({
   options: context.options,
   database,
-  subject: identity.subject,
+  subject: identity.publisher,
+  publisher: identity.publisher && shorten(identity.publisher, literalMax.subject),
   sender: identity.isSender ? `,"sender":${toByteString(JSON.stringify(identity.subject))}` : undefined,
 })
 
@@ -120,7 +123,12 @@ export const createClaim = (
   digest?: number,
   settled?: number,
 ): Claim => ({
-  subject: subject === undefined ? '' : shorten(subject, literalMax.subject),
+  // A producer's id, which comes without a digest, cannot be guessed. It must stay valid when a token without `sub` is
+  // renewed with other rights, or a retry would be stored twice.
+  subject:
+    subject === undefined || (digest === undefined && subject.startsWith('no-sub:'))
+      ? ''
+      : shorten(subject, literalMax.subject),
   key: shorten(key, literalMax.key),
   digest,
   settled,
@@ -185,10 +193,11 @@ export const toNewMessage = (item: PublishItem, source: ClaimSource, defaults: D
   const { message, key, traceparent, ttl } = item
   const channel = isLeaseDatabase(source.database) ? item.channel : resolveChannel(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are needed')
-  const { database, options, sender } = source
+  const { database, options, sender, publisher } = source
   const { producer } = defaults
   const { head, tail, ownId } = message
   const newMessage: Mutable<NewMessage> = { database, channel, head, tail }
+  if (publisher) newMessage.publisher = publisher
   const givenKey = producer ? key : (key ?? ownId)
   if (givenKey !== undefined) {
     const [, id, number] = producerKey.exec(checkKey(givenKey, options)) ?? []

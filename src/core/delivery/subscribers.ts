@@ -115,7 +115,7 @@ export class Subscribers {
       (channels.find(database, channel) as Pattern).searchFrom !== undefined
     const refusal =
       channels.reserve(database, wanted, subscriber.payer, results.nowMs) ??
-      (wanted.some(isSearching) ? usage.checkMemory(database, subscriber.payer, 1) : undefined)
+      (wanted.some(isSearching) ? usage.check('memory', database, 1, subscriber.payer) : undefined)
     if (refusal) {
       this.reject(poll, refusal)
       return false
@@ -147,7 +147,6 @@ export class Subscribers {
   #read(poll: Poll, start: ReadPosition): void {
     this.cancel(poll.subscriber)
     const channels = this.context.channels.findAll(poll)
-    start.names = poll.channels
     if (poll.from === 'now' && channels.some(hasList)) {
       const { cursor } = this.builder.empty()
       this.#results.answer([poll.subscriber], { messages: this.builder.lists(channels, cursor), cursor })

@@ -7,6 +7,7 @@
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { CellIndex } from './cell-index.js'
 import type { NodeId } from './node-id.js'
+import { PrefixFloors } from './prefix-floors.js'
 import type {
   BorrowedRecord,
   Claim,
@@ -48,6 +49,11 @@ export class Slab {
   /** The time to live of each record in milliseconds, or -1 if it has none. */
   readonly ttls = new Int32Array(slabCells)
   readonly batchRemainders = new Uint16Array(slabCells)
+  readonly publishers = new Array<string>(slabCells).fill('')
+  /** For each retained record, the cells of its neighbours in the list of its publisher's messages. See `Accounts`. */
+  readonly older = new Int32Array(slabCells)
+  readonly newer = new Int32Array(slabCells)
+  readonly recent = new Uint8Array(slabCells)
   readonly claims = new Array<Claim | undefined>(slabCells).fill(undefined)
   /**
    * For each record, 1 if it is kept so that a retry with the same idempotency key or producer can be recognized. See
@@ -92,6 +98,7 @@ export class Slab {
     this.kept[index] = 0
     this.channelRefs[index] = undefined
     this.positionSources[index] = undefined
+    this.publishers[index] = ''
     this.claims[index] = undefined
     this.held[index] = 0
     if (this.attributes) this.attributes[index] = undefined
@@ -311,6 +318,38 @@ export class Entry {
     return { time: this.time, origins, seqs }
   }
 
+  /** The subject that published this message, or the empty string. */
+  get publisher(): string {
+    return this.slab.publishers[this.index] ?? ''
+  }
+
+  set publisher(publisher: string) {
+    this.slab.publishers[this.index] = publisher
+  }
+
+  /** True while this retained message is too new to be charged to its publisher. See `Accounts`. */
+  get isRecent(): boolean {
+    return this.slab.recent[this.index] === 1
+  }
+
+  set isRecent(isRecent: boolean) {
+    this.slab.recent[this.index] = isRecent ? 1 : 0
+  }
+
+  get older(): Entry {
+    return this.origin.records.entry(this.slab.older[this.index] as number)
+  }
+
+  get newer(): Entry {
+    return this.origin.records.entry(this.slab.newer[this.index] as number)
+  }
+
+  /** Makes `newer` the successor of this record in a list of retained messages. */
+  linkTo(newer: Entry): void {
+    this.slab.newer[this.index] = newer.cell
+    newer.slab.older[newer.index] = this.cell
+  }
+
   get attributes(): string | undefined {
     return this.slab.attributes?.[this.index]
   }
@@ -437,6 +476,7 @@ export class Entry {
     const { database, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining, slab, index } = this
     const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
     const record: Mutable<BorrowedRecord> = { database, channel, head, tail, seq, time }
+    if (this.publisher !== '') record.publisher = this.publisher
     if (claim) record.claim = claim
     if (claim && claim.digest === undefined) record.number = this.number
     if (attributes !== undefined) record.attributes = attributes
@@ -479,6 +519,7 @@ export const storeRecord = (
   slab.headLengths[index] = head.length
   slab.ttls[index] = ttlMs
   slab.batchRemainders[index] = batchRemaining
+  slab.publishers[index] = message.publisher ?? ''
   slab.claims[index] = claim
   if (number > 0) slab.numbers ??= new Float64Array(3 * slabCells)
   if (slab.numbers) slab.numbers[3 * index] = number
@@ -510,6 +551,8 @@ export class OriginLog {
    * keeping track. A subscriber whose cursor is below the mark is told that it may have missed messages.
    */
   evictedUpTo = 0
+  /** The same kind of mark for groups of channels that were removed early, because memory was scarce. */
+  readonly prefixFloors = new PrefixFloors()
   /** The highest sequence number that the eviction mark of any channel has reached. */
   highestFloor = 0
   /** The sequence number of the latest record whose payload this node has lost because of a bug. */

@@ -113,18 +113,6 @@ test('databaseShare: one database always leaves room for the next', (t) => {
   t.end()
 })
 
-test('subjectShare: one subject leaves room for others on the same database', (t) => {
-  const node = new SingleNode({ subscriptionsMax: 10, subjectShare: 50 })
-  const poll = (subject: string): string | undefined => {
-    const subscriber = { payer: subject }
-    const terms = { database: 'main', channels: ['a', 'b', 'c'], from: 'now', limit: 1, waitMs: 1000 } as const
-    const [effect] = node.step({ type: 'poll', subscriber, ...terms })
-    return effect?.type === 'refuse' ? effect.limit : undefined
-  }
-  t.same(['one', 'one', 'two'].map(poll), [undefined, 'subscriptions', undefined])
-  t.end()
-})
-
 test('memoryBytes: channels and subscribers are refused by name, and all of it comes back', (t) => {
   const node = new SingleNode({ memoryBytes: 200_000, retentionMs: 1000 })
   const takers = [
@@ -135,7 +123,7 @@ test('memoryBytes: channels and subscribers are refused by name, and all of it c
   node.publish(message('a', 1))
   for (const take of takers) {
     for (let i = 0; i < 1000; i++) take(i)
-    t.equal(limitOf(node.publish(message('new', 1))), 'memory')
+    t.equal(limitOf(node.publish([1, 2, 3, 4].map((i) => message(`new${i}`, 1)))), 'memory')
     const waiting = node.poll('earliest', ['a'], { waitMs: 0 }).texts.length
     t.equal(limitOf(node.publish(message('a', 1))), undefined, 'what is there goes on')
     t.equal(node.poll('earliest', ['a'], { waitMs: 0 }).texts.length, Math.min(100, waiting + 1))

@@ -10,7 +10,7 @@ test('messages keep to a quarter of the memory, and leave the room of other data
   let channels = 0
   while (node.publish(message(`c${channels}`, 0))?.ok) channels++
   for (let i = 0; i < 2000; i++) node.publish(message(`c${i % channels}`, i))
-  t.equal(node.gauge('retained_messages'), 100)
+  t.equal(node.gauge('retained_messages'), 100 - costs.account / costs.message)
   t.ok(node.gauge('memory_bytes') < memoryBytes)
   t.match(node.publish(message('new', 1, { database: 'other' })), { ok: true })
   t.equal(node.poll('now', ['a'], { database: 'other' }).refusal, undefined)
@@ -20,25 +20,9 @@ test('messages keep to a quarter of the memory, and leave the room of other data
 test('a trace counts as memory of its message, until that is evicted', (t) => {
   const node = new SingleNode({ memoryBytes, retentionMs: 1000 })
   for (let i = 0; i < 200; i++) node.publish(message('a', i, { attributes: 'trace' }))
-  t.equal(node.gauge('retained_messages'), 65)
+  t.equal(node.gauge('retained_messages'), 62)
   node.pass(10_000)
   t.equal(node.gauge('memory_bytes'), 0)
-  t.end()
-})
-
-test('a subject has a share of its own in each database', (t) => {
-  const admitted = (isBusyElsewhere: boolean): number => {
-    const node = new SingleNode({ subscribersMax: 20, databaseShare: 50, subjectShare: 50 })
-    const fill = (database: string, subject: string): number => {
-      const before = node.gauge('subscribers')
-      for (let i = 0; i < 20; i++)
-        node.poll('now', ['a'], { database, subscriber: { payer: `${database} ${subject}` } })
-      return node.gauge('subscribers') - before
-    }
-    fill('one', isBusyElsewhere ? 'alice' : 'bob')
-    return fill('two', 'alice')
-  }
-  t.same([admitted(false), admitted(true)], [4, 4])
   t.end()
 })
 
