@@ -6,7 +6,7 @@ import { stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
 import type { Channels, PresenceListener } from './channels/channels.js'
 import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from './channels/names.js'
-import type { Quota } from './channels/shares.js'
+import type { Quota } from './channels/quota.js'
 import { type Holding, Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
 import { displaced, overloaded, type Refusal } from './errors.js'
@@ -292,7 +292,9 @@ export class Engine {
    */
   #refusesForward(input: LogInput): boolean {
     if (input.type !== 'received' || input.message.type !== 'forward') return false
-    const { observer, number, messages } = input.message
+    const { observer, number, messages, more } = input.message
+    // Decide at the last part of a large publish. Otherwise its later parts could be stored after the refusal.
+    if (more) return false
     if (!isLeaseDatabase(messages[0]?.database ?? '') || !this.#leases.mayBeOutdated(this.#results.nowMs)) return false
     const publisher = new ForwardedPublisher(input.from, { observer, number })
     this.#results.published(publisher, { ok: false, ...outdated, unknown: false })

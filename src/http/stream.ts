@@ -3,7 +3,7 @@
 // for a slow client: messages are skipped while the socket's send buffer is full, and later read again from the
 // channels' stored messages.
 import type { Socket } from 'node:net'
-import { Quota } from '../core/channels/shares.js'
+import { Quota } from '../core/channels/quota.js'
 import { BusError, displaced, shareHint } from '../core/errors.js'
 import type { Answer, Effect, From, Membership } from '../core/step.js'
 import { type Output, plain } from '../runtime/rope.js'

@@ -1,5 +1,5 @@
 // Memory accounting: what channels, subscribers and messages cost, and whether there is room for more. Stores and
-// presence ask here before they keep anything for a client. `shares.ts` has the rule by which databases and users
+// presence ask here before they keep anything for a client. `quota.ts` has the rule by which databases and users
 // (payers) share each limit.
 import { overBudget, overQuota, type Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
@@ -7,7 +7,7 @@ import type { Subscriber } from '../step.js'
 import type { Channel, WaitingSubscription } from './channel.js'
 import { ClaimBudget } from './claim-budget.js'
 import { Eviction } from './eviction.js'
-import { Headroom, Holdings, Quota, shareLimits } from './shares.js'
+import { Headroom, Holdings, Quota, shareLimits } from './quota.js'
 
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. The values were
