@@ -596,7 +596,7 @@ export const mutants = {
   /** A copy is no new message. */
   lastingOnce: {
     edits: [['return this.#isBefore(lasting.original)', 'return true']],
-    caughtBy: ['lasting', 1],
+    caughtBy: ['lasting', 5],
   },
   /** A cursor between two values of the same Lamport time knows which of them it has passed. */
   lastingTie: {

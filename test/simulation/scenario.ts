@@ -344,6 +344,14 @@ export const profiles: { readonly [name: string]: Tuning } = {
   features: withFeatures,
   featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
   lasting: withLasting,
+  /** Splits outlast `--gone-timeout`, so each side carries the values of the other, and forgets origins that live. */
+  lastingsplits: {
+    ...withLasting,
+    kinds: () => ['partition', 'partition', 'pause', 'crash', 'leave'],
+    longestMs: () => 30_000,
+    core: (prng) => ({ ...withLasting.core?.(prng), goneMs: 2000, retentionMs: 400, suspectMs: 600 }),
+    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 400, hasLasting: true }),
+  },
   lastingmajority: { ...withLasting, hosts: () => 3, hasMajority: true },
   crowded: {
     ...withObservers,

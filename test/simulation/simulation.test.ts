@@ -32,6 +32,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['features', 20],
   ['featuresmajority', 5],
   ['lasting', 10],
+  ['lastingsplits', 8],
   ['lastingmajority', 4],
   ['presence', 8],
   ['presencesplits', 8],
