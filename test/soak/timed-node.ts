@@ -11,7 +11,7 @@ Engine.prototype.step = function (input, now) {
   const { user, system } = process.cpuUsage(before)
   // Both are upper bounds: the CPU time includes other threads, and the wall-clock time includes other processes.
   const ms = Math.min((user + system) / 1000, performance.now() - startMs)
-  if (ms > longest.ms) longest = { ms, input: input.type }
+  if (ms > longest.ms) longest = { ms, input: `${input.type} with ${this.work} units of work` }
   return effects
 }
 

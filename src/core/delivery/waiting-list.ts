@@ -8,6 +8,8 @@ const bucketMs = 20
  * must be served in between.
  */
 const dueMax = 200
+/** The same for the channels of those polls, because a poll has to leave each of its channels. */
+const dueChannelsMax = 10_000
 
 /** The sentinel of a circular linked list, which holds the polls whose timeouts fall into the same 20 ms. */
 class TimeoutBucket extends TimeoutNode {
@@ -74,12 +76,14 @@ export class Timeouts {
   due(nowMs: number): WaitingSubscription[] {
     if (nowMs < this.nextMs) return []
     const subscribers: WaitingSubscription[] = []
+    let channels = 0
     let soonest = Number.POSITIVE_INFINITY
     for (const [number, bucket] of this.#buckets) {
       if (number * bucketMs > nowMs) soonest = Math.min(soonest, number)
       else
         for (const subscription of members(bucket)) {
-          if (subscribers.length === dueMax) return subscribers
+          if (subscribers.length === dueMax || channels >= dueChannelsMax) return subscribers
+          channels += subscription.channels.length
           subscribers.push(subscription)
         }
     }

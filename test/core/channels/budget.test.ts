@@ -118,6 +118,15 @@ for (const isStream of [false, true]) {
   })
 }
 
+test('polls of many channels time out in slices', (t) => {
+  const node = new SingleNode()
+  for (const _ of range(50)) node.poll('now', range(1000).map(String), { waitMs: 1000 })
+  node.pass(5000)
+  t.equal(node.gauge('subscribers'), 0)
+  t.ok(node.mostWork < 1.5 * stepWorkMax, `${node.mostWork} in one step`)
+  t.end()
+})
+
 test('a message on many long names is matched with patterns only once', (t) => {
   const node = new SingleNode()
   const names = range(1000).map((i) => `${i}`.padStart(250, 'x'))
