@@ -124,6 +124,21 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
+  /{database}/bus/revoke:
+    post:
+      summary: Lock a user out of this database, or of all if it is *. Only admins may do that
+      parameters:
+        - $ref: '#/components/parameters/database'
+      requestBody:
+        required: true
+        content: { application/json: { schema: { $ref: '#/components/schemas/Revoke' } } }
+      responses:
+        '200':
+          description: The nodes and workers that have the revocation, and those that have not confirmed it.
+          content: { application/json: { schema: { $ref: '#/components/schemas/Revoked' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
   /{database}/bus:
     post:
       summary: Wait for one message, as Tryton's clients do
@@ -242,6 +257,20 @@ paths:
         '200':
           description: See inspect.md. Only admins may ask.
           content: { application/json: { schema: { $ref: '#/components/schemas/HistoryPage' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /revocations:
+    get:
+      summary: List the revocations and bans that are in force
+      parameters:
+        - { name: user, in: query, schema: { type: string }, description: Only this subject. }
+        - { name: database, in: query, schema: { type: string }, description: Only those that apply to this database. }
+        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 10000, default: 1000 } }
+      responses:
+        '200':
+          description: The list of this node. Only admins may ask.
+          content: { application/json: { schema: { $ref: '#/components/schemas/RevocationList' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
@@ -827,3 +856,35 @@ components:
         time: { type: string, description: A time in ISO 8601. }
         sender: { type: string }
         text: { type: string, description: The JSON of the message. }
+    Revoke:
+      type: object
+      required: [subject]
+      properties:
+        subject: { $ref: '#/components/schemas/Name' }
+        ban: { type: string, description: 'A time in ISO 8601 with its zone, or forever. lift ends a ban, and revokes nothing.' }
+    Revoked:
+      type: object
+      additionalProperties: false
+      required: [answered, missing]
+      properties:
+        answered: { type: array, items: { type: string } }
+        missing: { type: array, items: { type: string } }
+    RevocationList:
+      type: object
+      additionalProperties: false
+      required: [node, total, revocations]
+      properties:
+        node: { type: string }
+        total: { type: integer }
+        revocations:
+          type: array
+          items:
+            type: object
+            additionalProperties: false
+            required: [kind, subject, database, time]
+            properties:
+              kind: { enum: [tokens, ban] }
+              subject: { type: string }
+              database: { type: string }
+              time: { type: string, description: The kind tokens refuses the tokens that were issued before this time. }
+              until: { type: string, description: Missing for a ban that lasts until it is lifted. }

@@ -1,10 +1,11 @@
 // API keys: long-lived secrets with which trusted backends publish and subscribe. One line of the key file holds a key
 // and, optionally, settings that limit it.
 import { hash, timingSafeEqual } from 'node:crypto'
+import type { Revocations } from '../core/channels/revocations.js'
 import { BusError } from '../core/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
-import { insufficient, invalidToken, readBearer } from './bearer.js'
-import { Permissions, type RawClaims } from './permissions.js'
+import { insufficient, invalidToken, readBearer, refusing } from './bearer.js'
+import { Permissions, type RawClaims, TokenPermissions } from './permissions.js'
 import type { Secrets } from './secrets.js'
 
 const hashKey = (text: string): Buffer => Buffer.from(hash('sha256', text, 'base64'))
@@ -69,9 +70,13 @@ export const readApiKey = (line: string): ApiKey => {
   return new ApiKey(line, key, { ...(namesRight ? {} : everything), ...claims, sub })
 }
 
-/** Admits trusted backends by their API key, and passes all other requests to the next authenticator. */
+/**
+ * Admits trusted backends by their API key. It passes all other requests to the next authenticator, and then refuses
+ * the users that an operator has locked out.
+ */
 export class ApiKeyAuthenticator implements Authenticator {
   #keys: readonly ApiKey[]
+  #revocations: Revocations | undefined
   #changed = (): void => {}
 
   constructor(
@@ -84,20 +89,64 @@ export class ApiKeyAuthenticator implements Authenticator {
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     // Skip the comparison with the API keys if the client is already known to use other credentials. This saves time on
     // WebSockets, which are authenticated again for each publish.
-    if (caller.known && !(caller.known instanceof ApiKey)) return this.next.admit(caller)
+    if (caller.known && !(caller.known instanceof ApiKey)) return this.#admitUser(caller)
     const token = readBearer(caller.headers)
     const key = token === undefined ? undefined : this.#findKey(token)
-    if (!key) return this.next.admit(caller)
+    if (!key) return this.#admitUser(caller)
     key.checkRequest(caller)
     return key
   }
 
-  isUnchanged(identity: Identity): boolean {
-    return identity instanceof ApiKey ? this.#keys.includes(identity) : this.next.isUnchanged?.(identity) === true
+  /** Begins to refuse the users in this list, which the core keeps up to date. */
+  enforce(revocations: Revocations): void {
+    this.#revocations = revocations
   }
 
-  confirm(identity: Identity): void | Promise<void> {
-    if (!(identity instanceof ApiKey)) return this.next.confirm?.(identity)
+  #admitUser(caller: AuthRequest): Identity | Promise<Identity> {
+    const admitted = this.next.admit(caller)
+    if (admitted instanceof Promise) return admitted.then((identity) => this.#refuseRevoked(identity, caller))
+    return this.#refuseRevoked(admitted, caller)
+  }
+
+  #isSuspect({ publisher = '' }: Identity): boolean {
+    return this.#revocations?.bySubject.has(publisher) === true
+  }
+
+  /**
+   * Returns the identity, or throws BusError if its user is locked out. A login session has no time of issue, so
+   * `sessionMs` stands in for it: a session counts as new when it has just been checked, and as old while it is connected.
+   */
+  #refuseRevoked(
+    identity: Identity,
+    { database, right }: Pick<AuthRequest, 'database' | 'right'>,
+    sessionMs = Number.POSITIVE_INFINITY,
+  ): Identity {
+    if (!this.#isSuspect(identity)) return identity
+    // The right `admin` reaches beyond one database, so a revocation in any database of the token withdraws it.
+    const isAdminIn = (name: string): boolean =>
+      right === 'admin' && identity instanceof Permissions && identity.isAdmin && identity.databases.allow(name)
+    const issuedMs =
+      identity instanceof TokenPermissions ? identity.source.iat && 1000 * identity.source.iat : sessionMs
+    const found = this.#revocations?.find(
+      identity.publisher ?? '',
+      (name) => name === database || isAdminIn(name),
+      issuedMs,
+      Date.now(),
+    )
+    if (!found) return identity
+    throw refusing(identity, invalidToken(found.kind === 'ban' ? 'the user is banned' : 'the token was revoked'))
+  }
+
+  isUnchanged(identity: Identity): boolean {
+    if (identity instanceof ApiKey) return this.#keys.includes(identity)
+    return !this.#isSuspect(identity) && this.next.isUnchanged?.(identity) === true
+  }
+
+  confirm(identity: Identity, database: string): void | Promise<void> {
+    if (!(identity instanceof ApiKey)) {
+      this.#refuseRevoked(identity, { database, right: 'connect' }, 0)
+      return this.next.confirm?.(identity, database)
+    }
     if (!this.#keys.includes(identity)) throw invalidToken('the API key or its rights have changed')
   }
 

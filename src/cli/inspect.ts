@@ -8,7 +8,7 @@ import { addServerFlags, createCommand, type ServerFlags } from './flags.js'
 import { CommandError, formatTable } from './terminal.js'
 
 /** The default of `--timeout`. A busy node takes a while to count, and then waits for the nodes that do not answer. */
-const surveySeconds = 30
+export const surveySeconds = 30
 
 export interface InspectFlags extends Omit<ServerFlags, 'database'> {
   readonly database?: string

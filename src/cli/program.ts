@@ -20,6 +20,7 @@ export const commands: Commands = {
   clients: () => import('./clients.js'),
   top: () => import('./top.js'),
   history: () => import('./history.js'),
+  revoke: () => import('./revoke.js'),
   remove: () => import('./remove.js'),
   health: () => import('./health.js'),
   doctor: () => import('./doctor.js'),

@@ -10,6 +10,7 @@ import { type ClientInput, ClientMachine } from './core/machine.js'
 import type { ClientEffect } from './core/network.js'
 import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'
 import { checkJson, encodeMessage, type PublishCall, type Published, type PublishOptions } from './core/outbox.js'
+import type { Revoked } from './core/revoke-call.js'
 import type { Io, Open } from './io.js'
 import { Presence, type PresenceOptions, type Session } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
@@ -56,7 +57,15 @@ export interface History<Events = Event> {
   readonly gap?: Gap
 }
 
+export interface RevokeOptions {
+  /** Refuses the user's new tokens too, until this time or until `liftBan`. */
+  readonly ban?: Date | 'forever' | undefined
+  /** Time limit in milliseconds. Default: 30 s. */
+  readonly timeoutMs?: number | undefined
+}
+
 const historyConnectMs = 30_000
+const revokeMs = 30_000
 
 const knownOptions = {
   publish: ['key', 'traceparent', 'ack', 'minCopies', 'ttlMs', 'timeoutMs', 'signal'],
@@ -270,6 +279,30 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const interest = { channels: [channel], member, session: session?.id, info, isState: true } as const
     const subscribe = (handler: Handler, terms: SubscribeOptions) => this.#subscribe(interest, handler, terms)
     return this.#track(new Presence(this.#owner, subscribe, options, session))
+  }
+
+  /**
+   * Ends a user's connections to this database at all nodes, and makes them refuse the tokens that were issued so far.
+   * `subject` is the claim `sub`. The client needs the right `admin`. Rejects with the same errors as `publish`, and may
+   * be repeated after any of them.
+   */
+  revoke(subject: string, options: RevokeOptions = {}): Promise<Revoked> {
+    return this.#revoke({ subject, ban: options.ban }, options, ['ban', 'timeoutMs'])
+  }
+
+  /** Ends the ban of a user in this database. Tokens that were revoked stay revoked. */
+  liftBan(subject: string, options: Pick<RevokeOptions, 'timeoutMs'> = {}): Promise<Revoked> {
+    return this.#revoke({ subject, ban: 'lift' }, options, ['timeoutMs'])
+  }
+
+  #revoke(fields: object, options: RevokeOptions, known: readonly string[]): Promise<Revoked> {
+    return new Promise((resolve, reject) => {
+      checkOptions('revoke', options, known)
+      if (this.#state === 'closed') throw new ClosedError()
+      this.#checkPage()
+      const { timeoutMs = revokeMs } = options
+      this.#step({ type: 'revoke', request: { body: JSON.stringify(fields), timeoutMs, resolve, reject } })
+    })
   }
 
   #enter(channel: string, member: string): Session {

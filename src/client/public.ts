@@ -7,6 +7,7 @@ export {
   type EventOf,
   type History,
   type HistoryOptions,
+  type RevokeOptions,
   type Selection,
 } from './client.js'
 export * from './core/errors.js'
@@ -14,5 +15,6 @@ export type { Content, Event, Gap, Message } from './core/event.js'
 export type { Status } from './core/feed.js'
 export type { BackoffOptions, ConnectOptions, Token, TransportName } from './core/options.js'
 export type { Published, PublishOptions } from './core/outbox.js'
+export type { Revoked } from './core/revoke-call.js'
 export type { Member, Presence, PresenceOptions, Room } from './presence.js'
 export type { Handler, Store, SubscribeOptions, Subscription } from './subscription.js'

@@ -7,6 +7,7 @@ import type { Channels } from './channels/channels.js'
 import { findConflicts, type Repeat } from './channels/claims.js'
 import { isLeaseDatabase, isPresenceName } from './channels/names.js'
 import { Headroom } from './channels/quota.js'
+import { revocationDatabase } from './channels/revocations.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
 import { formatId } from './log/cursor.js'
 import type { NewMessage } from './log/record.js'
@@ -281,6 +282,11 @@ export class Publishing {
     // when each user joined the room, and a refusal here would affect every user in the batch.
     const [{ database = '', channel = '' } = {}] = messages
     if (isLeaseDatabase(database) || isPresenceName(channel)) return undefined
+    // Revocations have a limit of their own, so that no user can prevent being locked out by filling the node.
+    if (database === revocationDatabase)
+      return channels.usage.revocations.checkRoom(
+        messages.filter((each) => !channels.open(database, each.channel).hasValue).length,
+      )
     return channels.lasting.check(messages) ?? channels.reserve(database, messages, undefined, results.nowMs)
   }
 

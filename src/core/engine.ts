@@ -7,6 +7,7 @@ import { Channel } from './channels/channel.js'
 import type { Channels, PresenceListener } from './channels/channels.js'
 import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from './channels/names.js'
 import type { Quota } from './channels/quota.js'
+import type { Revocations } from './channels/revocations.js'
 import { type Holding, Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
 import { displaced, overloaded, type Refusal } from './errors.js'
@@ -416,6 +417,10 @@ export class Engine {
 
   countJoins(database: string, memberships: readonly Membership[], now: Now): number {
     return this.#leases.countJoins(database, memberships, now.ms)
+  }
+
+  get revocations(): Revocations {
+    return this.#usage.revocations
   }
 
   /** The channels of each store. The shell may read them between two steps, to answer an operator. */

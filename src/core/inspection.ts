@@ -2,7 +2,12 @@
 // command line and the status page share these types. All times are in ISO 8601, and in UTC.
 
 /** The default and the largest value of the parameter `limit`. */
-export const rowLimits = { clients: [100, 1000], top: [10, 100], history: [100, 1000] } as const
+export const rowLimits = {
+  clients: [100, 1000],
+  top: [10, 100],
+  history: [100, 1000],
+  revocations: [1000, 10_000],
+} as const
 
 /** Which processes an answer covers. A worker is named after its node, as in `node-1 worker 2`. */
 export interface Coverage {
@@ -83,4 +88,18 @@ export interface HistoryPage {
   readonly messages: readonly { readonly time: string; readonly sender?: string | undefined; readonly text: string }[]
   /** The cursor of the next page, if there is one. */
   readonly next?: string | undefined
+}
+
+export interface RevocationList {
+  readonly node: string
+  /** The number of matching revocations, including those beyond the limit. */
+  readonly total: number
+  /** The kind `tokens` refuses the tokens that were issued before `time`. A ban without `until` lasts until it is lifted. */
+  readonly revocations: readonly {
+    readonly kind: 'tokens' | 'ban'
+    readonly subject: string
+    readonly database: string
+    readonly time: string
+    readonly until?: string | undefined
+  }[]
 }

@@ -1,5 +1,6 @@
 // The interface between the client port and the node that runs the core.
 
+import type { Revocations } from '../core/channels/revocations.js'
 import type { Status } from '../core/status.js'
 import type { Effect, Input, Membership, Report, Subscriber } from '../core/step.js'
 
@@ -26,6 +27,8 @@ export interface NodeHandle {
   readonly serves: boolean
   readonly draining: boolean
   readonly standing?: Standing
+  /** The users that are locked out. Undefined while the node is starting. */
+  readonly revocations?: Revocations | undefined
   status(): Status
   /**
    * Returns how many of these room memberships are new, as opposed to renewals or reconnects. Only new ones count

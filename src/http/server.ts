@@ -74,6 +74,7 @@ export class HttpServer {
    */
   #refusedHandshakes = 0
   readonly #socketOf: ((handle: AcceptedHandle) => Socket | undefined) | undefined
+  #isConfirming = false
   #timer: NodeJS.Timeout | undefined
 
   constructor({ bus, options, authenticator, tls, privateCounters }: HttpServerOptions) {
@@ -108,7 +109,7 @@ export class HttpServer {
     // Accepting fails when the process has no free file descriptors. Log that, and keep serving the existing
     // connections.
     this.#server.on('error', (error) => this.#server.listening && counters.internalError(error))
-    authenticator?.watch?.(() => this.#confirmClients(authenticator))
+    authenticator?.watch?.(() => this.#confirmClients())
   }
 
   /** Listens on all of these addresses with the same port, and resolves with that port's number. */
@@ -191,26 +192,37 @@ export class HttpServer {
     publishRate.expire()
   }
 
+  /** Soon checks the connections of these users, and then empties the set. Calls in between share one pass. */
+  confirmUsers(subjects: Set<string>): void {
+    if (this.#isConfirming) return
+    this.#isConfirming = true
+    this.context.workQueue.defer(() => {
+      this.#isConfirming = false
+      this.#confirmClients(({ identity }) => subjects.has(identity.publisher ?? ''))
+      subjects.clear()
+    })
+  }
+
   /**
-   * Checks all connected clients after secrets, keys or revocations have changed, and ends the streams and requests of
+   * Checks the connected clients after secrets, keys or revocations have changed, and ends the streams and requests of
    * those that have lost their rights.
    */
-  #confirmClients(authenticator: Authenticator): void {
-    const { workQueue, counters } = this.context
+  #confirmClients(isAffected = (_request: HttpRequest) => true): void {
+    const { workQueue, counters, authenticator } = this.context
     const confirm = async (request: HttpRequest, end: (refusal: ErrorResponse) => void): Promise<void> => {
       try {
-        await authenticator.confirm?.(request.identity)
+        await authenticator?.confirm?.(request.identity, request.database)
       } catch (error) {
         if (!(error instanceof BusError)) counters.internalError(error)
         request.reportAccess('connected', undefined, error)
         end(toErrorResponse(error))
       }
     }
-    for (const stream of this.streams.all)
+    for (const stream of this.streams.all.filter(({ request }) => isAffected(request)))
       workQueue.defer(() => void confirm(stream.request, (refusal) => stream.isClosed || stream.end(refusal)))
     for (const { protocol } of this.connections) {
       const request = protocol instanceof HttpSession ? protocol.request : undefined
-      if (request && request.identity !== anonymous)
+      if (request && request.identity !== anonymous && isAffected(request))
         workQueue.defer(() => void confirm(request, (refusal) => request.revoke(refusal)))
     }
   }

@@ -1,6 +1,7 @@
 // Assembles the HTTP server that clients talk to from the routes of all protocols.
 import { createInspection, type Inspected } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'
+import { revokeRoute } from '../admin/revoke.js'
 import { Admin } from '../admin/routes.js'
 import { roomMargin } from '../core/channels/usage.js'
 import type { Authenticator } from '../http/access/authenticator.js'
@@ -21,7 +22,7 @@ export interface ClientPortOptions {
   readonly authenticator?: Authenticator | undefined
   readonly adminListen?: Address | undefined
   readonly tls?: Tls | undefined
-  /** Enables `/clients`, `/top` and `/history`. */
+  /** Enables the routes that concern the whole cluster, such as `/clients`. */
   readonly inspected?: Inspected
 }
 
@@ -53,6 +54,7 @@ export class ClientPort {
     context.router.add([
       ...nativeRoutes(streams, this.admin.directory),
       ...trytonRoutes,
+      ...(inspected ? [revokeRoute(this.server, inspected.surveys)] : []),
       ...this.admin.clientPortRoutes,
     ])
     if (!adminListen) return

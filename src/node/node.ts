@@ -17,6 +17,7 @@ import { rereadSecrets } from '../config/secrets.js'
 import { digestSettings, identifyCluster } from '../config/shared-settings.js'
 import { planReload, type Reload } from '../config/sources.js'
 import { checkAddress, isWildcard } from '../config/validate.js'
+import type { Revocations } from '../core/channels/revocations.js'
 import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
@@ -227,6 +228,10 @@ export class NodeRuntime implements NodeHandle {
     return this.#isDraining
   }
 
+  get revocations(): Revocations | undefined {
+    return this.#engine?.revocations
+  }
+
   get balances(): boolean {
     return this.#options.balance === 'on'
   }
@@ -427,6 +432,7 @@ export class NodeRuntime implements NodeHandle {
     const engine = this.#backend.engine({ ...limits.core, ...own })
     this.#engine = engine
     this.#self.id = engine.id
+    this.#authenticator?.enforce(engine.revocations)
     this.#log.info({ id: engine.id, pid: process.pid, url: this.#url, address }, 'started')
     if (report) this.report(report)
     this.#reportCertificates()
@@ -468,6 +474,7 @@ export class NodeRuntime implements NodeHandle {
       this.#stepping = false
       if (this.#queuedInputs.length > 0) this.#queuedInputs = []
     }
+    if (engine.revocations.changed.size > 0) this.http.server.confirmUsers(engine.revocations.changed)
     if (engine.ready === this.#wasReady) return
     this.#wasReady = engine.ready
     // A node must know its standing before it answers its first client.

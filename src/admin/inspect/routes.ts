@@ -1,11 +1,13 @@
 // The routes by which an operator looks at users and channels. `Admin` mounts them, and admits only admins.
 import type { Channels } from '../../core/channels/channels.js'
 import { rowLimits, topOrders } from '../../core/inspection.js'
+import { checkReady } from '../../http/errors.js'
 import { checkChannel, checkDatabase } from '../../http/names.js'
 import type { HttpRequest } from '../../http/request.js'
 import type { HttpServer } from '../../http/server.js'
 import { parseFrom } from '../../http/stream.js'
 import { refuse } from '../../json/fields.js'
+import { listRevocations } from '../revoke.js'
 import { defineClients, type Filter } from './clients.js'
 import { readHistory } from './history.js'
 import type { Surveys } from './surveys.js'
@@ -43,6 +45,12 @@ export const createInspection = (server: HttpServer, { surveys, stores }: Inspec
       const [filter, order = 'rate'] = parseQuery(request, 'top', 'sort')
       const sort = topOrders.find((each) => each === order) ?? refuse(`sort must be one of ${topOrders.join(', ')}`)
       return askTop({ ...filter, sort })
+    },
+    '/revocations': (request) => {
+      const [filter, user] = parseQuery(request, 'revocations', 'user')
+      const { bus, workQueue } = server.context
+      checkReady(bus)
+      return workQueue.complete(listRevocations(bus, surveys.ownName, { ...filter, user }))
     },
     '/history': async (request) => {
       const [{ database = 'main', channel, limit }, from = 'earliest'] = parseQuery(request, 'history', 'from')

@@ -8,6 +8,7 @@ import { type Channel, SharedChannels } from '../../core/channels/channel.js'
 import type { Channels } from '../../core/channels/channels.js'
 import { Glob } from '../../core/channels/glob.js'
 import { isLeaseDatabase, isPatternName, namesIn } from '../../core/channels/names.js'
+import { revocationDatabase } from '../../core/channels/revocations.js'
 import { type Top, type TopRow, type TopRows, topKinds, type topOrders } from '../../core/inspection.js'
 import type { Entry } from '../../core/log/record-store.js'
 import type { HttpServer } from '../../http/server.js'
@@ -78,7 +79,7 @@ class Census {
   }
 
   #matches(database: string, name: string): boolean {
-    if (isLeaseDatabase(database) || isPatternName(name)) return false
+    if (isLeaseDatabase(database) || database === revocationDatabase || isPatternName(name)) return false
     return (this.question.database ?? database) === database && this.#glob.matches(name)
   }
 

@@ -6,6 +6,7 @@ import { Feed, type FeedSubscriber, type PageState } from './feed.js'
 import { type ClientEffect, type ClientTime, Network, type NetworkInput } from './network.js'
 import type { ClientOptions } from './options.js'
 import { Outbox, type PublishCall } from './outbox.js'
+import { RevokeCall, type RevokeRequest } from './revoke-call.js'
 import { Tokens } from './tokens.js'
 
 /**
@@ -19,6 +20,7 @@ type UserInput =
   | { readonly type: 'page'; readonly state: PageState }
   | { readonly type: 'publish'; readonly publish: PublishCall }
   | { readonly type: 'cancel'; readonly publish: PublishCall; readonly reason: unknown }
+  | { readonly type: 'revoke'; readonly request: RevokeRequest }
   /** Rejects all unfinished publishes. `Client` closes its subscriptions before it sends this input. */
   | { readonly type: 'close' }
 
@@ -45,6 +47,7 @@ export class ClientMachine {
    */
   readonly #presenceOutbox: Outbox
   readonly #discovery: Discovery
+  #revokes: RevokeCall[] = []
 
   /**
    * Creates the state machine. `random` returns a number in [0, 1), and `createId` a globally unique string. Throws
@@ -95,7 +98,9 @@ export class ClientMachine {
     else if (input.type === 'page') this.#feed.setPage(input.state)
     else if (input.type === 'publish') (input.publish.presence ? this.#presenceOutbox : this.#outbox).add(input.publish)
     else if (input.type === 'cancel') this.#outbox.cancel(input.reason, input.publish)
+    else if (input.type === 'revoke') this.#revokes.push(new RevokeCall(network, this.#tokens, input.request))
     else {
+      for (const call of this.#revokes) call.cancel()
       for (const outbox of [this.#outbox, this.#presenceOutbox]) outbox.cancel(new ClosedError())
       this.#discovery.close()
     }
@@ -110,10 +115,12 @@ export class ClientMachine {
     this.#feed.evaluate()
     this.#outbox.evaluate()
     this.#presenceOutbox.evaluate()
+    for (const call of this.#revokes) call.evaluate()
+    this.#revokes = this.#revokes.filter(({ isOver }) => !isOver)
     this.#discovery.evaluate(!this.#outbox.isEmpty)
     // Cancel the next tick if there are no subscriptions and no pending publishes. A subscription may have scheduled
     // that tick just before it ended in this step.
-    if (this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty)
+    if (this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#revokes.length === 0)
       network.wakeAt = Number.POSITIVE_INFINITY
     network.watch()
   }

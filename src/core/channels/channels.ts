@@ -16,6 +16,7 @@ import { Claims, type Repeat } from './claims.js'
 import { Glob } from './glob.js'
 import { LastingValues } from './lasting.js'
 import { isJoined, isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
+import { revocationDatabase } from './revocations.js'
 import { costs, Usage } from './usage.js'
 
 /**
@@ -403,6 +404,7 @@ export class Channels extends ChannelMap {
   /** Updates the memory accounting for a message: `count` is 1 when it is retained, and -1 when it is evicted. */
   #charge(entry: Entry, count: 1 | -1): void {
     if (entry.lasting) this.lasting.charge(entry, count)
+    if (entry.database === revocationDatabase) this.usage.revocations.update(entry, count)
     if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
     else {
       this.count += count

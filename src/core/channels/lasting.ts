@@ -14,7 +14,7 @@ import type { ChannelMap } from './channel-map.js'
 import { NameIndex } from './name-index.js'
 import { isJoined, namesIn } from './names.js'
 import { hasLastingRule } from './retention.js'
-import { Quota, shareLimits } from './shares.js'
+import { Quota, shareLimits } from './quota.js'
 import { costs, type Usage } from './usage.js'
 
 /**

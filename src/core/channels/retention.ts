@@ -2,6 +2,7 @@
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
 import { isLeaseDatabase, isPresenceName } from './names.js'
+import { keptMsOf, revocationDatabase } from './revocations.js'
 
 /**
  * The retention rule of one channel: how many messages it keeps, and whether subscribers are told when they have missed
@@ -45,6 +46,7 @@ export const createRetentionLookup = (options: CoreOptions): ((database: string,
   const list = { count: 1, isState: true, pinnedMs: options.retentionMs }
   return (database, name) => {
     if (isLeaseDatabase(database)) return lease
+    if (database === revocationDatabase) return { count: 1, isState: true, lastsMs: keptMsOf(name) }
     return isPresenceName(name) ? list : (rules.find(({ glob }) => glob.matches(name)) ?? usual)
   }
 }

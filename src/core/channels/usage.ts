@@ -8,6 +8,7 @@ import type { Channel, WaitingSubscription } from './channel.js'
 import { ClaimBudget } from './claim-budget.js'
 import { Eviction } from './eviction.js'
 import { Headroom, Holdings, Quota, shareLimits } from './quota.js'
+import { Revocations } from './revocations.js'
 
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. The values were
@@ -71,6 +72,7 @@ export class Usage {
   /** The heap memory of channels and subscribers, in bytes. */
   readonly memory: Quota<Holding>
   readonly eviction: Eviction
+  readonly revocations: Revocations
   readonly subscribers: Quota<Holding>
   readonly holdings = new Holdings<Holding>()
   /** Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited. */
@@ -88,6 +90,7 @@ export class Usage {
     this.memory = new Quota(memoryBytes * (1 - messageShare), options, this.holdings, shareLimits.wideReserve)
     this.channels = new Quota(options.channelsMax, options)
     this.unconfirmed = new Headroom(options.unacknowledgedBytes)
+    this.revocations = new Revocations(memoryBytes)
     this.eviction = new Eviction(options, memoryBytes * messageShare, [
       { limit: this.memory, unitBytes: 1, free: keptFree.memory },
       { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },

@@ -105,7 +105,7 @@ export interface Authenticator {
    * Checks a connected client again after secrets, keys or revocations have changed. Throws or rejects with a BusError
    * if the client may not stay.
    */
-  confirm?(identity: Identity): void | Promise<void>
+  confirm?(identity: Identity, database: string): void | Promise<void>
   /**
    * Registers a callback for when rights may have been withdrawn. The caller then calls `confirm` for each connected
    * client.

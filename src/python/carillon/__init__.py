@@ -4,8 +4,8 @@
 """
 from ._blocking import Client, Presence, Subscription
 from ._tokens import sign_token
-from ._types import (CarillonError, Change, Gap, History, Message, PartialBatchError, Published, RefusedError,
+from ._types import (CarillonError, Change, Gap, History, Message, PartialBatchError, Published, RefusedError, Revoked,
                      UnknownOutcomeError, UnreachableError)
 
 __all__ = ['CarillonError', 'Change', 'Client', 'Gap', 'History', 'Message', 'PartialBatchError', 'Presence', 'Published',
-           'RefusedError', 'Subscription', 'UnknownOutcomeError', 'UnreachableError', 'sign_token']
+           'RefusedError', 'Revoked', 'Subscription', 'UnknownOutcomeError', 'UnreachableError', 'sign_token']

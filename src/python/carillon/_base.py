@@ -4,6 +4,7 @@ from __future__ import annotations
 import os
 import ssl
 import uuid
+from datetime import datetime
 from typing import Any, Awaitable, Callable, Iterable, Optional, Sequence, Tuple, Union
 from urllib.parse import quote
 
@@ -13,10 +14,13 @@ from ._publishing import Producer, PublishCall
 from ._tokens import Tokens
 
 Names = Union[str, Iterable[str]]
+Ban = Union[datetime, str, None]
 BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
 
 # The maximum number of messages per subscription in the response to one poll.
 PAGE_MESSAGES = 500
+# How long a node may wait for the other nodes to confirm a revocation before it answers.
+CONFIRMATION_SECONDS = 8
 
 
 class BaseClient:
@@ -77,6 +81,10 @@ class BaseClient:
             raise ValueError('only a member has a state: pass `member` to presence()')
         return self._prepare_publish([(room['channels'][0], value)], timeout, 1, None, None, field,
                                      member=room['member'], session=room['session'], state_version=version)
+
+    def _prepare_revoke(self, subject: str, ban: Ban, timeout: float) -> Call:
+        body = encode(omit_none(subject=subject, ban=ban.astimezone().isoformat() if isinstance(ban, datetime) else ban))
+        return self._call('/revoke', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
 
     def _to_plain(self, value: object) -> object:
         """Return a copy of `value` in plain JSON types, by encoding it with the application's encoder and parsing it."""

@@ -8,12 +8,12 @@ import threading
 import time
 from typing import Any, Callable, Iterable, Sequence, TypeVar
 
-from ._base import BaseClient, BatchItem, Names, describe_channels, identify_process
+from ._base import Ban, BaseClient, BatchItem, Names, describe_channels, identify_process
 from ._failover import Call
 from ._json import JsonObject, encode
 from ._pools import STEP_SECONDS, Pools, raise_if_from_signal
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, Reader, RoomReader, read_history
-from ._types import CarillonError, Change, History, Published
+from ._types import CarillonError, Change, History, Published, Revoked
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
@@ -66,6 +66,19 @@ class Client(BaseClient):
         Returns once the first member list has arrived. Raises the same errors as subscribe().
         """
         return Presence(self._describe_room(room, member, info))._open(self, timeout)
+
+    def revoke(self, subject: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
+        """End a user's connections to this database at all nodes, and refuse the tokens that were issued so far.
+
+        `ban` is a datetime or 'forever', and refuses new tokens too. The client needs the right `admin`. Raises
+        RefusedError or UnreachableError. After the latter the revocation may have been stored, and it is safe to repeat.
+        """
+        response = self._run(self._prepare_revoke(subject, ban, timeout))
+        return Revoked(response['answered'], response['missing'])
+
+    def lift_ban(self, subject: str, timeout: float = 30) -> Revoked:
+        """End the ban of a user in this database. Tokens that were revoked stay revoked."""
+        return self.revoke(subject, timeout, ban='lift')
 
     def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0) -> JsonObject:
         """POST `body` to `/{database}/bus{path}`, and retry until a response has all the JSON fields named in `expect`.

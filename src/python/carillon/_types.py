@@ -41,6 +41,13 @@ class Gap:
 
 
 @dataclass(frozen=True)
+class Revoked:
+    """The nodes and workers that have confirmed a revocation, and those that have not. Those get it when they return."""
+    answered: list[str]
+    missing: list[str]
+
+
+@dataclass(frozen=True)
 class History:
     """The retained messages of some channels.
 

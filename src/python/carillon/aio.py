@@ -10,11 +10,11 @@ from typing import Any, AsyncGenerator, Awaitable, Callable, Generator, Iterable
 
 import aiohttp
 
-from ._base import PAGE_MESSAGES, BaseClient, BatchItem, Names, describe_channels
+from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, describe_channels
 from ._failover import Call
 from ._json import JsonObject, encode
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, Reader, RoomReader, read_history
-from ._types import CarillonError, Change, History, Published
+from ._types import CarillonError, Change, History, Published, Revoked
 
 __all__ = ['AsyncClient', 'AsyncPresence', 'AsyncSubscription']
 
@@ -63,6 +63,14 @@ class AsyncClient(BaseClient):
     def presence(self, room: str, member: str | None = None, info: object = None, timeout: float = 30) -> AsyncPresence:
         """Watch or join a room. Use the result with `async with` or `await`, which wait for the first member list."""
         return AsyncPresence(self._describe_room(room, member, info))._bind(self, timeout)
+
+    async def revoke(self, subject: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
+        session = await self._get_session()
+        response = await session.run(self._prepare_revoke(subject, ban, timeout))
+        return Revoked(response['answered'], response['missing'])
+
+    async def lift_ban(self, subject: str, timeout: float = 30) -> Revoked:
+        return await self.revoke(subject, timeout, ban='lift')
 
     async def close(self) -> None:
         """End the subscriptions of this event loop, leave its rooms, and close its connections.

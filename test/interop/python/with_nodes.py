@@ -38,6 +38,17 @@ def numbers(subscription, count):
 client = Client(SERVERS, token=sign())
 
 
+class Revoke(unittest.TestCase):
+    def test_a_banned_user_is_refused_until_the_ban_is_lifted(self):
+        admin = Client(SERVERS, token=sign(admin=True))
+        revoked = admin.revoke('mallory', ban=datetime.datetime.now() + datetime.timedelta(hours=1))
+        self.assertEqual(len(revoked.answered + revoked.missing), 3)
+        user = Client(SERVERS, token=sign(sub='mallory'))
+        self.assertRaisesRegex(carillon.RefusedError, 'banned', user.publish, 'revoke', {})
+        admin.lift_ban('mallory')
+        user.publish('revoke', {})
+
+
 class Publish(unittest.TestCase):
     def test_a_key_is_stored_once(self):
         first = client.publish('keys', {'text': 'é\ud800'}, key='k', min_copies=3)

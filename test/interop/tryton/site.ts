@@ -62,8 +62,7 @@ export class Site {
   }
 
   static async found(t: Teardown): Promise<Site> {
-    for (const name of ['tryton-server', 'python3-psycopg2', 'tryton-client', 'tryton-sao'])
-      requirePackage(name)
+    for (const name of ['tryton-server', 'python3-psycopg2', 'tryton-client', 'tryton-sao']) requirePackage(name)
     const site = await Site.withPostgres(t)
     site.#makeDatabase()
     return site

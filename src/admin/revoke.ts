@@ -1,0 +1,115 @@
+// The routes that lock a user out, and that list who is locked out. `auth/api-keys.ts` refuses such users.
+import { setTimeout as sleep } from 'node:timers/promises'
+import {
+  allDatabases,
+  type Revocation,
+  type Revocations,
+  revocationLimits,
+  toMessage,
+} from '../core/channels/revocations.js'
+import { BusError, type Outcome } from '../core/errors.js'
+import type { Coverage, RevocationList } from '../core/inspection.js'
+import type { Effect } from '../core/step.js'
+import type { NodeHandle } from '../http/bus.js'
+import { createErrorResponse } from '../http/errors.js'
+import { fits } from '../http/names.js'
+import type { HttpRequest, Route } from '../http/request.js'
+import { json } from '../http/response.js'
+import type { HttpServer } from '../http/server.js'
+import { Fields, readString, refuse } from '../json/fields.js'
+import { toByteString } from '../json/latin1.js'
+import type { JsonReader } from '../json/reader.js'
+import type { Filter } from './inspect/clients.js'
+import type { Surveys } from './inspect/surveys.js'
+
+/** How often, and at which interval, a node that lags looks whether it has received a revocation. */
+const arrival = { looks: 100, intervalMs: 20 }
+
+const fields = new Fields<{ subject: string; ban: string }, undefined>({
+  subject: (reader) => readString(reader, 'subject'),
+  ban: (reader) => readString(reader, 'ban'),
+})
+
+/** Returns the end of a ban, in milliseconds since 1970. */
+const parseBan = (ban: string, atMs: number): number => {
+  if (ban === 'lift') return 0
+  const latestMs = atMs + revocationLimits.keptMs.ban
+  if (ban === 'forever') return latestMs
+  const untilMs = /^\d{4}-.*T.*(Z|[+-]\d\d:\d\d)$/.test(ban) ? Date.parse(ban) : 0
+  if (untilMs > Date.now()) return Math.min(untilMs, latestMs)
+  return refuse('ban must be "forever", "lift", or a time in the future with its zone, such as 2030-01-31T12:00:00Z')
+}
+
+const readRevocations = ({ database, context }: HttpRequest, body: JsonReader, known: Revocations | undefined) => {
+  const { subject = '', ban } = fields.readBody(body, undefined)
+  const { channelBytes } = context.options
+  if (!fits(subject, channelBytes)) refuse(`subject must be the sub of a token, of 1 to ${channelBytes} bytes`)
+  if (/^api-key(:|$)/.test(subject)) refuse('this subject is an API key: remove the key from --token-file instead')
+  const earlier = known?.bySubject.get(subject) ?? []
+  // `iat` counts whole seconds, so all of this second is revoked. The time only rises, even if this node's clock is slow.
+  const atMs = Math.max(1000 * Math.floor(Date.now() / 1000) + 999, ...earlier.map((each) => each.atMs))
+  const tokens: Revocation = { kind: 'tokens', database, subject, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
+  if (ban === undefined) return [tokens]
+  const banned: Revocation = { ...tokens, kind: 'ban', untilMs: parseBan(ban, atMs) }
+  if (ban !== 'lift') return [tokens, banned]
+  // A lift that would leave the user banned must not look like a success.
+  const isElsewhere = (each: Revocation): boolean =>
+    each.database !== database && [database, each.database].includes(allDatabases)
+  const others = earlier.filter((each) => each.kind === 'ban' && each.untilMs > Date.now() && isElsewhere(each))
+  if (others.length > 0 && database !== allDatabases)
+    refuse('this user is banned from all databases: lift that ban in the database *')
+  return [banned, ...others.map((each) => ({ ...banned, database: each.database }))]
+}
+
+const publish = (bus: NodeHandle, revocations: readonly Revocation[]): Promise<Outcome> =>
+  new Promise((resolve) => {
+    const publisher = { settle: (effect: Effect) => effect.type === 'published' && resolve(effect.outcome) }
+    bus.step({ type: 'publish', publisher, messages: revocations.map(toMessage), ack: 'all', minCopies: 1 })
+  })
+
+export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, surveys: Surveys): Route => {
+  const askWhoHas = surveys.define('revoked', async (wanted: readonly Revocation[]) => {
+    const hasAll = (): boolean => wanted.every((each) => bus.revocations?.has(each))
+    for (let i = 0; i < arrival.looks && !hasAll(); i++) await sleep(arrival.intervalMs)
+    return hasAll() || undefined
+  })
+  const revoke = async (request: HttpRequest, revocations: readonly Revocation[]): Promise<void> => {
+    // Answer only when the revoked second is over, so that a token which the caller issues next is valid.
+    const nextSecond = sleep(1001 - (Date.now() % 1000))
+    const outcome = await publish(bus, revocations)
+    if (!outcome.ok) return request.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
+    for (const { kind, subject, database, untilMs } of revocations)
+      bus.report({
+        event: untilMs > 0 ? 'user_revoked' : 'ban_lifted',
+        detail: { kind, subject, database, by: request.identity.subject },
+      })
+    const { answered, missing } = await askWhoHas(revocations)
+    await nextSecond
+    request.respond(200, json, toByteString(JSON.stringify({ answered, missing } satisfies Coverage)))
+  }
+  const handle = (request: HttpRequest, body: JsonReader): void => {
+    if (!authenticator) refuse('this node runs without --auth, so it knows no users')
+    // The program that hosts an embedded node has no authenticator in its context, and is trusted.
+    if (request.context.authenticator && !request.identity.isAdmin)
+      request.deny('admin', new BusError('forbidden', 'only an API key or a token with the right admin may revoke'))
+    if (bus.status().log.kind === 'jetstream') refuse('nodes on JetStream keep no lasting state: use --revoked-tokens')
+    revoke(request, readRevocations(request, body, bus.revocations)).catch((error) => request.fail(error))
+  }
+  return { path: '/{database}/bus/revoke', methods: ['POST'], right: 'admin', bodyLimit: 'bodyBytes', handle }
+}
+
+/** Lists the revocations that are in force at this node. It yields wherever the work may pause. */
+export function* listRevocations(bus: NodeHandle, node: string, filter: Filter): Generator<void, RevocationList> {
+  const revocations: RevocationList['revocations'][number][] = []
+  let total = 0
+  for (const own of bus.revocations?.bySubject.values() ?? [])
+    for (const { kind, subject, database, atMs, untilMs } of own) {
+      yield
+      const isInDatabase = database === allDatabases || database === (filter.database ?? database)
+      if (untilMs <= Date.now() || subject !== (filter.user ?? subject) || !isInDatabase || ++total > filter.limit)
+        continue
+      const until = untilMs - atMs < revocationLimits.keptMs.ban ? new Date(untilMs).toISOString() : undefined
+      revocations.push({ kind, subject, database, time: new Date(atMs).toISOString(), until })
+    }
+  return { node, total, revocations }
+}

@@ -1,0 +1,86 @@
+// `carillon revoke`: locks a user out of all nodes, lifts a ban, or lists who is locked out.
+import { type Command, InvalidArgumentError, Option } from 'commander'
+import { formatCount, visible } from '../admin/page/format.js'
+import { parseSeconds } from '../config/validate.js'
+import { allDatabases } from '../core/channels/revocations.js'
+import type { RevocationList } from '../core/inspection.js'
+import { awaitOutcome, clientFor } from './client.js'
+import { addServerFlags, createCommand } from './flags.js'
+import { type InspectFlags, inspect, surveySeconds, tableLines } from './inspect.js'
+import { CommandError, print } from './terminal.js'
+
+interface RevokeFlags extends InspectFlags {
+  readonly ban?: Date | 'forever'
+  readonly lift?: true
+  readonly list?: true
+}
+
+const parseBan = (text: string): Date | 'forever' => {
+  if (text === 'forever') return text
+  const end = new Date(/^\d{4}-\d\d-\d\d/.test(text) ? text : Date.now() + 1000 * parseSeconds(text))
+  if (end.getTime() > Date.now()) return end
+  throw new InvalidArgumentError(
+    'It must be forever, a duration such as 24h, or a future time such as 2030-01-31T12:00Z.',
+  )
+}
+
+const list = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
+  const answer = await inspect<RevocationList>('/revocations', flags, { user })
+  const { node, total, revocations } = answer
+  const rows = revocations.map(({ subject, database, kind, time, until = 'it is lifted' }) =>
+    [subject, database, kind === 'ban' ? 'all tokens' : `tokens before ${time}`, until].map(visible),
+  )
+  const shown = total > rows.length ? `, ${rows.length} shown` : ''
+  const lines = tableLines({ head: ['subject', 'database', 'refuses', 'until'], rows })
+  await print(
+    flags.json
+      ? JSON.stringify(answer)
+      : [...lines, `${node} has ${formatCount(total, 'revocation')}${shown}.`].join('\n'),
+  )
+}
+
+const describe = (user: string, { ban, lift }: RevokeFlags): string => {
+  if (lift) return `${user} is no longer banned`
+  if (!ban) return `The tokens that ${user} has had so far are revoked`
+  return `${user} is banned until ${ban === 'forever' ? 'you lift the ban' : ban.toISOString()}`
+}
+
+const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
+  if (flags.list) return list(user, flags)
+  if (user === undefined) throw new CommandError(2, 'name a user, or give --list')
+  const { server: servers, database = allDatabases, ban, lift, json, timeout } = flags
+  const client = clientFor({ servers, database })
+  const timeoutMs = timeout * 1000
+  const call = lift ? client.liftBan(user, { timeoutMs }) : client.revoke(user, { ban, timeoutMs })
+  const result = await awaitOutcome(call).finally(() => client.close())
+  const where = database === allDatabases ? 'all databases' : `the database ${database}`
+  await print(
+    json
+      ? JSON.stringify(result)
+      : `${describe(user, flags)}, in ${where}.\nConfirmed by ${result.answered.join(', ')}.`,
+  )
+  if (result.missing.length > 0)
+    throw new CommandError(
+      1,
+      `not confirmed by ${result.missing.join(', ')}. A node learns of it when it is back in the cluster.`,
+    )
+}
+
+export const command = (): Command =>
+  addServerFlags(
+    createCommand('revoke', [
+      'carillon revoke 42',
+      'carillon revoke 42 --ban 24h',
+      'carillon revoke 42 --lift',
+      'carillon revoke --list',
+    ]),
+    surveySeconds,
+  )
+    .description("End a user's connections at all nodes, and refuse the tokens issued so far. Needs admin rights.")
+    .argument('[user]', "the sub of the user's tokens")
+    .option('--ban <until>', 'refuse new tokens too: forever, a duration or a time', parseBan)
+    .addOption(new Option('--lift', 'end the ban; revoked tokens stay revoked').conflicts('ban'))
+    .addOption(new Option('--list', 'list the revocations and bans').conflicts(['ban', 'lift']))
+    .addOption(new Option('--database <name>', 'only in this database, instead of all').env('CARILLON_DATABASE'))
+    .option('--json', 'print raw JSON', false)
+    .action(revoke)

@@ -1,0 +1,74 @@
+// One call of `revoke` or `liftBan`. It is repeated at other nodes until one answers, which is safe for both.
+import { type CarillonError, ClosedError } from './errors.js'
+import { Failover } from './failover.js'
+import { type Failure, parseErrorReply, parseJson } from './failure.js'
+import type { Exchange, Network } from './network.js'
+import type { Tokens } from './tokens.js'
+
+/** The nodes and workers that have confirmed a revocation, and those that have not. Those get it when they return. */
+export interface Revoked {
+  readonly answered: readonly string[]
+  readonly missing: readonly string[]
+}
+
+export interface RevokeRequest {
+  readonly body: string
+  readonly timeoutMs: number
+  resolve(result: Revoked): void
+  reject(error: CarillonError): void
+}
+
+/** How long a node may wait for the confirmations of the others before it answers. */
+const confirmationMs = 8000
+
+export class RevokeCall {
+  isOver = false
+  readonly #failover: Failover
+  readonly #endMs: number
+  #exchange: Exchange | undefined
+  #inDoubt = false
+
+  constructor(
+    private readonly network: Network,
+    tokens: Tokens,
+    private readonly request: RevokeRequest,
+  ) {
+    this.#failover = new Failover(network, tokens)
+    this.#endMs = network.now.ms + request.timeoutMs
+  }
+
+  evaluate(): void {
+    const { network } = this
+    if (!this.isOver && network.isDue(this.#endMs)) this.cancel(this.#failover.timedOut(false))
+    const attempt = this.isOver || this.#exchange ? undefined : this.#failover.next()
+    if (!attempt) return
+    const path = `${network.path}/revoke`
+    const failed = (failure: Failure): void => {
+      this.#exchange = undefined
+      this.#inDoubt ||= failure.inDoubt === true
+      const refusal = this.#failover.failed(attempt, failure, this.#endMs)
+      if (refusal) this.cancel(refusal)
+    }
+    const limitMs = network.options.attemptMs + confirmationMs
+    this.#exchange = network.fetch(attempt, { path, body: this.request.body }, limitMs, {
+      failed,
+      answered: (reply) => {
+        const result = parseJson(reply.text) as Revoked | undefined
+        if (result?.answered) this.#end(() => this.request.resolve(result))
+        else failed(parseErrorReply(path, reply))
+      },
+    })
+  }
+
+  /** Rejects the call with this error, or with UnknownOutcomeError if a node may have carried it out. */
+  cancel(error: CarillonError = new ClosedError()): void {
+    const reason = this.#inDoubt || this.#exchange ? this.#failover.timedOut(true) : error
+    this.#end(() => this.request.reject(reason))
+  }
+
+  #end(notify: () => void): void {
+    this.isOver = true
+    this.network.abort(this.#exchange)
+    this.network.notify(notify)
+  }
+}

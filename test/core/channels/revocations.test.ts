@@ -1,0 +1,32 @@
+import { test } from 'tap'
+import { revocationLimits, toMessage } from '../../../src/core/channels/revocations.js'
+import { message, SingleNode } from '../../support/single-node.js'
+
+const revoke = (node: SingleNode, subject: string, kind: 'tokens' | 'ban' = 'tokens'): boolean | undefined =>
+  node.publish(toMessage({ kind, subject, database: 'main', atMs: node.ms++, untilMs: 9e12 }))?.ok
+
+test('no traffic prevents or evicts a revocation, and revocations have a limit of their own', (t) => {
+  const max = 10
+  const node = new SingleNode({ memoryBytes: max / revocationLimits.perByte, channelRetention: ['v*=newest:1d'] })
+  const flood = (): void => {
+    for (let i = 0; i < 1000; i++) node.publish(message(`${'vc'[i % 2]}${i}`, i, { database: `d${i % 7}` }))
+  }
+  flood()
+  for (let i = 0; i < max; i++) t.equal(revoke(node, `${i}`), true)
+  t.equal(revoke(node, 'one more'), false)
+  t.equal(revoke(node, '0'), true, 'a user can be revoked again')
+  flood()
+  node.pass(400_000)
+  t.equal(node.engine.revocations.bySubject.size, max)
+  t.end()
+})
+
+test('revoked tokens are forgotten after a year, and a ban is not', (t) => {
+  const node = new SingleNode()
+  revoke(node, 'ann')
+  revoke(node, 'eve', 'ban')
+  node.ms += revocationLimits.keptMs.tokens
+  node.pass(1000)
+  t.strictSame([...node.engine.revocations.bySubject.keys()], ['eve'])
+  t.end()
+})
