@@ -148,9 +148,9 @@ test('only an admin may revoke, and a bad request changes nothing', slow, async 
 
 test('a program revokes the sessions of its embedded node', slow, async (t) => {
   const node = await embed(t, { listen: `${host}:0`, authenticate: () => ({ sub: 'eve', ...rights }) })
-  const stream = await fetch(`${node.url}/main/bus/events?channel=a`)
+  const events = (await fetch(`${node.url}/main/bus/events?channel=a`)).text()
   await node.revoke('eve')
-  t.match(await stream.text(), /revoked/)
+  t.match(await events, /revoked/)
   t.equal(await statusOf(node, 'session'), 200)
   await node.revoke('eve', { ban: new Date(Date.now() + 3_600_000) })
   t.equal(await statusOf(node, 'session'), 401)
