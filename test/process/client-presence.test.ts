@@ -250,7 +250,9 @@ test('a watcher with polls reads the list afresh, although it never notices that
 
 test('invalid states and leaves are explained, and valid ones count towards the publish rate', async (t) => {
   const { url } = await startNode(t, { publishRate: 1, publishBurst: 2 })
-  const send = (body: object) => ask(url, 'POST', '/main/bus/publish', body)
+  const send = (body: object, to = url) => ask(to, 'POST', '/main/bus/publish', body)
+  // Invalid requests count towards the rate, too, so they go to another node.
+  const other = await startNode(t)
   const ann = { channel: 'presence:room', member: 'ann' }
   const invalid: readonly (readonly [object, RegExp])[] = [
     [{ ...ann, message: {} }, /members send state or leave/],
@@ -275,7 +277,7 @@ test('invalid states and leaves are explained, and valid ones count towards the 
       /request of their own/,
     ],
   ]
-  for (const [body, rule] of invalid) t.match(await send(body), { status: 400, text: rule }, `${rule}`)
+  for (const [body, rule] of invalid) t.match(await send(body, other.url), { status: 400, text: rule }, `${rule}`)
   const valid = [
     { ...ann, state: { text: 'ä'.repeat(250) } },
     { ...ann, session: 'a', leave: true },
