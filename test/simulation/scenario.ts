@@ -237,8 +237,8 @@ export const profiles: { readonly [name: string]: Tuning } = {
   conflicts: {
     kinds: () => ['crash', 'partition', 'leave'],
     hosts: (prng) => prng.whole(2, 3),
-    ...seldom,
-    load: (prng) => ({ ...lightLoad(prng), publishers: 4, batches: true, hasConflicts: true }),
+    faultyMs: () => 2000,
+    load: () => ({ subscribers: 2, publishEveryMs: 5, publishers: 4, batches: true, hasConflicts: true }),
   },
   /** A node restarts more often than a cursor can name. */
   lives: {

@@ -93,3 +93,23 @@ test('nothing is left of a room that everybody has left', (t) => {
   )
   t.end()
 })
+
+test('a paused node refuses a forwarded batch of states as a whole or not at all', (t) => {
+  for (const [betweenMs, isStored] of [
+    [1, false],
+    [5000, true],
+  ] as const) {
+    const [node, observer] = [new SingleNode(), new SingleNode().engine.id]
+    const forward = { type: 'forward', observer, number: 1, ageMs: 0, ack: 'all', minCopies: 1 } as const
+    node.pass(12_000)
+    node.ms += 30_000
+    node.received(observer, { ...forward, messages: [stateOf('ann', {})], more: true })
+    node.pass(betweenMs)
+    node.received(observer, { ...forward, messages: [stateOf('bo', {})], more: false })
+    const answers = node.effects.flatMap((each) =>
+      each.type === 'send' && each.message.type === 'forwarded' ? each.message.outcome.ok : [],
+    )
+    t.strictSame(answers, [isStored])
+  }
+  t.end()
+})
