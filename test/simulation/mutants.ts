@@ -615,6 +615,11 @@ export const mutants = {
     edits: [['comparePlaces(entry, placeOf(latest)) === 0', 'false']],
     caughtBy: 'lateValueIsCarried',
   },
+  /** A cursor that lacks an old value gets a gap. */
+  lastingOld: {
+    edits: [['channel.markOldValue(atMs - this.options.retentionMs)', '']],
+    caughtBy: 'deletionIsMissed',
+  },
   /** A deletion stays after its time to live. */
   lastingTombstone: {
     edits: [['entry.lasting ? entry.lasting.untilMs', 'entry.lasting && endMs > nowMs ? entry.lasting.untilMs']],

@@ -230,6 +230,16 @@ export class Channel implements ChannelRef {
     }
   }
 
+  /**
+   * Gives a gap to the cursors that lack a lasting value from before `bornMs`, as an ordinary message of that age would.
+   * Such a cursor may have missed a deletion, or may have had the value from a node that has forgotten its origin.
+   */
+  markOldValue(bornMs: number): void {
+    const { value } = this
+    if (!value || value.bornMs > bornMs || value.lasting?.original) return
+    value.origin.evictedUpTo = Math.max(value.origin.evictedUpTo, value.seq)
+  }
+
   /** Removes this channel's eviction mark for an origin. */
   forget(origin: OriginLog): void {
     this.floors.delete(origin)

@@ -524,6 +524,7 @@ export class Channels extends ChannelMap {
       if (channel.patterns.some(({ gone }) => gone)) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
       if (!this.#dropExpired(channel, nowMs)) this.#interrupted = channel
       channel.mergeFloors(atMs)
+      channel.markOldValue(atMs - this.options.retentionMs)
       this.#settle(channel)
     }
   }

@@ -107,7 +107,7 @@ export const deletionMeetsOlderValue: Scenario = () => {
 
 /** A cursor from one side of a split is later than a value of the other side, which is carried before it is read. */
 export const lateValueIsCarried: Scenario = () => {
-  const cluster = new LastingCluster('ab')
+  const cluster = new LastingCluster('ab', { retentionMs: 300_000, cursorOriginsMax: 2 })
   const { net } = cluster
   const [a, b] = [cluster.node('a'), cluster.node('b')]
   net.cut(a, b)
@@ -119,7 +119,15 @@ export const lateValueIsCarried: Scenario = () => {
   net.kill(a)
   net.until(() => b.view === 'b')
   cluster.publish('b', message('v:2', 3))
-  const { committed } = b.status.counters
-  net.until(() => b.status.counters['committed'] !== committed)
+  net.pass(1000)
   return expect(cluster.read('b', { cursor }), 'gap 3')
+}
+
+export const deletionIsMissed: Scenario = () => {
+  const cluster = new LastingCluster('a')
+  cluster.publish('a', message('v:1', 1))
+  const { cursor } = cluster.page('a', 'now')
+  cluster.publish('a', deletion('v:1'), message('v:2', 2))
+  cluster.net.pass(5000)
+  return expect(cluster.read('a', { cursor }), 'gap 2')
 }
