@@ -88,7 +88,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of {{ $labels.limit }}"
-          description: Add a node, or raise --max-{{ $labels.limit }}.
+          description: Add a node, or raise that limit (--max-streams, --max-connections or --max-memory).
       - alert: CarillonFull
         expr: carillon_subscriber_room{job="carillon"} == 0
         for: 1m

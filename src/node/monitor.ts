@@ -36,9 +36,16 @@ const findPrevailing = (nodes: readonly { readonly id: NodeId; readonly access: 
   return voters.sort((a, b) => votesFor(b.access) - votesFor(a.access) || (a.id < b.id ? -1 : 1))[0]?.access
 }
 
+/** The option that gives more room under each limit. The limit `subscribers` is fixed for each process. */
+const remedyOf: Record<string, string> = {
+  streams: '--max-streams',
+  connections: '--max-connections',
+  memory: '--max-memory',
+  subscribers: '--workers',
+}
+
 const describeFull = (limits: readonly string[]): string => {
-  // The limit on subscriptions that wait in one process has no option.
-  const remedies = limits.map((limit) => (limit === 'subscribers' ? '--workers' : `--max-${limit}`)).join(' and ')
+  const remedies = limits.map((limit) => remedyOf[limit]).join(' and ')
   return `it is full at its limit of ${limits.join(' and ')}, so it gets no new subscribers: add a node, or raise ${remedies}`
 }
 const outvoted =

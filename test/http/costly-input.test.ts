@@ -181,10 +181,10 @@ test('streams whose tokens expire together end in several turns', async (t) => {
   const streams = new Streams(parts as never)
   const counts = streams.countsOf('ws')
   for (let i = 0; i < 100; i++) {
-    const owner = { counts, end: () => streams.remove(stream) }
+    const end = (): void => streams.remove(stream)
     const identity = { ...anonymous, untilMs: 0 }
     const request = { database: 'main', identity, reportAccess() {} }
-    const fields = { owner, identity, request, socket: { writableLength: 0 } }
+    const fields = { owner: { counts }, end, identity, request, socket: { writableLength: 0 } }
     const stream = fields as unknown as Stream
     streams.add(stream)
   }

@@ -13,8 +13,8 @@ import type { Channel } from './channel.js'
 import type { ChannelMap } from './channel-map.js'
 import { NameIndex } from './name-index.js'
 import { isJoined, namesIn } from './names.js'
-import { hasLastingRule } from './retention.js'
 import { Quota, shareLimits } from './quota.js'
+import { hasLastingRule } from './retention.js'
 import { costs, type Usage } from './usage.js'
 
 /**

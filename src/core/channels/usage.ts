@@ -21,7 +21,7 @@ export const costs = {
   message: 200,
   attributes: 100,
   nameCharacter: 5,
-  key: 300,
+  key: 330,
   subscriber: 3000,
   subscription: 45,
   /** The cost of recording that one pattern matches one channel. */
