@@ -15,7 +15,6 @@ const scene = async (t: Test): Promise<{ server: StreamingNode; trytond: FakeTry
   const server = await StreamingNode.set(t, {
     auth: `trytond=${trytond.url}`,
     authCache: 0.1,
-    limits: { auth: { authTimeout: 1 } },
     token,
   })
   return { server, trytond }

@@ -1,5 +1,5 @@
 import { Ajv2020 } from 'ajv/dist/2020.js'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { parse } from 'yaml'
 import { connect } from '../../../src/client/index.js'
 import { statuses } from '../../../src/http/errors.js'
@@ -54,9 +54,8 @@ const responseErrors = (path: string, method: string, status: number, body: stri
 const streamErrors = (kind: 'Event' | 'Frame', type: string, value: unknown): unknown =>
   schemaErrors(`#/components/schemas/${type.replace(/(?:^|_)(.)/g, (_, letter) => letter.toUpperCase())}${kind}`, value)
 
-const { router } = (await startNode(tap)).http.server.context
-
-test('every route is described, and nothing else', (t) => {
+test('every route is described, and nothing else', async (t) => {
+  const { router } = (await startNode(t)).http.server.context
   const described = keysAt('paths').flatMap((path) => keysAt('paths', path).map((method) => `${method} ${path}`))
   // Only trial clusters stop nodes.
   const served = router.routes
@@ -65,7 +64,6 @@ test('every route is described, and nothing else', (t) => {
       methods.filter((each) => each !== 'HEAD').map((each) => `${each.toLowerCase()} ${path}`),
     )
   t.same(described.sort(), served.sort())
-  t.end()
 })
 
 test('the answers to an operator are as described', async (t) => {
@@ -118,7 +116,8 @@ test('every field of a request is described, and nothing else', (t) => {
   t.end()
 })
 
-test('an unknown path that ends like a known one names it', (t) => {
+test('an unknown path that ends like a known one names it', async (t) => {
+  const { router } = (await startNode(t)).http.server.context
   for (const [target, words] of [
     ['/bus/publish', /^there is nothing at this path; use \/main\/bus\/publish,/],
     ['/events?channel=a', /use \/main\/bus\/events,/],
@@ -126,7 +125,6 @@ test('an unknown path that ends like a known one names it', (t) => {
     ['/', /^there is nothing at this path$/],
   ] as const)
     t.match(router.describeUnknown(target), words, target)
-  t.end()
 })
 
 test('HTTP requests and responses match the OpenAPI document', async (t) => {
