@@ -52,7 +52,7 @@ test('messages to 1,000 channels that expire together are never delivered, and a
   const node = await startNode(t, access)
   const eve = { sub: 'eve', publish: 'user:eve:*', subscribe: 'user:eve:*', patterns: true }
   const channels = Array.from({ length: 1000 }, (_, i) => `user:eve:${i}`)
-  const patterns = Array.from({ length: 30 }, (_, i) => `user:eve:*${'*'.repeat(i)}`)
+  const patterns = Array.from({ length: 30 }, (_, i) => `user:eve:*${i}`)
   const { cursor } = await post(node, '/main/bus/poll', eve, { patterns, timeout: 0 })
   const messages = Array.from({ length: 9 }, () => ({ channels, message: {}, ttl: 0.5 }))
   await post(node, '/main/bus/publish', eve, { messages })

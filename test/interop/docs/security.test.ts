@@ -42,6 +42,6 @@ test('the commands for tokens, other origins and TLS work as they stand', (t) =>
     timeout: 220_000,
   })
   t.equal(status, 0, 'all commands succeed', { stdout, stderr })
-  t.equal(blocks.length, 7)
+  t.equal(blocks.length, 8)
   t.end()
 })
