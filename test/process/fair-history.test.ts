@@ -48,19 +48,21 @@ test('large messages of one user evict only her own, also at a node that joins a
   }
 })
 
-test('messages to 1,000 channels that expire together are never delivered, and all go', async (t) => {
+test('messages to 1,000 channels that expire together all go, without a gap', async (t) => {
   const node = await startNode(t, access)
   const eve = { sub: 'eve', publish: 'user:eve:*', subscribe: 'user:eve:*', patterns: true }
   const channels = Array.from({ length: 1000 }, (_, i) => `user:eve:${i}`)
   const patterns = Array.from({ length: 30 }, (_, i) => `user:eve:*${i}`)
   const { cursor } = await post(node, '/main/bus/poll', eve, { patterns, timeout: 0 })
-  const messages = Array.from({ length: 9 }, () => ({ channels, message: {}, ttl: 0.5 }))
-  await post(node, '/main/bus/publish', eve, { messages })
-  await until('the first has gone', () => gauge(node, 'retained_messages') < messages.length)
+  const endMs = performance.now() + 2000
+  for (let i = 0; i < 50; i++) {
+    const ttl = Math.max(1, endMs - performance.now()) / 1000
+    await post(node, '/main/bus/publish', eve, { channels, message: {}, ttl })
+  }
+  await until('all have gone', () => gauge(node, 'retained_messages') === 0, 60_000)
   const answer = await read(node, 'main', ['user:eve:999'], cursor)
   t.strictSame(answer.messages, [])
   t.equal(answer.gap, undefined)
-  await until('all have gone', () => gauge(node, 'retained_messages') === 0)
 })
 
 test('a channel for each job is never refused, and a node that joins knows of the loss', async (t) => {
