@@ -139,7 +139,7 @@ class Failover(unittest.TestCase):
         client = connect(*servers, attempt_timeout=1)
         client.publish('a', {})
         client.publish('a', {})
-        client.subscribe('a')
+        client.history('a')
         self.assertEqual(attempts(*servers), [1, 1, 3])
 
     def test_the_time_limit_ends_an_attempt_and_the_next_call_goes_elsewhere(self):
