@@ -65,7 +65,7 @@ class Account implements Evictable {
   readonly shares: Retained
   readonly messages = new MessageList()
   /** The publisher's channels that have no messages left, in the order in which they lost the last one. */
-  dead: Set<Channel> | undefined
+  dead: { readonly channels: Set<Channel>; readonly share: Share<Evictable> } | undefined
 
   constructor(
     readonly accounts: Accounts,
@@ -84,8 +84,8 @@ class Account implements Evictable {
   }
 
   dropDead(isNeeded: () => boolean): boolean {
-    if (!this.dead?.size) return false
-    for (const channel of this.dead) {
+    if (!this.dead?.channels.size) return false
+    for (const channel of this.dead.channels) {
       this.accounts.store.drop(channel)
       if (!isNeeded()) break
     }
@@ -163,8 +163,12 @@ export class Accounts {
     const previous = channel.publisher === undefined ? undefined : this.#open(channel.database, channel.publisher)
     const next = publisher === undefined ? undefined : this.#open(channel.database, publisher)
     channel.publisher = next?.publisher
-    previous?.dead?.delete(channel)
-    if (next && channel.ring.length === 0) next.dead = (next.dead ?? new Set()).add(channel)
+    if (previous?.dead?.channels.delete(channel)) previous.dead.share.add(-costs.channel)
+    if (next && channel.ring.length === 0) {
+      next.dead ??= { channels: new Set(), share: new Share<Evictable>(this.usage.eviction.dead, next) }
+      next.dead.channels.add(channel)
+      next.dead.share.add(costs.channel)
+    }
     if (next) this.#countChannel(next, channel, 1)
     if (previous) this.#countChannel(previous, channel, -1)
   }

@@ -43,6 +43,8 @@ export class Eviction implements Retained {
   readonly bytes = new Share<Evictable>()
   readonly heap = new Share<Evictable>()
   readonly channels = new Share<Evictable>()
+  /** The part of `channels` that has no messages left. */
+  readonly dead = new Share<Evictable>()
   /** The size and the heap of all retained messages, including the recent ones that are in no account yet. */
   readonly total = { bytes: 0, heap: 0 }
   /** The work that the current step has spent on removals. One unit is one message that leaves one ring. */
@@ -88,7 +90,7 @@ export class Eviction implements Retained {
 
   /**
    * Makes room for new channels. The largest holder first loses its dead channels, and then its oldest messages, which
-   * leaves more channels dead.
+   * leaves more channels dead. But no message goes while the dead channels of others take much room.
    */
   fitChannels(): void {
     for (let account = this.channels.largest; account; account = this.channels.largest) {
@@ -97,6 +99,7 @@ export class Eviction implements Retained {
       const isNeeded = (): boolean => this.#isCrowded(name, channelShares.dead) && this.mayContinue()
       if (!isNeeded()) return
       if (account.dropDead(isNeeded)) continue
+      if (this.#isCrowded(name, channelShares.dead, this.dead) && this.dead.largest?.dropDead(isNeeded)) continue
       if (!this.#isCrowded(name, channelShares.withMessages) || !account.evictOldest()) return
       this.#loser = account
       this.work++
@@ -117,11 +120,11 @@ export class Eviction implements Retained {
     this.#loser = undefined
   }
 
-  /** True if a limit is scarce for this database, and the channels of publishers take more than `fraction` of it. */
-  #isCrowded(database: string, fraction: number): boolean {
+  /** True if a limit is scarce for this database, and these channels of publishers take more than `fraction` of it. */
+  #isCrowded(database: string, fraction: number, channels = this.channels): boolean {
     return this.channelLimits.some(({ limit, unitBytes, free }) => {
       const whole = limit.max * limit.share
-      return limit.roomFor(database) < whole * free && this.channels.amount / unitBytes > whole * fraction
+      return limit.roomFor(database) < whole * free && channels.amount / unitBytes > whole * fraction
     })
   }
 }

@@ -195,3 +195,14 @@ test('a channel counts for the publisher of its latest message, even if that mes
   t.equal(node.gauge('channels'), 72)
   t.end()
 })
+
+test('the dead channels of many small publishers go before the messages of the largest', (t) => {
+  const node = new SingleNode({ channelsMax: 500, retentionMs: 2000 })
+  times(350, (i) => node.publish(message(`job:${i}`, i, { publisher: `user ${i % 70}` })))
+  node.pass(2500)
+  node.publish(times(50, (i) => message(`order:${i}`, i, bob)))
+  node.pass(500)
+  t.equal(node.gauge('retained_messages'), 50)
+  t.equal(node.gauge('channels'), 360)
+  t.end()
+})
