@@ -6,7 +6,7 @@
 import type { Channels } from './channels/channels.js'
 import { findConflicts, type Repeat } from './channels/claims.js'
 import { isLeaseDatabase, isPresenceName } from './channels/names.js'
-import { Headroom } from './channels/quota.js'
+import { Headroom, shareLimits } from './channels/quota.js'
 import { revocationDatabase } from './channels/revocations.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
 import { formatId } from './log/cursor.js'
@@ -263,9 +263,12 @@ export class Publishing {
 
   #postpone(publish: Publish, sinceMs: number): void {
     const { results, options } = this.#context
-    const bytes = this.#early.bytes + sizeOfAll(publish.messages)
-    const fits = bytes <= options.unacknowledgedBytes * earlyLimits.bytesShare
-    if (fits && this.#earlyRoom.take(publish.payer, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
+    const user = userOf(publish)
+    const held = this.#early.bytesOf(user)
+    // One request can be as large as the whole queue, so a user gets only a part of what the others leave.
+    const left = options.unacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - held)
+    const fits = held + sizeOfAll(publish.messages) <= left * (user === undefined ? 1 : 1 - shareLimits.wideReserve)
+    if (fits && this.#earlyRoom.take(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
     else results.refuse(publish, outOfOrder)
   }
 
@@ -320,6 +323,10 @@ export class Publishing {
   }
 }
 
+/** Returns who is charged for an early request. One that an observer or a worker has forwarded has no payer. */
+const userOf = ({ payer, messages: [first] }: Publish): string | undefined =>
+  payer ?? (first?.publisher && `${first.database}\0${first.publisher}`)
+
 /** Returns one refusal for the conflicts of a request's messages, if there are any. For a batch, it names them all. */
 const joinConflicts = (conflicts: readonly (Refusal | undefined)[]): Refusal | undefined => {
   const first = conflicts.find(Boolean)
@@ -359,6 +366,14 @@ class RequestQueue {
   get nextMs(): number {
     const [oldest] = this.size > 0 ? this.#requests.values() : []
     return oldest ? oldest.sinceMs + this.timeoutMs : Number.POSITIVE_INFINITY
+  }
+
+  /** Returns the size of one user's publishes. It visits all requests, so it suits only a short queue. */
+  bytesOf(user: string | undefined): number {
+    let sum = 0
+    for (const { request, bytes } of this.#requests.values())
+      if (request.type === 'publish' && userOf(request) === user) sum += bytes
+    return sum
   }
 
   addPoll(poll: Poll, sinceMs: number): void {

@@ -176,3 +176,15 @@ test('after a split, a retry finds its id although the other side has stored its
   for (const node of [a, b]) t.same(idsOf(publish(retried(1), node)), [ids[1]])
   t.end()
 })
+
+for (const bytes of [1, 1000, 99_700])
+  test(`early requests of ${bytes} bytes leave room for those of other publishers`, (t) => {
+    const { send, publish } = start({ unacknowledgedBytes: 100_000 / earlyLimits.bytesShare })
+    const sendEarly = (publisher: string, text: string) =>
+      send([message('a', text, { publisher, claim: { subject: publisher, key: 'p', settled: 0 }, number: 1 })])
+    for (let i = 0; i < earlyLimits.count; i++) sendEarly('eve', 'x'.repeat(bytes))
+    const second = sendEarly('bob', 'x'.repeat(1000))
+    publish(numbered(0, 1, 0, 'p', 'bob'))
+    t.equal(second()?.ok, true)
+    t.end()
+  })
