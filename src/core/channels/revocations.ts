@@ -92,7 +92,7 @@ export class Revocations {
   ): Revocation | undefined {
     const own = this.bySubject.get(subject) ?? []
     const isLifted = ({ database, atMs }: Revocation): boolean =>
-      own.some((each) => each.untilMs === 0 && each.database === database && each.atMs >= atMs)
+      own.some((each) => each.untilMs === 0 && [database, allDatabases].includes(each.database) && each.atMs >= atMs)
     const running = own.filter(
       ({ database, untilMs }) => untilMs > wallMs && (database === allDatabases || isWanted(database)),
     )

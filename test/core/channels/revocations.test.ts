@@ -30,3 +30,15 @@ test('revoked tokens are forgotten after a year, and a ban is not', (t) => {
   t.strictSame([...node.engine.revocations.bySubject.keys()], ['eve'])
   t.end()
 })
+
+test('a lift in all databases readmits the tokens without a time of issue that one database has revoked', (t) => {
+  const node = new SingleNode()
+  const liftIn = (database: string): string | undefined => {
+    node.publish(toMessage({ kind: 'ban', subject: 'ann', database, atMs: node.ms, untilMs: 0 }))
+    return node.engine.revocations.find('ann', () => true, undefined, node.ms)?.kind
+  }
+  revoke(node, 'ann')
+  t.equal(liftIn('other'), 'tokens')
+  t.equal(liftIn('*'), undefined)
+  t.end()
+})
