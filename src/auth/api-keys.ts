@@ -77,6 +77,8 @@ export const readApiKey = (line: string): ApiKey => {
 export class ApiKeyAuthenticator implements Authenticator {
   #keys: readonly ApiKey[]
   #revocations: Revocations | undefined
+  /** For each identity that was admitted after a revocation of its user, the time of that revocation. */
+  readonly #outlivedMs = new WeakMap<Identity, number>()
   #changed = (): void => {}
 
   constructor(
@@ -104,8 +106,15 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   #admitUser(caller: AuthRequest): Identity | Promise<Identity> {
     const admitted = this.next.admit(caller)
-    if (admitted instanceof Promise) return admitted.then((identity) => this.#refuseRevoked(identity, caller))
-    return this.#refuseRevoked(admitted, caller)
+    if (admitted instanceof Promise) return admitted.then((identity) => this.#accept(identity, caller))
+    return this.#accept(admitted, caller)
+  }
+
+  #accept(identity: Identity, caller: AuthRequest): Identity {
+    const earlier = this.#revocations?.bySubject.get(identity.publisher ?? '')
+    if (!earlier) return identity
+    if (identity !== caller.known) this.#outlivedMs.set(identity, Math.max(...earlier.map(({ atMs }) => atMs)))
+    return this.#refuseRevoked(identity, caller)
   }
 
   #isSuspect({ publisher = '' }: Identity): boolean {
@@ -114,7 +123,7 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   /**
    * Returns the identity, or throws BusError if its user is locked out. A login session has no time of issue, so
-   * `sessionMs` stands in for it: a session counts as new when it has just been checked, and as old while it is connected.
+   * `sessionMs` stands in for it: a session counts as new when it has just been checked, and as old for later revocations.
    */
   #refuseRevoked(
     identity: Identity,
@@ -144,7 +153,7 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   confirm(identity: Identity, database: string): void | Promise<void> {
     if (!(identity instanceof ApiKey)) {
-      this.#refuseRevoked(identity, { database, right: 'connect' }, 0)
+      this.#refuseRevoked(identity, { database, right: 'connect' }, this.#outlivedMs.get(identity) ?? 0)
       return this.next.confirm?.(identity, database)
     }
     if (!this.#keys.includes(identity)) throw invalidToken('the API key or its rights have changed')
