@@ -20,10 +20,19 @@ import { Fields, readString, refuse } from '../json/fields.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import type { Filter } from './inspect/clients.js'
-import type { Surveys } from './inspect/surveys.js'
+import { type Surveys, surveyLimits } from './inspect/surveys.js'
 
 /** How often, and at which interval, a node that lags looks whether it has received a revocation. */
 const arrival = { looks: 100, intervalMs: 20 }
+
+/** Revocations take turns at this many of a node's places for questions, because a backend may send hundreds at once. */
+const confirmingMax = surveyLimits.open / 2
+
+const unconfirmed = createErrorResponse(
+  'outcome_unknown',
+  'this node could not ask who has the revocation: repeat it',
+  { unknown: true },
+)
 
 const fields = new Fields<{ subject: string; ban: string }, undefined>({
   subject: (reader) => readString(reader, 'subject'),
@@ -73,6 +82,12 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
     for (let i = 0; i < arrival.looks && !hasAll(); i++) await sleep(arrival.intervalMs)
     return hasAll() || undefined
   })
+  const turns = Array.from({ length: confirmingMax }, (): unknown => undefined)
+  const askInTurn = (revocations: readonly Revocation[]): Promise<Coverage | undefined> => {
+    const asked = Promise.resolve(turns.shift()).then(() => askWhoHas(revocations).catch(() => undefined))
+    turns.push(asked)
+    return asked
+  }
   const revoke = async (request: HttpRequest, revocations: readonly Revocation[]): Promise<void> => {
     // Answer only when the revoked second is over, so that a token which the caller issues next is valid.
     const nextSecond = sleep(1001 - (Date.now() % 1000))
@@ -83,7 +98,9 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
         event: untilMs > 0 ? 'user_revoked' : 'ban_lifted',
         detail: { kind, subject, database, by: request.identity.subject },
       })
-    const { answered, missing } = await askWhoHas(revocations)
+    const coverage = await askInTurn(revocations)
+    if (!coverage) return request.refuse(unconfirmed)
+    const { answered, missing } = coverage
     await nextSecond
     request.respond(200, json, toByteString(JSON.stringify({ answered, missing } satisfies Coverage)))
   }
