@@ -148,9 +148,13 @@ test('only an admin may revoke, and a bad request changes nothing', slow, async 
 
 test('a program revokes the sessions of its embedded node', slow, async (t) => {
   const node = await embed(t, { listen: `${host}:0`, authenticate: () => ({ sub: 'eve', ...rights }) })
-  const events = (await fetch(`${node.url}/main/bus/events?channel=a`)).text()
+  const { body } = await fetch(`${node.url}/main/bus/events?channel=a`)
+  const chunks: Uint8Array[] = []
+  // The node breaks the stream off after its last event, which `fetch` reports as an error.
+  const ended = body?.pipeTo(new WritableStream({ write: (chunk) => void chunks.push(chunk) })).catch(() => {})
   await node.revoke('eve')
-  t.match(await events, /revoked/)
+  await ended
+  t.match(Buffer.concat(chunks).toString(), /revoked/)
   t.equal(await statusOf(node, 'session'), 200)
   await node.revoke('eve', { ban: new Date(Date.now() + 3_600_000) })
   t.equal(await statusOf(node, 'session'), 401)
