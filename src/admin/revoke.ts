@@ -22,7 +22,7 @@ import type { JsonReader } from '../json/reader.js'
 import type { Filter } from './inspect/clients.js'
 import type { Surveys } from './inspect/surveys.js'
 
-/** How often, and at which interval, a node that lags looks whether it has received a revocation. */
+/** How many times, and at what interval, a lagging node checks whether a revocation has arrived. */
 const arrival = { looks: 100, intervalMs: 20 }
 
 const fields = new Fields<{ subject: string; ban: string }, undefined>({
@@ -46,7 +46,8 @@ const readRevocations = ({ database, context }: HttpRequest, body: JsonReader, k
   if (!fits(subject, channelBytes)) refuse(`subject must be the sub of a token, of 1 to ${channelBytes} bytes`)
   if (/^api-key(:|$)/.test(subject)) refuse('this subject is an API key: remove the key from --token-file instead')
   const earlier = known?.bySubject.get(subject) ?? []
-  // `iat` counts whole seconds, so all of this second is revoked. The time only rises, even if this node's clock is slow.
+  // `iat` counts whole seconds, so all tokens of the current second are revoked. `atMs` is never before that of an
+  // earlier revocation, or a node with a slow clock would make revoked tokens valid again.
   const atMs = Math.max(1000 * Math.floor(Date.now() / 1000) + 999, ...earlier.map((each) => each.atMs))
   const tokens: Revocation = { kind: 'tokens', database, subject, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
   if (ban === undefined) return [tokens]

@@ -114,7 +114,8 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   /**
    * Returns the identity, or throws BusError if its user is locked out. A login session has no time of issue, so
-   * `sessionMs` stands in for it: a session counts as new when it has just been checked, and as old while it is connected.
+   * `sessionMs` stands in for that time. A session counts as newly issued when it has just been checked, and as old on
+   * an open connection. A revocation therefore disconnects its user, but only a ban keeps the user out.
    */
   #refuseRevoked(
     identity: Identity,

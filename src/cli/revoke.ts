@@ -41,7 +41,7 @@ const list = async (user: string | undefined, flags: RevokeFlags): Promise<void>
 
 const describe = (user: string, { ban, lift }: RevokeFlags): string => {
   if (lift) return `${user} is no longer banned`
-  if (!ban) return `The tokens that ${user} has had so far are revoked`
+  if (!ban) return `All tokens issued to ${user} so far are revoked`
   return `${user} is banned until ${ban === 'forever' ? 'you lift the ban' : ban.toISOString()}`
 }
 

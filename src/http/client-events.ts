@@ -1,10 +1,11 @@
 // The latest refusals, gaps and disconnects of each user, for `carillon clients --user`. The log is always on, because
-// an operator hears of a problem only afterwards. Each user has a few places, so that a noisy one hides nobody else.
+// an operator learns of a problem only afterwards. It keeps only a few events per user, so that a noisy user cannot
+// push out the events of others.
 import { LRUCache } from 'lru-cache'
 import type { ClientEvent } from '../core/inspection.js'
 import { detachString } from '../core/log/record-store.js'
 
-/** The most events of one user and of all users, and the most characters that are kept of any text. */
+/** Upper limits on the events per user, the events of all users, and the characters that are kept of any text. */
 export const eventLimits = { perUser: 8, total: 10_000, textLength: 256 }
 
 export const readsTooSlowly = 'the client reads too slowly'

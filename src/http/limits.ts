@@ -122,7 +122,7 @@ export const httpDefaults = {
   publishRate: 0,
   /** With a `publishRate`, the most messages that one client may publish in a burst. */
   publishBurst: 1000,
-  /** Under a `publishRate`, a request counts as at least one message for each this many bytes. */
+  /** Under a `publishRate`, a request counts as at least its size divided by this number of bytes. */
   publishUnitBytes: 4096,
   /**
    * How long a connection is paused after a publish was refused for its rate, which slows down clients that retry

@@ -192,7 +192,10 @@ export class HttpServer {
     publishRate.expire()
   }
 
-  /** Soon checks the connections of these users, and then empties the set. Calls in between share one pass. */
+  /**
+   * Schedules a check of these users' connections, which ends those that have lost their rights and then empties
+   * `subjects`. Callers must always pass the same set, because a call does nothing while a check is pending.
+   */
   confirmUsers(subjects: Set<string>): void {
     if (this.#isConfirming) return
     this.#isConfirming = true

@@ -113,7 +113,7 @@ const shorten = (name: string, lengthMax: number): string =>
       : `\u0001${hash('sha256', name, 'base64url').slice(0, 15)}`,
   )
 
-/** Returns a subject as records store it. Operators see that name, so it is hashed only if it is no valid name. */
+/** Returns a subject as records store it. Operators see the result, so only an invalid name is hashed. */
 const toPublisher = (subject: string, { channelBytes }: HttpOptions): string =>
   fits(subject, channelBytes) ? subject : shorten(subject, 0)
 

@@ -1,4 +1,4 @@
-// Answers "who is connected?": finds the streams and waiting polls of this process, and joins the lists of all.
+// Answers "who is connected?": each process lists its streams and waiting polls, and the asker merges the lists.
 import { Glob } from '../../core/channels/glob.js'
 import { isPatternName, plainName } from '../../core/channels/names.js'
 import type { ClientList, ConnectedClient } from '../../core/inspection.js'
@@ -8,7 +8,7 @@ import { HttpSession } from '../../http/session.js'
 import type { Stream } from '../../http/stream.js'
 import type { Surveys } from './surveys.js'
 
-/** The most channels that are named for one client, the most events in an answer, and the most JSON from one process. */
+/** Upper limits on the channels listed per client, the events per answer, and the bytes of JSON per process. */
 export const clientLimits = { channels: 20, events: 50, bytes: 800_000 }
 
 /** Narrows a question. In `channel`, each `*` matches any characters. */

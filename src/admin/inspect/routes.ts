@@ -19,7 +19,10 @@ export interface Inspected {
   stores(): readonly Channels[]
 }
 
-/** Reads the common parameters, and one more. An unknown one is refused, because ignoring a filter would mislead. */
+/**
+ * Reads the common query parameters, and the one that is specific to the route. An unknown parameter is refused,
+ * because ignoring a misspelt filter would give a misleading answer.
+ */
 const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimits, extra: string) => {
   const [usual, most] = rowLimits[route]
   const { database, channel, limit = usual, [extra]: own, ...rest } = Object.fromEntries(new URLSearchParams(query))

@@ -12,7 +12,7 @@ import type { Status } from '../../core/status.js'
 import { messageOf } from '../../runtime/error-message.js'
 
 export const surveyLimits = {
-  /** How much longer than the asker itself another process may take to answer. */
+  /** How long the asking process waits for the other replies after it has computed its own. */
   waitMs: 5000,
   /** The number of questions that one process asks at a time, and that it works on at a time. */
   open: 16,

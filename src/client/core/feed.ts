@@ -190,7 +190,7 @@ export class Feed {
    */
   #unprovenMax = Number.POSITIVE_INFINITY
   #hasReported = false
-  /** True if the last working stream brought no ping, by which a node shows that the client has no other server. */
+  /** True if the last working stream received no ping. A node omits pings if the client has no other server to use. */
   #isBehindProxy = false
   #page: PageState = 'active'
 

@@ -5,7 +5,7 @@ import { type Failure, parseErrorReply, parseJson } from './failure.js'
 import type { Exchange, Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
-/** The nodes and workers that have confirmed a revocation, and those that have not. Those get it when they return. */
+/** The nodes and workers that have confirmed a revocation, and the missing ones, which receive it on their return. */
 export interface Revoked {
   readonly answered: readonly string[]
   readonly missing: readonly string[]

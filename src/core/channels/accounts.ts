@@ -77,7 +77,8 @@ class Account implements Evictable {
 
   evictOldest(): boolean {
     const { oldest } = this.messages
-    // The holder of many channels may have only recent messages, which must first reach its account.
+    // A publisher with many channels may have only recent messages. They must be charged to its account before they can
+    // be evicted.
     if (!oldest) return this.accounts.chargeOldestRecent()
     this.accounts.store.evict(oldest)
     return true
@@ -173,7 +174,8 @@ export class Accounts {
     const { channels } = account.shares
     const isFirst = channels.amount === 0
     channels.add(count * (costs.channel + name.length))
-    // An account can outlive its messages for the sake of its channels, so the channels pay for it, too.
+    // An account stays open while it has channels, even without messages, so its own memory is charged with its first
+    // channel and released with its last.
     if (isFirst || channels.amount === costs.account) {
       channels.add(count * costs.account)
       this.usage.memory.add(database, count * costs.account)

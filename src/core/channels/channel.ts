@@ -231,8 +231,9 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * Gives a gap to the cursors that lack a lasting value from before `bornMs`, as an ordinary message of that age would.
-   * Such a cursor may have missed a deletion, or may have had the value from a node that has forgotten its origin.
+   * If the channel's lasting value dates from `bornMs` or earlier, raises its origin's floor as if the value had been
+   * evicted. A subscriber whose cursor is before the value then receives a gap. That subscriber may have missed a
+   * deletion, or may already have received the value from a node that has forgotten the value's origin.
    */
   markOldValue(bornMs: number): void {
     const { value } = this

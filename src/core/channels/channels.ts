@@ -381,7 +381,10 @@ export class Channels extends ChannelMap {
     this.usage.eviction.fitMessages()
   }
 
-  /** Leaves only the record with the latest place in a channel that has a lasting value, whatever this node's rule is. */
+  /**
+   * Evicts all records of a channel with a lasting value, except the one with the latest place. This node's own
+   * retention rule is ignored, so that all nodes keep the same value.
+   */
   #keepLatest(channel: Channel): void {
     const { ring } = channel
     const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byPlace)
@@ -561,7 +564,7 @@ export class Channels extends ChannelMap {
     this.removeForgotten()
   }
 
-  /** Continues the work of `forget`, as far as this step allows, or else to its end. */
+  /** Continues the work of `forget` within this step's budget. If `isBounded` is false, it finishes that work. */
   removeForgotten(isBounded = true): void {
     const { eviction } = this.usage
     for (const [origin, seq] of this.forgetting) {

@@ -49,7 +49,7 @@ export class Eviction implements Retained {
   work = 0
   /** True if a step has left something that is due for removal. The engine then asks for a tick immediately. */
   isBehind = false
-  /** The account that has lost a message last, until the log has named it. */
+  /** The account from which a message was most recently evicted. It is cleared once `report` has logged it. */
   #loser: Evictable | undefined
   /** The heap of channels when `fitChannels` last looked at it. */
   #fitted = 0

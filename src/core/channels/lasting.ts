@@ -35,7 +35,7 @@ const shared: Refusal = {
   reason: 'a lasting value (--channel-retention with an age) has one channel: publish one message for each channel',
 }
 
-/** The memory that a value needs which this node has accepted, and may not have committed yet. */
+/** Memory that is set aside for a value between its acceptance at this node and its commit. */
 type Reservation = Pick<Entry, 'origin' | 'seq' | 'database' | 'publisher'> & { readonly bytes: number }
 
 /** The accounts and the index of the lasting values in one store. */
@@ -88,7 +88,8 @@ export class LastingValues {
   accept(entry: Entry, channel: Channel): void {
     const { origin, seq, time, publisher } = entry
     const untilMs = Math.ceil(time / ticksPerMs) + (channel.retention.lastsMs ?? 0)
-    // Outlast the replaced value even if this node has another rule, because a node that is away may still hold it.
+    // The new value must not expire before the one that it replaces, even if this node's rule has a shorter age.
+    // Otherwise a node that was away could bring the replaced value back.
     entry.lasting = { untilMs: Math.max(untilMs, channel.value?.lasting?.untilMs ?? 0) }
     const bytes = growthOf(entry, channel)
     this.#reservations.add({ origin, seq, database: channel.database, publisher, bytes })

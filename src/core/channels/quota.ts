@@ -16,7 +16,7 @@ export const shareLimits = {
   excess: 1.5,
   /** Room is scarce when less than this fraction is free, if everything that users hold can be taken back. */
   narrowReserve: 0.1,
-  /** The same for a limit of which users hold parts that cannot be taken back. */
+  /** Replaces `narrowReserve` if some of what users hold cannot be taken back. */
   wideReserve: 0.25,
 }
 

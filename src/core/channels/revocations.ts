@@ -4,14 +4,14 @@ import type { Refusal } from '../errors.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 
-/** Clients cannot name this database, because it is a control character. */
+/** Clients cannot use this database, because its name is a control character. */
 export const revocationDatabase = '\u0002'
 /** The database of a revocation that applies to all databases. */
 export const allDatabases = '*'
 
 const yearMs = 365 * 86_400_000
 
-/** How long each kind of revocation is kept, and their greatest number, in all and for each byte of `memoryBytes`. */
+/** How long each kind of revocation is kept, and how many a node may hold: in total, and per byte of `memoryBytes`. */
 export const revocationLimits = { keptMs: { tokens: yearMs, ban: 100 * yearMs }, count: 100_000, perByte: 1 / 16_384 }
 
 /** The two kinds are separate values, so that revoking tokens at one node cannot overwrite a ban at another. */

@@ -109,7 +109,9 @@ export class Tombstones {
     return carried.map(({ id, time }) => [id, time])
   }
 
-  /** Returns the logs that have `expired`, or will have once their lasting values are carried over. */
+  /**
+   * Returns the logs that are ready to be discarded, including those whose lasting values must be carried over first.
+   */
   due(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
     const atMs = nowMs - lives * this.options.retentionMs
     const isPresent = (id: NodeId): boolean => view.includes(id) || members.isAlive(members.get(id), nowMs)

@@ -321,9 +321,10 @@ const lossesAhead = (channels: readonly Channel[], reading: ReadPosition): Posit
 }
 
 /**
- * Like `lossesAhead`, but reaches at least up to the oldest ordinary message of each log. A subscriber that reads old
- * lasting values stays behind that point for many pages, while marks are merged and origins forgotten ahead of it.
- * Neither concerns a message that it could still have received.
+ * Returns the position up to which evictions cause no further gap for this subscriber. Unlike `lossesAhead`, it covers
+ * everything before the oldest ordinary message of each log. A subscriber that reads old lasting values stays before
+ * that message for many pages, while the node merges eviction marks and forgets origins. Those changes would cause
+ * gaps, although they remove no message that the subscriber could still have received.
  */
 const excusedLosses = (channels: readonly Channel[], reading: ReadPosition): Position => {
   const { origins, ids, horizon, lastTime } = reading.orderedLog

@@ -256,7 +256,8 @@ export class ReadPosition {
 
   /** Advances the subscriber past a message, and returns the id that it receives for that message. */
   take(entry: Entry): string {
-    // The own id of a lasting value is of no use if it names origins that have been forgotten since.
+    // A lasting value's original id may name origins that have since been forgotten, which makes it useless as a
+    // cursor.
     const isExact = this.pass(placeOf(entry)) && !(entry.lasting && this.reported)
     return isExact ? formatId(entry) : this.text()
   }

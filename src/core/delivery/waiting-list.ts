@@ -8,7 +8,7 @@ const bucketMs = 20
  * must be served in between.
  */
 const dueMax = 200
-/** The same for the channels of those polls, because a poll has to leave each of its channels. */
+/** Limits the total number of channels of the polls in `dueMax`, because a poll has to leave each of its channels. */
 const dueChannelsMax = 10_000
 
 /** The sentinel of a circular linked list, which holds the polls whose timeouts fall into the same 20 ms. */

@@ -39,8 +39,8 @@ export class PublishRate {
   }
 
   /**
-   * Takes `count` messages from the client's bucket, or more if their `bytes` weigh more. Throws BusError
-   * `too_many_requests`, and takes nothing, if the client must wait.
+   * Takes `count` messages from the client's bucket, or one for every `publishUnitBytes` of `bytes` if that is more.
+   * Throws BusError `too_many_requests`, and takes nothing, if the client must wait.
    */
   charge(count: number, { identity, client }: { identity: Identity; client: string }, bytes = 0): void {
     if (identity.isServer) return

@@ -42,7 +42,7 @@ class Gap:
 
 @dataclass(frozen=True)
 class Revoked:
-    """The nodes and workers that have confirmed a revocation, and those that have not. Those get it when they return."""
+    """The nodes and workers that have confirmed a revocation, and the missing ones, which receive it later."""
     answered: list[str]
     missing: list[str]
 
