@@ -62,7 +62,8 @@ const readRevocations = ({ database, context }: HttpRequest, body: JsonReader, k
   if (ban === undefined) return [tokens]
   const banned: Revocation = { ...tokens, kind: 'ban', untilMs: parseBan(ban, atMs) }
   if (ban !== 'lift') return [tokens, banned]
-  // A lift that would leave the user banned must not look like a success.
+  // A lift of a misspelt name, or one that would leave the user banned, must not look like a success.
+  if (earlier.length === 0) refuse('no user of this name is locked out: see carillon revoke --list')
   const isElsewhere = (each: Revocation): boolean =>
     each.database !== database && [database, each.database].includes(allDatabases)
   const others = earlier.filter((each) => each.kind === 'ban' && each.untilMs > Date.now() && isElsewhere(each))

@@ -739,7 +739,7 @@ export const mutants = {
   /** Other messages do not evict leases and lists. */
   pinnedLeases: {
     edits: [['entry.isPinned = channels[0]?.retention.pinnedMs !== undefined', '']],
-    caughtBy: 'largeMessagesPass',
+    caughtBy: 'otherMessagesPass',
   },
   /** A stopping node shortens no lease. */
   stopKeepsLeases: {

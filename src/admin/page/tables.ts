@@ -15,6 +15,8 @@ const createTable = (head: Table['head'], rows: Table['rows']): Table => ({
 
 const toSecond = (time = '-'): string => time.replace(/\.\d+Z$/, 'Z')
 
+const noChannels = '(none: unsubscribed, or paused by a slow handler)'
+
 export const clientTable = ({ clients }: ClientList): Table =>
   createTable(
     ['Node', 'Subject', 'Address', 'Database', 'Transport', 'Since', 'Behind', 'Token ends', 'Channels'],
@@ -22,7 +24,17 @@ export const clientTable = ({ clients }: ClientList): Table =>
       const behind = client.behindBytes > 0 ? bytes(client.behindBytes) : client.isBehind ? 'catching up' : 'no'
       const more = channelCount > channels.length ? ` and ${whole(channelCount - channels.length)} more` : ''
       const [since, expires] = [toSecond(client.since), toSecond(client.expires)]
-      return [node, subject, address, database, transport, since, behind, expires, channels.join(', ') + more]
+      return [
+        node,
+        subject,
+        address,
+        database,
+        transport,
+        since,
+        behind,
+        expires,
+        channels.join(', ') + more || noChannels,
+      ]
     }),
   )
 

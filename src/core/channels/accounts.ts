@@ -1,6 +1,7 @@
 // Knows whose messages and channels a store retains, so that the publisher who holds most can give way when memory is
 // scarce. `Channels` reports every change here, and does the evicting itself.
 import { precedes } from '../log/lamport-order.js'
+import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry } from '../log/record-store.js'
 import { type Channel, SharedChannels } from './channel.js'
 import type { Evictable, Retained } from './eviction.js'
@@ -97,25 +98,35 @@ class Account implements Evictable {
 /** The accounts of all publishers of one store. */
 export class Accounts {
   readonly #databases = new Map<string, DatabaseAccounts>()
-  readonly #recent = { messages: new MessageList(), bytes: 0, heap: 0 }
+  readonly #recent = { bytes: 0, heap: 0 }
+  /** True while this store is in `Eviction.uncharged`. */
+  #isListed = false
   /** The size of all retained messages, and the heap that they take. */
   bytes = 0
   #heap = 0
 
   constructor(
     private readonly usage: Usage,
+    private readonly orderedLog: OrderedLog,
     /** Evicts a message, or removes a channel that has none. */
     readonly store: { evict(entry: Entry): void; drop(channel: Channel): void },
   ) {}
 
   /** Accounts for a message: `count` is 1 when it is retained, and -1 when it is evicted. */
   countMessage(entry: Entry, count: 1 | -1): void {
-    const recent = this.#recent
-    this.#addTotal(count * entry.size, count * heapOf(entry))
-    if (count > 0 || entry.isRecent) this.#countRecent(entry, count)
-    else this.#charge(entry, -1)
-    while (recent.bytes > this.bytes * recentShare || recent.heap > this.#heap * recentShare)
-      if (!this.chargeOldestRecent()) return
+    const heap = count * heapOf(entry)
+    this.#addTotal(count * entry.size, heap)
+    if (count > 0 || entry.isRecent) this.#countRecent(entry, count, heap)
+    else this.#charge(entry, -1, heap)
+    if (!this.#isListed) this.usage.eviction.uncharged.push(this)
+    this.#isListed = true
+  }
+
+  /** Charges one message that is no longer among the newest. If it returns false, the caller must unlist this store. */
+  chargeNext(): boolean {
+    const { bytes, heap } = this.#recent
+    this.#isListed = (bytes > this.bytes * recentShare || heap > this.#heap * recentShare) && this.chargeOldestRecent()
+    return this.#isListed
   }
 
   #addTotal(bytes: number, heap: number): void {
@@ -125,34 +136,34 @@ export class Accounts {
     this.usage.eviction.total.heap += heap
   }
 
-  #countRecent(entry: Entry, count: 1 | -1): void {
-    const recent = this.#recent
+  #countRecent(entry: Entry, count: 1 | -1, heap: number): void {
     entry.isRecent = count > 0
-    recent.bytes += count * entry.size
-    recent.heap += count * heapOf(entry)
-    if (count > 0) recent.messages.push(entry)
-    else recent.messages.remove(entry)
+    this.#recent.bytes += count * entry.size
+    this.#recent.heap += heap
   }
 
   /** Moves the oldest recent message to its publisher's account, where it can be evicted. False if there is none. */
   chargeOldestRecent(): boolean {
-    const entry = this.#recent.messages.oldest
-    if (!entry) return false
-    this.#countRecent(entry, -1)
-    this.#charge(entry, 1)
+    let oldest: Entry | undefined
+    for (const origin of this.orderedLog.origins) {
+      const entry = origin.oldestRecent()
+      if (entry && (!oldest || precedes(entry, oldest))) oldest = entry
+    }
+    if (!oldest) return false
+    const heap = heapOf(oldest)
+    this.#countRecent(oldest, -1, -heap)
+    this.#charge(oldest, 1, heap)
     return true
   }
 
-  #charge(entry: Entry, count: 1 | -1): void {
+  #charge(entry: Entry, count: 1 | -1, heap: number): void {
     const account = this.#open(entry.database, entry.publisher)
     const { messages, shares } = account
     if (count < 0) messages.remove(entry)
     if (messages.isEmpty) this.#addTotal(0, count * costs.account)
     if (count > 0) messages.push(entry)
-    // Share one string among all messages of the publisher, instead of keeping one for each request.
-    entry.publisher = account.publisher
     shares.bytes.add(count * entry.size)
-    shares.heap.add(count * heapOf(entry))
+    shares.heap.add(heap)
     this.#closeIfEmpty(account)
   }
 
@@ -206,6 +217,9 @@ export class Accounts {
 
   /** Withdraws all messages from the node's accounts, because the store is being discarded. */
   close(): void {
+    const { uncharged } = this.usage.eviction
+    if (this.#isListed) uncharged.splice(uncharged.indexOf(this), 1)
+    this.#isListed = false
     this.#addTotal(-this.bytes, -this.#heap)
     for (const { bytes, heap } of this.#databases.values())
       for (const share of [bytes, heap]) if (share.amount > 0) share.add(-share.amount)

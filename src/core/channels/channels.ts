@@ -93,7 +93,7 @@ export class Channels extends ChannelMap {
     super(orderedLog.records, options)
     this.lasting = new LastingValues(this, options, usage)
     this.claims = new Claims({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
-    this.#accounts = new Accounts(usage, { evict: this.#evict.bind(this), drop: this.#drop.bind(this) })
+    this.#accounts = new Accounts(usage, orderedLog, { evict: this.#evict.bind(this), drop: this.#drop.bind(this) })
   }
 
   /** The size of the retained messages. */
@@ -366,6 +366,8 @@ export class Channels extends ChannelMap {
       channel.ring.insert(entry)
       this.#wake(channel)
       this.#changed(channel, false)
+      // Share the account's string, instead of keeping an equal one for each request.
+      if (entry.publisher === channel.publisher) entry.publisher = channel.publisher
     }
     entry.kept = true
     entry.isPinned = channels[0]?.retention.pinnedMs !== undefined

@@ -9,6 +9,7 @@ import { Share } from './share.js'
 export interface Evictable {
   readonly database: { readonly name: string }
   readonly publisher: string
+  readonly shares: Retained
   /** Takes one step towards evicting the publisher's oldest message. Returns false if there is none. */
   evictOldest(): boolean
   /** Removes channels without messages, the oldest first, while that is needed. Returns false if there are none. */
@@ -33,6 +34,21 @@ interface ChannelLimit {
  */
 export const channelShares = { withMessages: 0.5, dead: 0.05 }
 
+/**
+ * When only the fraction `free` of a limit is left, a publisher also gives way if it alone holds more than `own`. It may
+ * have created its channels at an emptier node, which had no reason to refuse them.
+ */
+const lastResort = { free: 0.1, own: 0.25 }
+
+/**
+ * Messages are charged to their publishers only while they take more than these fractions of their limits, which saves a
+ * node with room a fifth of the core's work. Charging begins early enough to be complete when a limit is reached, and
+ * for the heap so early that the accounts fit even if each message has a publisher of its own.
+ */
+const chargedFrom = { bytes: 0.75, heap: 0.2 }
+/** The work of charging one message, in the units of `Eviction.work`. */
+const chargeWork = 0.25
+
 /** If channels grow by this factor while they are scarce, room is made without waiting for the next sweep. */
 const urgentGrowth = 1.02
 
@@ -45,6 +61,8 @@ export class Eviction implements Retained {
   readonly channels = new Share<Evictable>()
   /** The part of `channels` that has no messages left. */
   readonly dead = new Share<Evictable>()
+  /** The stores that may have messages to charge to their publishers before the largest account can be chosen. */
+  readonly uncharged: { chargeNext(): boolean }[] = []
   /** The size and the heap of all retained messages, including the recent ones that are in no account yet. */
   readonly total = { bytes: 0, heap: 0 }
   /** The work that the current step has spent on removals. One unit is one message that leaves one ring. */
@@ -81,11 +99,27 @@ export class Eviction implements Retained {
    * still outgrows that limit, as it may while a node copies from a larger one, a long step is better than a crash.
    */
   fitMessages(): void {
-    while (this.excess > this.options.unacknowledgedBytes || (this.excess > 0 && this.mayContinue())) {
-      const { largest } = this.total.bytes > this.options.retentionBytes ? this.bytes : this.heap
+    const { total, options } = this
+    if (total.bytes < options.retentionBytes * chargedFrom.bytes && total.heap < this.heapMax * chargedFrom.heap) return
+    while (this.#chargeAll() && this.excess > 0 && this.#mayFit()) {
+      const { largest } = total.bytes > options.retentionBytes ? this.bytes : this.heap
       if (!largest?.evictOldest()) return
       this.#loser = largest
     }
+  }
+
+  #mayFit(): boolean {
+    return this.excess > this.options.unacknowledgedBytes || this.mayContinue()
+  }
+
+  /** Brings the accounts up to date. Returns false if that has to continue in a later step. */
+  #chargeAll(): boolean {
+    while (this.uncharged.length > 0) {
+      if (!this.#mayFit()) return false
+      if (this.uncharged.at(-1)?.chargeNext()) this.work += chargeWork
+      else this.uncharged.pop()
+    }
+    return true
   }
 
   /**
@@ -100,7 +134,10 @@ export class Eviction implements Retained {
       if (!isNeeded()) return
       if (account.dropDead(isNeeded)) continue
       if (this.#isCrowded(name, channelShares.dead, this.dead) && this.dead.largest?.dropDead(isNeeded)) continue
-      if (!this.#isCrowded(name, channelShares.withMessages) || !account.evictOldest()) return
+      const mustGiveWay =
+        this.#isCrowded(name, channelShares.withMessages) ||
+        this.#isCrowded(name, lastResort.own, account.shares.channels, lastResort.free)
+      if (!mustGiveWay || !account.evictOldest()) return
       this.#loser = account
       this.work++
     }
@@ -121,10 +158,10 @@ export class Eviction implements Retained {
   }
 
   /** True if a limit is scarce for this database, and these channels of publishers take more than `fraction` of it. */
-  #isCrowded(database: string, fraction: number, channels = this.channels): boolean {
+  #isCrowded(database: string, fraction: number, channels = this.channels, freeMax = 1): boolean {
     return this.channelLimits.some(({ limit, unitBytes, free }) => {
       const whole = limit.max * limit.share
-      return limit.roomFor(database) < whole * free && channels.amount / unitBytes > whole * fraction
+      return limit.roomFor(database) < whole * Math.min(free, freeMax) && channels.amount / unitBytes > whole * fraction
     })
   }
 }

@@ -339,7 +339,7 @@ export class Entry {
     this.slab.lasting[this.index] = lasting
   }
 
-  /** True while this retained message is too new to be charged to its publisher. See `Accounts`. */
+  /** True while this retained message has not yet been charged to its publisher. See `Accounts`. */
   get isRecent(): boolean {
     return this.slab.recent[this.index] === 1
   }
@@ -595,6 +595,8 @@ export class OriginLog {
   readonly #cells = new CellIndex()
   /** Where `oldest()` starts its search: no record with a smaller sequence number can be evicted from a channel. */
   #oldest = 1
+  /** The same for `oldestRecent()`. */
+  #oldestRecent = 1
 
   constructor(
     readonly id: NodeId,
@@ -677,6 +679,15 @@ export class OriginLog {
    */
   keep(seq: number): void {
     if (seq < this.#oldest) this.#oldest = seq
+    if (seq < this.#oldestRecent) this.#oldestRecent = seq
+  }
+
+  /** Returns the oldest retained message of this log that is not yet charged to its publisher. */
+  oldestRecent(): Entry | undefined {
+    let entry = this.next(this.#oldestRecent - 1, this.committed)
+    while (entry && !entry.isRecent) entry = this.next(entry.seq, this.committed)
+    this.#oldestRecent = entry?.seq ?? this.committed + 1
+    return entry
   }
 
   /**

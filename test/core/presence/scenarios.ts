@@ -84,9 +84,10 @@ export const roomIsQuiet: Scenario = () => {
   )
 }
 
-export const largeMessagesPass: Scenario = () => {
+export const otherMessagesPass: Scenario = () => {
   const [node] = withAnn({ retentionBytes: 5000 })
-  node.publish([1, 2, 3].map(() => message('a', 'x'.repeat(3000))))
+  // Each of these databases holds less than the leases do, so that the leases would be the first to give way.
+  for (let i = 0; i < 50; i++) node.publish(message('a', 0, { database: `d${i}` }))
   return stays(node, 3000)
 }
 

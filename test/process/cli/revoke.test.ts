@@ -138,7 +138,7 @@ test('only an admin may revoke, and a bad request changes nothing', slow, async 
   t.equal(await ask({ subject: 'bob' }, await tokenOf('eve')), 403)
   t.equal(await ask({ subject: 'bob' }, admin, await startNode(t)), 400)
   for (const subject of [undefined, '', 'a\0b', 'api-key:shop']) t.equal(await ask({ subject }), 400)
-  for (const ban of [true, '', '2020-01-01T00:00:00Z', '2099-01-01T00:00'])
+  for (const ban of [true, '', 'lift', '2020-01-01T00:00:00Z', '2099-01-01T00:00'])
     t.equal(await ask({ subject: 'bob', ban }), 400)
   t.equal(node.revocations?.bySubject.size, 0)
   await t.rejects(clientOf(t, { url: 'http://127.0.0.1:2' }, admin).revoke('bob', { timeoutMs: 1000 }), {
