@@ -209,9 +209,11 @@ export abstract class BusRequest implements ResultHandler {
    * leaves the room, needs the same rights as joining that room.
    */
   #authorizePublish(messages: Publish['messages']): void {
-    const names = messages.flatMap(({ channel }) => namesIn(channel))
+    // Most requests have one message, for which `flatMap` and a Set would cost several times as much as the check.
+    const only = messages.length === 1 ? messages[0] : undefined
+    const names = only ? namesIn(only.channel) : messages.flatMap(({ channel }) => namesIn(channel))
     const members = isLeaseDatabase(messages[0]?.database ?? '') ? names.map(splitPresenceName) : undefined
-    const channels = [...new Set(members?.map(([room]) => room) ?? names)]
+    const channels = only && !members ? names : [...new Set(members?.map(([room]) => room) ?? names)]
     try {
       for (const [, member] of members ?? []) checkSubject(this.identity, member)
       for (const channel of channels) this.identity.checkPublish?.(channel)

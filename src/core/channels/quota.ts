@@ -34,10 +34,6 @@ export class SharedLimit {
     readonly share: number,
   ) {}
 
-  get tenants(): number {
-    return this.#byTenant.size
-  }
-
   /** The room of the tenant that uses most, which is the first to be refused. */
   get leastRoom(): number {
     return this.#roomBeside([...this.#byTenant.values()].reduce((a, b) => Math.max(a, b), 0))
@@ -66,15 +62,65 @@ export class SharedLimit {
   }
 }
 
-/** The things that each payer holds, the oldest first. Those of trusted clients, who have no payer, are not listed. */
-export class Holdings<Item> extends Map<string | undefined, Set<Item>> {
+/** What one payer holds: its items, the oldest first, and its amount of each quota. */
+interface Held<Item> {
+  items: Set<Item> | undefined
+  readonly amounts: number[]
+}
+
+/**
+ * What each payer holds. Trusted clients have no payer, and are not listed. Quotas that count the same items share one
+ * instance, because a map for each quota would cost a long poll a tenth more time in cache misses.
+ */
+export class Holdings<Item> {
+  readonly #byPayer = new Map<string | undefined, Held<Item>>()
+  readonly #zeros: number[] = []
+
+  /** Makes room for the amounts of one more quota, and returns their index. Nothing may be held yet. */
+  addColumn(): number {
+    return this.#zeros.push(0) - 1
+  }
+
+  /** Returns a payer's items, or undefined if it has none. */
+  get(payer: string | undefined): ReadonlySet<Item> | undefined {
+    return this.#byPayer.get(payer)?.items
+  }
+
+  amountOf(payer: string | undefined, column: number): number {
+    return this.#byPayer.get(payer)?.amounts[column] ?? 0
+  }
+
+  /** Changes one amount of a payer, and returns the result. */
+  add(payer: string, column: number, amount: number): number {
+    const held = this.#open(payer)
+    const sum = (held.amounts[column] as number) + amount
+    held.amounts[column] = sum
+    if (sum === 0) this.#closeIfEmpty(payer, held)
+    return sum
+  }
+
   hold(payer: string | undefined, item: Item): void {
-    if (payer !== undefined) this.set(payer, (this.get(payer) ?? new Set<Item>()).add(item))
+    if (payer === undefined) return
+    const held = this.#open(payer)
+    held.items = (held.items ?? new Set()).add(item)
   }
 
   release(payer: string | undefined, item: Item): void {
-    const items = this.get(payer)
-    if (items?.delete(item) && items.size === 0) this.delete(payer)
+    const held = this.#byPayer.get(payer)
+    if (!held?.items?.delete(item) || held.items.size > 0) return
+    held.items = undefined
+    this.#closeIfEmpty(payer, held)
+  }
+
+  #open(payer: string): Held<Item> {
+    const known = this.#byPayer.get(payer)
+    const held = known ?? { items: undefined, amounts: this.#zeros.slice() }
+    if (!known) this.#byPayer.set(payer, held)
+    return held
+  }
+
+  #closeIfEmpty(payer: string | undefined, { items, amounts }: Held<Item>): void {
+    if (!items && amounts.every((amount) => amount === 0)) this.#byPayer.delete(payer)
   }
 }
 
@@ -84,7 +130,9 @@ export class Holdings<Item> extends Map<string | undefined, Set<Item>> {
  * anything for a request that fails for another reason.
  */
 export class Quota<Item> extends SharedLimit {
-  readonly #payers = new SharedLimit(Number.POSITIVE_INFINITY, 1)
+  readonly #column: number
+  /** The number of payers that hold anything, and what they hold together. */
+  readonly #payers = { count: 0, used: 0 }
   /** The few payers who hold more than a little, each with its database. A full node searches only these. */
   readonly #large = new Map<string, string>()
   /** Set if a request was admitted at the expense of `payer`, who must give way until only `level` is used. */
@@ -98,19 +146,22 @@ export class Quota<Item> extends SharedLimit {
     private readonly reserve = shareLimits.narrowReserve,
   ) {
     super(max, databaseShare / 100)
+    this.#column = holdings.addColumn()
   }
 
   heldBy(payer: string | undefined): number {
-    return payer === undefined ? 0 : this.#payers.usedBy(payer)
+    return this.holdings.amountOf(payer, this.#column)
   }
 
   /** Adds `amount` to the usage of a database, and `charged` to that of a payer. Negative amounts release them. */
   override add(database: string, amount: number, payer?: string, charged = amount): void {
     super.add(database, amount)
     if (payer === undefined) return
-    this.#payers.add(payer, charged)
-    if (this.#payers.usedBy(payer) > this.max * shareLimits.little) this.#large.set(payer, database)
-    else this.#large.delete(payer)
+    const held = this.holdings.add(payer, this.#column, charged)
+    this.#payers.used += charged
+    this.#payers.count += Number(held > 0) - Number(held > charged)
+    if (held > this.max * shareLimits.little) this.#large.set(payer, database)
+    else if (this.#large.size > 0) this.#large.delete(payer)
   }
 
   /** True if `add` may be called with these arguments, because there is room, or because a larger holder gives way. */
@@ -131,13 +182,13 @@ export class Quota<Item> extends SharedLimit {
     let largest: string | undefined
     let most = own * shareLimits.excess
     for (const [payer, home] of this.#large) {
-      const held = payers.usedBy(payer)
+      const held = this.heldBy(payer)
       // A database that has used up its share must not grow at the expense of a smaller tenant.
-      if (held <= most || !this.holdings.has(payer) || (home !== database && held <= this.usedBy(database))) continue
+      if (held <= most || !this.holdings.get(payer) || (home !== database && held <= this.usedBy(database))) continue
       largest = payer
       most = held
     }
-    const averageOfOthers = (payers.used - most) / Math.max(1, payers.tenants - 1)
+    const averageOfOthers = (payers.used - most) / Math.max(1, payers.count - 1)
     return most > averageOfOthers * shareLimits.excess ? largest : undefined
   }
 
