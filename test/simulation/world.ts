@@ -3,7 +3,7 @@ import { Piece } from '../../src/core/log/record.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { ObserverLog } from '../../src/core/observer/observer-log.js'
 import { coreDefaults } from '../../src/core/options.js'
-import type { Effect, Input } from '../../src/core/step.js'
+import type { Effect, Input, Poll, Subscriber } from '../../src/core/step.js'
 import { Prng } from '../../src/verify/prng.js'
 import { Deferrals } from '../support/deferrals.js'
 import { checkWire, copy } from './copy.js'
@@ -188,6 +188,7 @@ export class World {
   }
 
   readonly #deferrals = new Deferrals()
+  readonly #pollEndsMs = new WeakMap<Subscriber, number>()
 
   /** Takes one step of an engine, now; never from within another one. */
   input(life: Life, input: Input): void {
@@ -205,7 +206,14 @@ export class World {
     this.#witness?.stepped(life, effects, input)
     for (const effect of effects) this.#carryOut(life, effect)
     if (life.alive) this.#setAlarm(life)
-    for (const poll of this.#deferrals.take(input, effects)) if (this.#deferrals.isDue(poll)) this.input(life, poll)
+    if (input.type === 'poll') this.#pollEndsMs.set(input.subscriber, this.nowMs + input.waitMs)
+    for (const poll of this.#deferrals.take(input, effects)) if (this.#deferrals.isDue(poll)) this.#resend(life, poll)
+  }
+
+  /** As in `LongPoll`, a deferred poll waits only for the rest of its time. */
+  #resend(life: Life, poll: Poll): void {
+    const waitMs = Math.max(0, (this.#pollEndsMs.get(poll.subscriber) as number) - this.nowMs)
+    this.input(life, poll.isStream ? poll : { ...poll, waitMs })
   }
 
   #tell(life: Life, input: Input): void {
