@@ -54,7 +54,7 @@ export const startNodes = async (
 }
 
 export const publish = (node: NodeRuntime, channel: string, message: object): Promise<Reply> =>
-  ask(node.url, 'POST', '/main/bus/publish', { channel, message })
+  ask(node.url, 'POST', '/main/bus/publish', { channel, message }, 30_000)
 
 export interface Batch {
   readonly messages: readonly { readonly channel: string; readonly message: { readonly [name: string]: unknown } }[]
