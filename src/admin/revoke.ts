@@ -1,5 +1,6 @@
 // The routes that lock a user out, and that list who is locked out. `auth/api-keys.ts` refuses such users.
 import { setTimeout as sleep } from 'node:timers/promises'
+import { parseTime } from '../auth/revoked-tokens.js'
 import {
   allDatabases,
   type Revocation,
@@ -44,7 +45,7 @@ const parseBan = (ban: string, atMs: number): number => {
   if (ban === 'lift') return 0
   const latestMs = atMs + revocationLimits.keptMs.ban
   if (ban === 'forever') return latestMs
-  const untilMs = /^\d{4}-.*T.*(Z|[+-]\d\d:\d\d)$/.test(ban) ? Date.parse(ban) : 0
+  const untilMs = Math.round(1000 * (parseTime(ban) ?? 0))
   if (untilMs > Date.now()) return Math.min(untilMs, latestMs)
   return refuse('ban must be "forever", "lift", or a time in the future with its zone, such as 2030-01-31T12:00:00Z')
 }
@@ -108,7 +109,7 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
   }
   const handle = (request: HttpRequest, body: JsonReader): void => {
     if (!authenticator) refuse('this node runs without --auth, so it knows no users')
-    // The program that hosts an embedded node has no authenticator in its context, and is trusted.
+    // A request without an authenticator comes from the program that embeds this node, which needs no right to revoke.
     if (request.context.authenticator && !request.identity.isAdmin)
       request.deny('admin', new BusError('forbidden', 'only an API key or a token with the right admin may revoke'))
     if (bus.status().log.kind === 'jetstream') refuse('nodes on JetStream keep no lasting state: use --revoked-tokens')

@@ -36,7 +36,7 @@ const unquoted = (value: string): string | undefined => {
 }
 
 /** Converts an ISO 8601 time with a time zone to seconds since 1970. Returns undefined for any other text. */
-const parseTime = (text: string): number | undefined => {
+export const parseTime = (text: string): number | undefined => {
   if (!/^\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d)$/.test(text)) return undefined
   const ms = Date.parse(text)
   return Number.isNaN(ms) ? undefined : ms / 1000

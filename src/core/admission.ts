@@ -31,7 +31,7 @@ export class PendingPublish {
   next: PendingPublish | undefined
   previous: PendingPublish | undefined
   #hasFailed = false
-  /** The conflicts that were found at the commit, at the indexes of their messages. */
+  /** For each message, its refusal if the commit showed that a different message had already used its key. */
   #conflicts: (Refusal | undefined)[] | undefined
 
   constructor(

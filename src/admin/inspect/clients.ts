@@ -51,7 +51,7 @@ export function* visitClients(server: HttpServer, filter: Filter, take: (client:
   }
 }
 
-/** The latest time that a `Date` can hold. The expiry of a token may be any number. */
+/** The latest time that a `Date` can hold. A token may expire even later, and formatting that time would throw. */
 const latestMs = 8.64e15
 
 const toTime = (monotonicMs: number): string =>

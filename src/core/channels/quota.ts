@@ -62,7 +62,7 @@ export class SharedLimit {
   }
 }
 
-/** What one payer holds: its items, the oldest first, and its amount of each quota. */
+/** The items that are charged to one payer, oldest first, and how much of each quota those items use. */
 interface Held<Item> {
   items: Set<Item> | undefined
   readonly amounts: number[]

@@ -62,7 +62,7 @@ export class Revocations {
     return count > 0 && this.#count + count > this.#max ? full : undefined
   }
 
-  /** Updates the index: `count` is 1 when a channel takes this value, and -1 when it is removed. */
+  /** Adds the revocation that `entry` holds to `bySubject` if `count` is 1, or removes it if `count` is -1. */
   update(entry: Entry, count: 1 | -1): void {
     const revocation = { ...parse(entry), cell: entry.cell }
     const { subject } = revocation

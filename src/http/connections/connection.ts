@@ -35,7 +35,7 @@ export interface ConnectionHandler {
   /** Called when a socket whose send buffer was full has sent everything. */
   drained?(): void
   expire?(): void
-  /** The request that the handler is serving. */
+  /** The request in progress on this connection, so that the node can say which client a problem concerns. */
   readonly request?: { readonly concerned: Concerned } | undefined
   /** Called when the connection has ended. Nothing more is read or written after it. */
   closed(): void

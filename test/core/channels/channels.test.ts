@@ -44,3 +44,20 @@ t.test('an evicted message keeps its key, but not its channels', (t) => {
   t.equal(entry.channel.length, 1)
   t.end()
 })
+
+t.test('a step evicts beyond its work limit rather than let the retained messages grow without bound', (t) => {
+  const orderedLog = new OrderedLog()
+  const origin = orderedLog.add(nodeId(1))
+  const limits = { retentionBytes: 5000, unacknowledgedBytes: 5000, stepWorkMax: 1 }
+  const channels = new Channels(orderedLog, { ...coreDefaults, ...limits })
+  for (let seq = 1; seq <= 50; seq++) {
+    const entry = storeRecord(origin, seq, seq, message('a', 'x'.repeat(1000)), 0)
+    origin.append(entry)
+    orderedLog.advance(entry)
+    channels.keep(entry, 0)
+  }
+  const { excess } = channels.usage.eviction
+  t.ok(excess > 0, 'the step leaves some evictions for later')
+  t.ok(excess <= limits.unacknowledgedBytes, `the excess of ${excess} bytes is within its limit`)
+  t.end()
+})
