@@ -1,10 +1,9 @@
-// Reads a saved report, and decides whether a new result is faster, slower, or within the noise of both.
+// Reads a saved report, and decides whether a new result is faster, slower, the same, or too noisy to compare.
 
 import { readFile } from 'node:fs/promises'
 import { CommandError } from '../src/cli/terminal.js'
 import { messageOf, parseJson } from '../src/client/core/failure.js'
 import { kebab } from '../src/config/sources.js'
-import { median } from './histogram.js'
 import { type Settings, sum } from './plan.js'
 import { type BenchReport, type BenchResult, collect, type Figure, reportFormat, selectRows } from './result.js'
 
@@ -13,53 +12,72 @@ export interface Comparison {
   /** The planned rate of the row. Undefined for the result of a search. */
   readonly rate: number | undefined
   readonly figure: Figure
-  /** Medians of the repeated runs. */
+  /** Geometric means of the repeated runs. Unlike a median, they do not hide one very bad run. */
   readonly before: number
   readonly now: number
   /** By how much `now` is larger, as a share of `before`. */
   readonly change: number
-  /** A change up to this share of `before` may be chance. */
+  /** Chance may make `now` larger or smaller than `before` by up to this factor. */
   readonly noise: number
-  readonly verdict: 'faster' | 'slower' | 'within the noise'
+  readonly verdict: 'faster' | 'slower' | 'within the noise' | 'too noisy to compare'
 }
 
 /** The fewest runs from which the noise can be estimated. */
 export const runsMin = 2
 
-/** A few runs may agree by chance, so the noise is taken to be at least this. */
-const noiseMin = 0.08
-
-/** Returns the squared standard error of the mean. */
-const estimateError = (values: readonly number[]): number => {
-  const mean = sum(values) / values.length
-  return sum(values.map((value) => (value - mean) ** 2)) / (values.length - 1) / values.length
+/** Ratios between two results. */
+const ratios = {
+  /** A few runs may agree by chance, so the noise is taken to be at least this. */
+  noiseMin: 1.08,
+  /** If every run of one result is this far from every run of the other, they differ whatever their spread is. */
+  apart: 1.25,
+  /** Runs that could hide a slowdown of this size are too noisy to compare. */
+  hiddenMax: 2,
 }
 
-/**
- * Returns the difference that chance exceeds in about one of twenty comparisons, as in Welch's t-test. The factor
- * approximates Student's quantile from above: it is 3 for twice three runs, and approaches 2 with more.
- */
-const estimateNoise = (earlier: readonly number[], later: readonly number[]): number =>
-  (2 + 3 / (earlier.length + later.length - 3)) * Math.sqrt(estimateError(earlier) + estimateError(later))
+const average = (values: readonly number[]): number => sum(values) / values.length
 
-/** Compares each row of a result with the same row of the baseline. */
-export const compareResults = (result: BenchResult, baseline: BenchResult): readonly Comparison[] => {
+/** Returns the squared standard error of the mean. */
+const estimateError = (values: readonly number[]): number =>
+  average(values.map((value) => (value - average(values)) ** 2)) / (values.length - 1)
+
+/**
+ * Judges the logarithms of a cost, one for each run. Overload is uneven, so a slower build also has a wider spread, which
+ * would hide the slowdown in a test on absolute values.
+ *
+ * The noise is the slowdown that chance exceeds in about one of a hundred comparisons, as in a t-test. Its factor
+ * approximates Student's quantile: it is 3.7 for twice three runs, and approaches 2.4 with more.
+ */
+const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick<Comparison, 'noise' | 'verdict'> => {
+  const rise = average(later) - average(earlier)
+  const error = Math.sqrt(estimateError(earlier) + estimateError(later))
+  const noise = Math.max(ratios.noiseMin, Math.exp((2.4 + 4 / (earlier.length + later.length - 3)) * error))
+  const distance = Math.max(Math.min(...later) - Math.max(...earlier), Math.min(...earlier) - Math.max(...later))
+  if (Math.exp(Math.abs(rise)) > noise || Math.exp(distance) >= ratios.apart)
+    return { noise, verdict: rise > 0 ? 'slower' : 'faster' }
+  const mayHide = Math.exp(rise + 2 * error) >= Math.max(ratios.hiddenMax, 1 + threshold / 100)
+  return { noise, verdict: mayHide ? 'too noisy to compare' : 'within the noise' }
+}
+
+/** Compares each row of a result with the same row of the baseline. `threshold` is the accepted slowdown in percent. */
+export const compareResults = (result: BenchResult, baseline: BenchResult, threshold = 0): readonly Comparison[] => {
   const isSearch = result.settings.rate === 'search'
   // A search always ends near the limit of p99, so its latency says nothing about a change.
   const figures: readonly Figure[] = isSearch ? ['messages/s', 'CPU µs'] : ['messages/s', 'CPU µs', 'p50 ms', 'p99 ms']
   const earlierRows = selectRows(baseline)
   return selectRows(result).flatMap((steps, row) =>
     figures.flatMap((figure) => {
-      const [earlier, later] = [collect(earlierRows[row] ?? [], figure), collect(steps, figure)]
+      const sign = figure === 'messages/s' ? -1 : 1
+      // A CPU time of 0 was too short to measure, and has no logarithm.
+      const [earlier = [], later = []] = [earlierRows[row] ?? [], steps].map((each) =>
+        collect(each, figure).flatMap((value) => (value > 0 ? sign * Math.log(value) : [])),
+      )
       // The CPU time of given nodes includes their work for real users.
       const isForeign = figure === 'CPU µs' && result.settings.server.length > 0
       if (Math.min(earlier.length, later.length) < runsMin || (isSearch && row > 0) || isForeign) return []
-      const [before, now] = [median(earlier), median(later)]
-      const change = now / before - 1
-      const noise = Math.max(noiseMin, estimateNoise(earlier, later) / before)
-      const direction = change > 0 === (figure === 'messages/s') ? 'faster' : 'slower'
-      const verdict = Math.abs(change) > noise ? direction : 'within the noise'
-      return { rate: isSearch ? undefined : steps[0]?.rate, figure, before, now, change, noise, verdict } as const
+      const [before, now] = [Math.exp(sign * average(earlier)), Math.exp(sign * average(later))]
+      const rate = isSearch ? undefined : steps[0]?.rate
+      return { rate, figure, before, now, change: now / before - 1, ...judgeCosts(earlier, later, threshold) }
     }),
   )
 }

@@ -1,13 +1,13 @@
 // `carillon bench`: turns the flags into settings, starts the nodes, measures every run and prints the report.
-// bin/carillon.ts adds it to the program. It exits with status 1 if a message was lost, or if a result is worse than
-// the baseline.
+// bin/carillon.ts adds it to the program. It exits with status 1 if a message was lost, if one of its nodes died, or
+// if a result is worse than the baseline or too noisy to compare with it.
 
 import { randomBytes } from 'node:crypto'
 import { access, constants, stat, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { type Command, Option } from 'commander'
-import { awaitOutcome } from '../src/cli/client.js'
+import { askCluster, awaitOutcome } from '../src/cli/client.js'
 import { bytesFrom, createCommand, numberFrom, numbersFrom, parseServers, secondsFrom } from '../src/cli/flags.js'
 import { startCluster } from '../src/cli/local-nodes.js'
 import { CommandError, ProgressLine, print, say, wrapped } from '../src/cli/terminal.js'
@@ -15,11 +15,19 @@ import { askAnyNode } from '../src/client/ask-node.js'
 import { optionNames, specOf } from '../src/config/options.js'
 import { clusterOptions, toVariableName } from '../src/config/sources.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
-import { compareResults, findBaseline, readBaseline, runsMin } from './baseline.js'
+import { type Comparison, compareResults, findBaseline, readBaseline, runsMin } from './baseline.js'
 import { renderPage } from './html.js'
 import { historyLength, type Settings, transports, type Workload, workloads } from './plan.js'
 import { alignStep, describeTitle, formatResult, formatSteps, type Judged, stepTitles, summarize } from './report.js'
-import { type BenchReport, type BenchResult, findBest, readMachine, reportFormat, selectRows } from './result.js'
+import {
+  type BenchReport,
+  type BenchResult,
+  findBest,
+  hasCrash,
+  readMachine,
+  reportFormat,
+  selectRows,
+} from './result.js'
 import { isFaulty, type Run, Runner, type Step } from './run.js'
 import { searchLimits } from './search.js'
 
@@ -44,6 +52,8 @@ const generatorsMax = 4
 const stepSeconds = { search: 3, given: 10 }
 /** Default number of runs with `--save` or `--baseline`. */
 const comparedRuns = 3
+/** How long a given node may take to respond before the benchmark begins. */
+const answerMs = 5000
 
 /** Variables that configure new nodes. Secrets are left out, because this command replaces them. */
 const nodeVariables = optionNames.filter((name) => !specOf(name).secret && !clusterOptions.includes(name))
@@ -82,7 +92,7 @@ const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly 
     refuse(`--${own} is for nodes that this command starts, and cannot be combined with --server`)
   if (server.some((url) => /[@?]/.test(url)))
     refuse('a URL in --server must have no password and no query, because reports name it: use CARILLON_TOKEN')
-  return own ? [] : server
+  return own ? [] : [...new Set(server)]
 }
 
 /** Fills in the defaults of a workload, and refuses combinations that cannot be measured. */
@@ -138,6 +148,25 @@ const checkWritable = async (flag: string, file: string | undefined): Promise<vo
     refuse(`${flag} needs a file in a folder that exists and is writable: ${file}`)
 }
 
+/** True if both names lead to one existing file, whether by another spelling or through a link. */
+const isSameFile = async (...names: readonly (string | undefined)[]): Promise<boolean> => {
+  const [a, b] = await Promise.all(names.map((name = '') => stat(name, { bigint: true }).catch(() => undefined)))
+  return a !== undefined && a.ino === b?.ino && a.dev === b.dev
+}
+
+/** Fails unless the given nodes are ready and form one cluster. Otherwise the report would count nodes that took no part. */
+const checkServers = async (urls: readonly string[]): Promise<void> => {
+  const clusters = new Map<string, string>()
+  for (const url of urls) {
+    await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: answerMs }))
+    // All nodes of a cluster name the same oldest member. If a proxy hides it, the report still shows the copies.
+    const { oldest } = JSON.parse((await askCluster([url], answerMs).catch(() => ({ text: '{}' }))).text)
+    if (oldest) clusters.set(oldest, url)
+  }
+  if (clusters.size > 1)
+    refuse(`${[...clusters.values()].join(', ')} are separate clusters. Name the nodes of one, or run carillon doctor.`)
+}
+
 /** Starts new nodes. They and the generators inherit a new secret and a new API key with the environment. */
 const startNodes = ({ nodes, observers, workers, tokens, kill }: Settings): Promise<LocalCluster> => {
   for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_TOKEN'])
@@ -185,6 +214,8 @@ const measureAll = async (plans: readonly Settings[], repeat: number): Promise<r
 const findDefect = (result: BenchResult): string | undefined => {
   const { settings, runs } = result
   if (runs.some(({ faults }) => isFaulty(faults))) return 'messages were lost, repeated or out of order'
+  if (hasCrash(result))
+    return 'a node or one of its workers died. Look for the cause in its output above, or in the log of the system.'
   if (selectRows(result).some((steps) => steps.some(({ overload }) => overload === 'evicted')))
     return 'messages were evicted before they were read. Lower the rate, or raise --retention-count of the nodes.'
   if (selectRows(result).some((steps) => steps.some(({ latency }) => !latency)))
@@ -192,6 +223,15 @@ const findDefect = (result: BenchResult): string | undefined => {
   if (settings.rate === 'search' && !runs.every(findBest))
     return 'the nodes kept up with none of the rates. Raise --max-p99, or lower the load.'
   return undefined
+}
+
+/** Returns why the comparison with the baseline fails, if it does. */
+const findRegression = (comparisons: readonly Comparison[], threshold: number): string | undefined => {
+  const worse = comparisons.find(({ verdict, change }) => verdict === 'slower' && Math.abs(change) * 100 > threshold)
+  if (worse) return `${worse.figure} has regressed by more than ${threshold}% (--threshold)`
+  const noisy = comparisons.find(({ verdict }) => verdict === 'too noisy to compare')
+  const advice = 'Measure both builds on an idle machine, or with a higher --repeat or --duration.'
+  return noisy && `${noisy.figure} is too noisy to compare: the runs could hide a regression. ${advice}`
 }
 
 const bench = async (given: readonly string[], flags: BenchFlags, command: Command): Promise<void> => {
@@ -204,33 +244,34 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   if (isCompared && repeat < runsMin) refuse(`a comparison needs a spread: use --repeat ${runsMin} or more`)
   await checkWritable('--html', flags.html)
   await checkWritable('--save', flags.save)
+  if (await isSameFile(flags.html, flags.baseline)) refuse('--html would overwrite the baseline: name another file')
   const saved = flags.baseline === undefined ? undefined : await readBaseline(flags.baseline)
   const baselines = plans.map((settings) => saved && findBaseline(saved, settings))
   const machine = readMachine()
   if (saved && (saved.machine.cpu !== machine.cpu || saved.machine.cores !== machine.cores))
     say(wrapped(`carillon: the baseline is from another machine (${saved.machine.cores} × ${saved.machine.cpu})`))
-  // Every given node must answer, or the report would count nodes that did nothing.
-  for (const url of server) await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: 5000 }))
+  await checkServers(server)
   const variables = server.length > 0 ? [] : listVariables()
 
   const report: BenchReport = { format: reportFormat, machine, variables, results: await measureAll(plans, repeat) }
   const results = report.results.map((result, i): Judged => {
     const baseline = baselines[i]
-    return { ...result, baseline, comparisons: baseline ? compareResults(result, baseline) : [] }
+    return { ...result, baseline, comparisons: baseline ? compareResults(result, baseline, flags.threshold) : [] }
   })
   const described = results.map((result) => ({ ...result, summary: summarize(result), baseline: undefined }))
   const json = JSON.stringify({ ...report, results: described })
   const defect = results.map(findDefect).find(Boolean)
-  const worse = results
-    .flatMap(({ comparisons }) => comparisons)
-    .find(({ verdict, change }) => verdict === 'slower' && Math.abs(change) * 100 > flags.threshold)
+  const comparisons = results.flatMap((result) => result.comparisons)
+  const regression = findRegression(comparisons, flags.threshold)
   await print(flags.json ? json : results.map((result) => formatResult(result, report)).join('\n\n\n'))
   if (flags.html !== undefined) await writeFile(flags.html, renderPage(results, report))
   if (defect) throw new CommandError(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
   // Do not overwrite the baseline with a worse result, or the next run of a CI job would pass despite the regression.
-  const wouldHide = worse && flags.save === flags.baseline
-  if (flags.save !== undefined && !wouldHide) await writeFile(flags.save, `${json}\n`)
-  if (worse) throw new CommandError(1, `${worse.figure} has regressed by more than ${flags.threshold}% (--threshold)`)
+  // That includes a slowdown below the threshold, because several of them would add up unnoticed.
+  const mayBeWorse = regression || comparisons.some(({ verdict }) => verdict === 'slower')
+  if (mayBeWorse && (await isSameFile(flags.save, flags.baseline))) say('carillon: the baseline was not replaced')
+  else if (flags.save !== undefined) await writeFile(flags.save, `${json}\n`)
+  if (regression) throw new CommandError(1, regression)
 }
 
 const workloadHelp = `

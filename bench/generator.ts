@@ -49,7 +49,8 @@ const fail = (error: unknown): void => send({ error: messageOf(error) })
 
 const createTally = (offer: Offer) => ({
   offer,
-  counts: { published: 0, delivered: 0, skipped: 0, endedAt: 0, course: upTo(slices).fill(0) },
+  counts: { published: 0, delivered: 0, skipped: 0, wasCapped: false, endedAt: 0, course: upTo(slices).fill(0) },
+  copies: new Set<number>(),
   latency: histogram(),
   acknowledgement: histogram(),
   cpu: process.cpuUsage(),
@@ -83,7 +84,7 @@ class LoadGenerator implements Calls {
     const isMine = (client: number): boolean => client % generators === index
     const members = urls.slice(0, urls.length - observers)
     for (const id of upTo(publishers).filter(isMine))
-      this.#publishers[id] = this.#createClient(rotate(members.slice(0, through), id), process.env['CARILLON_TOKEN'])
+      this.#publishers[id] = this.#createClient(rotate(members, id % through), process.env['CARILLON_TOKEN'])
     this.#published = upTo(countLanes(job)).fill(0)
     this.#lanes = upTo(countLanes(job)).filter((lane) => isMine(lane % publishers))
     if (job.workload === 'catch-up') await this.#publishHistory()
@@ -115,6 +116,7 @@ class LoadGenerator implements Calls {
       await sleep(Math.max(1, Math.ceil(planTime(started) - clock())))
       for (const now = clock(); started < total && planTime(started) <= now && this.#pending < pendingMax; started++)
         this.#track(this.#isVisiting ? this.#visit(planTime(started)) : this.#publish(planTime(started)))
+      this.#tally.counts.wasCapped ||= this.#pending >= pendingMax && started < total && planTime(started) <= clock()
     }
     this.#tally.counts.skipped = Math.max(0, total - started)
     await sleep(Math.max(0, startAt + seconds * 1000 - clock()))
@@ -130,11 +132,13 @@ class LoadGenerator implements Calls {
     }
     if (!(await this.#waitUntil(isDrained, limits.stallMs))) for (const subscriber of behind) subscriber.failOver?.()
     await this.#waitUntil(isDrained, limits.patienceMs - limits.stallMs)
+    const waiting = behind.find(({ check }) => !check.hasGap)
+    if (waiting) await this.#confirmLoss(waiting, published)
     for (const { check } of this.#subscribers) check.settle(published)
-    const { counts, latency, acknowledgement, cpu } = this.#tally
+    const { counts, copies, latency, acknowledgement, cpu } = this.#tally
     const { user, system } = process.cpuUsage(cpu)
     const times = { latency: pack(latency), acknowledgement: pack(acknowledgement) }
-    return { ...counts, ...times, cpuMs: (user + system) / 1000, faults: this.#faults }
+    return { ...counts, ...times, copies, cpuMs: (user + system) / 1000, faults: this.#faults }
   }
 
   get #isVisiting(): boolean {
@@ -142,28 +146,43 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * The library picks one of its servers at random, which would make runs differ. So a client of the benchmark's own
-   * cluster is given one node, and discovers the others. Running nodes may hide their addresses, so it gets them all.
+   * Throws unless the nodes really lack messages that this subscriber is waiting for. A subscriber that merely cannot get
+   * through proves no loss, so a new one reads the history of the same channels.
    */
-  #createClient(urls: readonly string[], token: string | undefined): Client {
-    const { server, database, transport } = this.#job
-    const servers = server.length > 0 ? urls : urls.slice(0, 1)
-    const options = { servers, database, token: token || undefined, onError: fail }
-    return new Client({ ...options, transport: transport === 'bus' ? 'poll' : transport }, this.#open)
+  async #confirmLoss(waiting: BenchSubscriber, published: readonly number[]): Promise<void> {
+    const id = this.#subscribers.indexOf(waiting) * this.#job.generators + this.#job.index
+    const reader = this.#subscribe(id, () => {}, true)
+    this.#track(reader.ready)
+    await this.#finishPending()
+    reader.close()
+    if (reader.check.isComplete(published))
+      throw new Error(`a subscriber has stopped receiving, although the nodes hold its messages: ${this.#lastTrouble}`)
   }
 
-  #subscribe(id: number, onMessage: BenchSubscription['onMessage']): BenchSubscriber {
+  /**
+   * Creates a client that knows all nodes, because its node may be killed before it has discovered the others. It starts
+   * at the first of them, because a random choice would make runs differ.
+   */
+  #createClient(servers: readonly string[], token: string | undefined): Client {
+    const { database, transport } = this.#job
+    const options = { servers, database, token: token || undefined, onError: fail }
+    return new Client({ ...options, transport: transport === 'bus' ? 'poll' : transport }, this.#open, servers[0])
+  }
+
+  /** Creates the subscriber with this number. A probe reads the history of its channels, and counts no faults. */
+  #subscribe(id: number, onMessage: BenchSubscription['onMessage'], isProbe = false): BenchSubscriber {
     const job = this.#job
-    const { workload, urls, observers, database, transport, prefix } = job
+    const { workload, urls, observers, database, prefix } = job
     const { CARILLON_JWT_SECRET: secret = '', CARILLON_TOKEN: key } = process.env
     const numbers = listChannels(job, id)
     const channels = numbers.map((channel) => prefix + channel)
     const lanes = numbers.flatMap((channel) => listLanes(job, channel))
-    const subscription = { channels, check: new SequenceCheck(lanes, this.#faults), onMessage }
+    const subscription = { channels, check: new SequenceCheck(lanes, isProbe ? noFaults() : this.#faults), onMessage }
     const token = job.tokens ? tokenFor(channels, secret.trim()) : key
     const servers = rotate(observers > 0 ? urls.slice(-observers) : urls, id)
-    if (workload === 'app') return subscribeWith(this.#createClient(servers, token), subscription)
-    const from = workload === 'catch-up' ? 'earliest' : 'now'
+    if (workload === 'app' && !isProbe) return subscribeWith(this.#createClient(servers, token), subscription)
+    const from = workload === 'catch-up' || isProbe ? 'earliest' : 'now'
+    const transport = isProbe ? 'poll' : job.transport
     return new MinimalSubscriber({ open: this.#open, servers, database, transport, token, from }, subscription)
   }
 
@@ -175,7 +194,8 @@ class LoadGenerator implements Calls {
     this.#published[lane] = n
     const message = createMessage([lane, n, plannedAt], size)
     const options = keys ? { key: `${prefix}${lane}-${n}` } : {}
-    await this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
+    const result = await this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
+    if (result) this.#tally.copies.add(result.copies)
     this.#tally.counts.published++
     record(this.#tally.acknowledgement, clock() - plannedAt)
     if (subscribers === 0) this.#countLatency(plannedAt)
@@ -229,11 +249,12 @@ class LoadGenerator implements Calls {
 
   /** Resolves with false if nothing at all has completed for `quietMs`. A long backlog may take as long as it needs. */
   async #waitUntil(isDone: () => boolean, quietMs: number): Promise<boolean> {
-    let [progress, progressAt] = [0, clock()]
+    // Count checks and not time, so that a pause of this process is not blamed on the nodes.
+    let [progress, checks] = [0, 0]
     while (!isDone()) {
       const now = this.#tally.counts.delivered - this.#pending
-      if (now !== progress) [progress, progressAt] = [now, clock()]
-      if (clock() > progressAt + quietMs) return false
+      if (now !== progress) [progress, checks] = [now, 0]
+      if (checks++ > quietMs / checkMs) return false
       await sleep(checkMs)
     }
     return true
@@ -243,6 +264,8 @@ class LoadGenerator implements Calls {
   #noteTrouble({ url, why, limit, isRefusal, status, code }: Trouble): void {
     const { host, pathname } = new URL(url)
     this.#lastTrouble = `${host}: ${why}`
+    if (/\b(EMFILE|ENFILE)\b/.test(why)) fail(exhausted.files)
+    if (why.includes('EADDRNOTAVAIL')) fail(exhausted.ports)
     // The library also asks for /cluster, which a proxy may hide.
     if (!/\/bus(\/\w+)?$/.test(pathname)) return
     if (limit && !backPressure.test(limit))
@@ -258,6 +281,11 @@ class LoadGenerator implements Calls {
  * latency.
  */
 const backPressure = /^(publish_queue|request_memory|\w+_bytes)$/
+
+const exhausted = {
+  files: 'the load generator has run out of file descriptors. Raise `ulimit -n`, or lower --subscribers.',
+  ports: 'the load generator has no local address or port left to connect from. Lower --subscribers or --rate.',
+}
 
 const accessAdvice = 'Check CARILLON_TOKEN (an API key), CARILLON_JWT_SECRET and --database.'
 

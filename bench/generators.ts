@@ -20,6 +20,10 @@ export interface Counts {
   delivered: number
   /** Operations that were planned but never started, because too many earlier ones were unfinished. */
   skipped: number
+  /** True if operations had to wait because the generator allows only so many to be unfinished. */
+  wasCapped: boolean
+  /** The distinct numbers of copies that acknowledgements have confirmed. */
+  readonly copies: Set<number>
   /** When the last operation or delivery ended, by the shared clock. */
   endedAt: number
   /** The highest latency in each of `slices` equal parts of the step, by planned time. */

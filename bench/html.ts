@@ -18,7 +18,7 @@ import {
   tabulateNodes,
   tabulateResult,
 } from './report.js'
-import { type BenchReport, type BenchResult, findHeadline, findTypical } from './result.js'
+import { type BenchReport, type BenchResult, findHeadline, findTypical, hasCrash } from './result.js'
 import { isFaulty, type Step } from './run.js'
 
 /** Returns the page for all results. */
@@ -36,8 +36,8 @@ ${el('main', {}, ...results.map((result) => renderResult(result, report)), el('p
 
 const legend =
   'Latency counts from the time at which a message was planned to be sent. “CPU µs” is the time that all nodes spend ' +
-  'on one message, “MiB” is their memory, and “gen. %” is the load generator’s share of the CPU time. Tables show the ' +
-  'median of repeated runs with half their range, and charts show the median run.'
+  'on one message, “MiB” is their memory, and “gen. %” is the load generator’s share of the CPU time. The result is the ' +
+  'median of repeated runs with half their range, the comparison uses geometric means, and charts show the median run.'
 
 /** Markup, as opposed to text that must be escaped. */
 interface Html {
@@ -57,7 +57,8 @@ const readPageFile = (name: string): string =>
   readFileSync(join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/page', name), 'utf8')
 
 const renderResult = (result: Judged, report: BenchReport): Html => {
-  const isBad = result.runs.some(({ faults }) => isFaulty(faults)) || judge(result) === 'slower'
+  const isWorse = judge(result) === 'slower' || judge(result) === 'too noisy to compare'
+  const isBad = isWorse || hasCrash(result) || result.runs.some(({ faults }) => isFaulty(faults))
   const setup = describeSetup(result.settings, report).map(([name, text]) =>
     el('p', {}, el('b', {}, `${name}: `), `${text}`),
   )
@@ -89,6 +90,8 @@ interface ReportChart {
   /** Evenly spaced labels of the horizontal axis. */
   readonly labels: readonly string[]
   readonly lines: readonly ChartLine[]
+  /** Where a vertical line marks the kill of a node, from 0 to 1. */
+  readonly killX?: number | undefined
 }
 
 interface ChartLine {
@@ -104,7 +107,7 @@ const spaceEvenly = (values: readonly (number | undefined)[]): readonly Dot[] =>
 const listCharts = (result: Judged): readonly ReportChart[] => {
   const { baseline, settings } = result
   const listSteps = (of: BenchResult | undefined): readonly Step[] => {
-    const steps = of ? findTypical(of).steps.filter(({ hasKill }) => !hasKill) : []
+    const steps = of ? findTypical(of).steps.filter(({ killMs }) => !killMs) : []
     const worstFirst = steps.toSorted((a, b) => (b.latency?.p99 ?? 0) - (a.latency?.p99 ?? 0))
     // If a search has tried a rate several times, the best attempt counts.
     return [...new Map(worstFirst.map((step) => [step.rate, step])).values()]
@@ -116,7 +119,7 @@ const listCharts = (result: Judged): readonly ReportChart[] => {
       .map(({ rate, latency }) => ({ x: rate / rateMax, value: latency?.[name] }))
       .toSorted((a, b) => a.x - b.x)
   const [now, before] = [result, baseline].map((of) => of && findHeadline(of))
-  const shown = findTypical(result).steps.find(({ hasKill }) => hasKill) ?? now
+  const shown = findTypical(result).steps.find(({ killMs }) => killMs) ?? now
   const rateChart = {
     title: 'Latency over rate',
     labels: [0, 0.5, 1].map((share) => `${whole(rateMax * share)}/s`),
@@ -137,15 +140,16 @@ const listCharts = (result: Judged): readonly ReportChart[] => {
     ],
   }
   const course = {
-    title: `Highest latency over time at ${whole(shown?.rate ?? 0)}/s${shown?.hasKill ? ', with a node killed' : ''}`,
+    title: `Highest latency over time at ${whole(shown?.rate ?? 0)}/s`,
     labels: [0, 500, 1000].map((ms) => duration(settings.duration * ms)),
     lines: [{ name: '', style: '', dots: spaceEvenly(shown?.course ?? []) }],
+    killX: shown?.killMs && Math.min(1, shown.killMs / 1000 / settings.duration),
   }
   return [...(new Set(rates).size > 1 ? [rateChart] : []), distribution, course]
 }
 
 /** Returns nothing for a chart without data. */
-const renderChart = ({ title, labels, lines: all }: ReportChart): readonly Html[] => {
+const renderChart = ({ title, labels, lines: all, killX }: ReportChart): readonly Html[] => {
   const lines = all.filter(({ dots }) => dots.some(({ value }) => value))
   const powers = lines.flatMap(({ dots }) => dots.flatMap(({ value }) => (value ? Math.log10(value) : [])))
   if (powers.length === 0) return []
@@ -160,6 +164,10 @@ const renderChart = ({ title, labels, lines: all }: ReportChart): readonly Html[
   const axis = (name: string, texts: readonly string[]): Html =>
     el('div', { class: name }, ...texts.map((text) => el('span', {}, text)))
   const keys = lines.flatMap(({ name, style }) => (lines.length > 1 ? el('span', { class: `key ${style}` }, name) : []))
+  if (killX) {
+    paths.push(el('path', { class: 'line limit', d: `M${(100 * killX).toFixed(1)} 0V100` }))
+    keys.push(el('span', { class: 'key limit' }, 'node killed'))
+  }
   const scale = levels.map((i) => duration(10 ** (bottom + decades - i)))
   const frame = { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': title }
   const caption = el('figcaption', { class: 'row' }, el('h3', {}, title), ...keys)

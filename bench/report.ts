@@ -17,6 +17,7 @@ import {
   findBest,
   findHeadline,
   findTypical,
+  hasCrash,
   type MachineInfo,
   selectRows,
 } from './result.js'
@@ -70,7 +71,7 @@ export const stepTitles = [...figureNames, 'result']
 /** Returns the cells for one step, or the medians for the same step of several runs. */
 export const formatSteps = (steps: readonly Step[]): readonly string[] => {
   const overload = steps.find((step) => step.overload)?.overload
-  const outcome = overload ?? (steps[0]?.hasKill ? 'node killed' : 'ok')
+  const outcome = overload ?? (steps[0]?.killMs ? 'node killed' : 'ok')
   return [...figureNames.map((figure) => formatMedian(steps, figure)), outcome]
 }
 
@@ -101,16 +102,23 @@ export const tabulateComparisons = ({ comparisons }: Judged): Table => {
     rate === undefined ? figure : `${figure} at ${formatFigure(rate)}/s`,
     ...[before, now].map(formatFigure),
     `${change >= 0.005 ? '+' : ''}${formatPercent(change)}`,
-    `±${formatPercent(noise)}`,
+    `×${noise.toFixed(2)}`,
     verdict,
   ])
   return rows.length > 0 ? [['figure', 'baseline', 'now', 'change', 'noise', 'result'], ...rows] : []
 }
 
-/** Returns the verdict over all figures: one that is slower outweighs those that are faster. */
+const conclusions = {
+  slower: 'This is slower than the baseline.',
+  'too noisy to compare': 'The runs are too noisy to compare with the baseline.',
+  faster: 'This is faster than the baseline.',
+  'within the noise': 'This is within the noise of the baseline.',
+}
+const verdicts = Object.keys(conclusions) as readonly Comparison['verdict'][]
+
+/** Returns the verdict over all figures: one that is slower or too noisy outweighs those that are faster. */
 export const judge = ({ comparisons }: Judged): Comparison['verdict'] =>
-  (['slower', 'faster'] as const).find((each) => comparisons.some(({ verdict }) => verdict === each)) ??
-  'within the noise'
+  verdicts.find((each) => comparisons.some(({ verdict }) => verdict === each)) ?? 'within the noise'
 
 /** Says what the subscribers have found. It makes no claim about messages that none of them was to receive. */
 export const describeCheck = ({ runs }: BenchResult): string => {
@@ -126,28 +134,55 @@ export const describeCheck = ({ runs }: BenchResult): string => {
   return `Read back ${formatCount(checked, 'message')}: ${found}.${gaps}${rest}`
 }
 
+/** Returns what the acknowledgements of these steps have confirmed, such as "2 to 3 copies", or '' if there were none. */
+const describeCopies = (steps: readonly Step[]): string => {
+  const copies = steps.flatMap((step) => step.copies)
+  const [fewest, most] = [Math.min(...copies), Math.max(...copies)]
+  return copies.length === 0 ? '' : `${fewest < most ? `${fewest} to ` : ''}${most} ${most > 1 ? 'copies' : 'copy'}`
+}
+
+/** Names the highest latency. With `--kill`, it sets apart the messages that had arrived before the node was killed. */
+const describePause = (steps: readonly Step[], { duration }: Settings): string => {
+  const parts = steps.flatMap(({ course, killMs }) =>
+    killMs ? course.map((ms, i) => ({ ms, isBefore: ((i + 1) * duration * 1000) / course.length + ms < killMs })) : [],
+  )
+  const intro = 'The longest pause that a client saw was'
+  if (parts.length === 0) return `${intro} ${formatFigure(Math.max(...collect(steps, 'max ms')))} ms.`
+  const [before, after] = [true, false]
+    .map((side) => Math.max(0, ...parts.filter(({ isBefore }) => isBefore === side).map(({ ms }) => ms)))
+    .map((ms) => (ms > 0 ? `${formatFigure(ms)} ms` : 'unknown'))
+  return `A node was killed during the last step. ${intro} ${before} before the kill, and ${after} after it.`
+}
+
 /** Returns the sentences that accompany the tables of a result. */
 export const listNotes = (result: Judged): readonly string[] => {
-  const rows = selectRows(result)
-  const last = rows.at(-1) ?? []
-  const steps = last[0]?.hasKill ? last : result.runs.flatMap((run) => run.steps)
-  const pause = `${formatFigure(Math.max(...collect(steps, 'max ms')))} ms`
-  const kill = last[0]?.hasKill ? 'A node was killed halfway through the last step. ' : ''
-  const verdict = judge(result)
+  const { settings, runs } = result
+  const [steps, shown] = [runs.flatMap((run) => run.steps), selectRows(result).flat()]
+  const otherCores = Math.max(...steps.map((step) => step.otherCores))
+  const copies = describeCopies(steps)
+  const fate =
+    settings.server.length > 0 ? 'fell silent, or another process responded for it,' : 'died or lost a worker'
   return [
-    rows.length > 0 && tabulateNodes(result).length === 0
-      ? 'The nodes did not show /metrics. For CPU, memory and the load of each, put an admin key into CARILLON_TOKEN.'
-      : '',
-    rows.length > 0 ? `${kill}The longest pause that a client saw was ${pause}.` : '',
+    shown.length > 0 &&
+      tabulateNodes(result).length === 0 &&
+      'The nodes did not show /metrics. For CPU, memory and the load of each, put an admin key into CARILLON_TOKEN.',
+    shown.some(({ wasCapped }) => wasCapped) &&
+      'The load generator reached its own limit of unfinished operations, and held others back.',
+    otherCores > 0 &&
+      `The machine was busy: other programs used up to ${otherCores.toFixed(1)} cores, which adds latency.`,
+    copies && `Acknowledgements confirmed ${copies} of each message.`,
+    shown.length > 0 && describePause(steps, settings),
     describeCheck(result),
-    result.comparisons.length > 0 ? `This is ${verdict} ${verdict.endsWith('er') ? 'than' : 'of'} the baseline.` : '',
-  ].filter((note) => note !== '')
+    ...new Set(runs.flatMap(({ died }) => died.map((url) => `The node at ${new URL(url).host} ${fate} during a run.`))),
+    result.comparisons.length > 0 && conclusions[judge(result)],
+  ].flatMap((note) => note || [])
 }
 
 /** Returns the result in one sentence: how much, how fast, and what the limit was. */
 export const summarize = (result: BenchResult): string => {
   const { workload, nodes, subscribers, maxP99, rate } = result.settings
   if (result.runs.some(({ faults }) => isFaulty(faults))) return 'The nodes failed the check, so there is no result.'
+  if (hasCrash(result)) return 'A node died, so there is no result.'
   const run = findTypical(result)
   const best = findBest(run)
   const headline = findHeadline(result) as Step
@@ -156,15 +191,16 @@ export const summarize = (result: BenchResult): string => {
   if (!best && rate === 'search') return `No rate was good enough: at ${headline.rate} a second, p99 was ${p99} ms.`
   const verb = subscribers > 0 ? 'delivered' : 'acknowledged'
   const did = workload === 'connect' ? `accepted ${amount} subscribers` : `${verb} ${amount} messages`
-  const sentence = `${formatCount(nodes, 'node')} ${did} a second at p50 ${p50} ms and p99 ${p99} ms`
+  const copies = steps.some((step) => step.copies.some((n) => n !== nodes)) ? `, with ${describeCopies(steps)}` : ''
+  const sentence = `${formatCount(nodes, 'node')} ${did} a second at p50 ${p50} ms and p99 ${p99} ms${copies}`
   const failed = run.steps
-    .filter((step) => step.overload && step.rate > (best?.rate ?? 0))
+    .filter((step) => step.overload && step.overload !== 'one pause' && step.rate > (best?.rate ?? 0))
     .toSorted((a, b) => a.rate - b.rate)
   if (!failed[0]) return `${sentence}.`
-  const symptoms = { 'p99 too high': `a p99 of ${maxP99} ms`, backlog: 'a growing backlog', evicted: 'retention' }
   const nearest = failed.slice(0, searchLimits.failuresMax)
-  const { bottleneck, overload = 'backlog', otherCores } = nearest.find((step) => step.bottleneck) ?? failed[0]
-  const limit = (overload !== 'evicted' && bottleneck) || symptoms[overload]
+  const { bottleneck, overload, otherCores } = nearest.find((step) => step.bottleneck) ?? failed[0]
+  const symptom = overload === 'backlog' ? 'a growing backlog' : `a p99 of ${maxP99} ms`
+  const limit = overload === 'evicted' ? 'retention' : (bottleneck ?? symptom)
   const where = rate === 'search' ? '' : `at a rate of ${formatFigure(failed[0].rate)}, `
   const others = otherCores > 0 ? `, and other programs were using ${otherCores.toFixed(1)} cores` : ''
   return `${sentence}; ${where}the limit was ${limit}${others}.`

@@ -6,7 +6,7 @@ import type { Settings } from './plan.js'
 import type { Run, Step } from './run.js'
 
 /** Raise this when old reports can no longer serve as a baseline. */
-export const reportFormat = 1
+export const reportFormat = 2
 
 export interface BenchReport {
   readonly format: number
@@ -59,10 +59,14 @@ export type Figure = keyof typeof figures
 export const collect = (steps: readonly Step[], figure: Figure): readonly number[] =>
   steps.map(figures[figure]).filter((value): value is number => Number.isFinite(value))
 
+/** True if a node that this command started has died by itself. Users may stop their own nodes on purpose. */
+export const hasCrash = ({ settings, runs }: BenchResult): boolean =>
+  settings.server.length === 0 && runs.some(({ died }) => died.length > 0)
+
 /** Returns the step with the highest rate that the cluster kept up with. */
 export const findBest = ({ steps }: Run): Step | undefined =>
   steps
-    .filter(({ overload, hasKill }) => !overload && !hasKill)
+    .filter(({ overload, killMs }) => !overload && !killMs)
     .toSorted((a, b) => a.rate - b.rate)
     .at(-1)
 
@@ -73,7 +77,7 @@ export const findBest = ({ steps }: Run): Step | undefined =>
 export const selectRows = ({ settings, runs }: BenchResult): readonly (readonly Step[])[] => {
   if (settings.rate !== 'search')
     return settings.rate.map((_, i) => runs.flatMap(({ steps }) => steps[i] ?? [])).filter(({ length }) => length > 0)
-  const killed = runs.flatMap(({ steps }) => steps.filter(({ hasKill }) => hasKill))
+  const killed = runs.flatMap(({ steps }) => steps.filter(({ killMs }) => killMs))
   return [runs.flatMap((run) => findBest(run) ?? []), killed].filter(({ length }) => length > 0)
 }
 

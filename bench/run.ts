@@ -4,14 +4,15 @@
 
 import { randomBytes } from 'node:crypto'
 import { availableParallelism, cpus } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { formatCount } from '../src/admin/page/format.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
 import { type Counts, Generators, slices } from './generators.js'
 import { mergeTimes, type Percentiles } from './histogram.js'
 import { clock, type DeliveryFaults, noFaults, sumFaults } from './message.js'
 import { chooseFirstRate, listChannels, type Settings, sum, upTo } from './plan.js'
-import { hasGrowingBacklog, type Overload, searchLimits, searchRate } from './search.js'
-import { type NodeUsage, readUsage } from './usage.js'
+import { hasGrowingBacklog, isOnePause, type Overload, searchLimits, searchRate } from './search.js'
+import { type NodeUsage, readProcess, readUsage } from './usage.js'
 
 export interface Run {
   /** All measured steps, in their order. */
@@ -21,6 +22,8 @@ export interface Run {
   readonly faults: DeliveryFaults
   /** Messages that were published to channels without a subscriber. Nothing is known about their fate. */
   readonly unchecked: number
+  /** URLs of the nodes whose incarnation (see `NodeUsage`) changed during the run, except the victim of `--kill`. */
+  readonly died: readonly string[]
 }
 
 /** The result of one step. Figures that could not be measured are NaN, which is null in JSON. */
@@ -47,8 +50,12 @@ export interface Step {
   readonly bottleneck: string | undefined
   /** Cores that other programs took from the benchmark's own nodes, or 0 if that was insignificant. */
   readonly otherCores: number
-  /** True if a node was killed halfway through this step. */
-  readonly hasKill: boolean
+  /** True if operations had to wait because the generator allows only so many to be unfinished. */
+  readonly wasCapped: boolean
+  /** The distinct numbers of copies that acknowledgements have confirmed. */
+  readonly copies: readonly number[]
+  /** When `--kill` struck, in milliseconds from the start of this step. That is halfway, or later on a busy machine. */
+  readonly killMs: number | undefined
 }
 
 /** What one node did during a step: messages per second, and CPU time in cores. */
@@ -75,8 +82,9 @@ const disturbanceCores = 0.25
 /** Measures one run. Each instance has generator processes of its own. */
 export class Runner {
   readonly #generators: Generators
-  readonly #result = { steps: [] as Step[], checked: 0, unchecked: 0, faults: noFaults() }
+  readonly #result = { steps: [] as Step[], checked: 0, unchecked: 0, faults: noFaults(), died: [] as string[] }
   readonly #urls: readonly string[]
+  #firstUsages: readonly NodeUsage[] = []
   #disturbed = 0
 
   constructor(
@@ -103,6 +111,7 @@ export class Runner {
     const { rate, warmup, kill } = settings
     const prefix = `bench-${randomBytes(3).toString('hex')}-`
     options.onPhase('connecting the clients')
+    this.#firstUsages = await this.#readUsages(0)
     await this.#generators.start()
     await this.#generators.call('prepare', (index) => ({ ...settings, index, urls: this.#urls, prefix }))
     const first = rate === 'search' ? chooseFirstRate(settings) : (rate[0] ?? 0)
@@ -115,15 +124,21 @@ export class Runner {
     } else for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
   }
 
-  /** Repeats a step that has failed while other programs were busy, because it says little about the nodes. */
-  async #keepsUp(rate: number): Promise<boolean> {
-    const { overload, otherCores } = await this.#step(rate, false)
+  /**
+   * Repeats a step that says little about the rate: because other programs were busy, or because of one short pause.
+   * A pause in the repetition counts, since the rate itself may cause pauses.
+   */
+  async #keepsUp(rate: number, excusesPause = true): Promise<boolean> {
+    const { overload, otherCores } = await this.#step(rate, false, excusesPause)
+    if (overload === 'one pause') return this.#keepsUp(rate, false)
     return !overload || (otherCores > 0 && this.#disturbed++ < searchLimits.disturbedMax && this.#keepsUp(rate))
   }
 
-  async #step(rate: number, hasKill: boolean): Promise<Step> {
+  async #step(rate: number, hasKill: boolean, excusesPause = false): Promise<Step> {
     this.options.onPhase(`measuring at ${rate.toLocaleString('en-US')} a second`)
-    const step = await this.#measure(rate, this.settings.duration, hasKill)
+    let step = await this.#measure(rate, this.settings.duration, hasKill)
+    if (excusesPause && step.overload === 'p99 too high' && isOnePause(step.course, this.settings.maxP99))
+      step = { ...step, overload: 'one pause' }
     this.#result.steps.push(step)
     this.options.onStep(step)
     return step
@@ -131,11 +146,11 @@ export class Runner {
 
   /** Offers a rate and waits for all of its messages, so that each step begins without a backlog. */
   async #measure(rate: number, seconds: number, hasKill: boolean): Promise<Step> {
-    const { settings, options } = this
+    const { settings } = this
     const before = await this.#readUsages(seconds)
     const machineBefore = readMachineTimes()
     const startAt = clock() + leadMs
-    if (hasKill) setTimeout(() => options.cluster?.members.at(-1)?.kill(), leadMs + seconds * 500).unref()
+    const killing = hasKill ? this.#killAfter(leadMs + seconds * 500) : undefined
     const offered = await this.#generators.call('offer', () => ({ rate, seconds, startAt }))
     const byLane = (offered[0] ?? []).map((_, lane) => Math.max(...offered.map((each) => each[lane] ?? 0)))
     const counts = await this.#generators.call('drain', () => byLane)
@@ -143,10 +158,14 @@ export class Runner {
     const elapsedMs = Math.max(seconds * 1000, ...counts.map(({ endedAt }) => endedAt - startAt))
     const machine = readMachineTimes()
     const machineBusy = 1 - (machine.idle - machineBefore.idle) / (machine.all - machineBefore.all)
+    const kill = await killing
     const after = await this.#readUsages(seconds)
-    const nodes = this.#urls.map((url, i) =>
-      compareUsages(url, before[i] as NodeUsage, after[i] as NodeUsage, elapsedMs),
-    )
+    const nodes = this.#urls.map((url, i) => {
+      const [usage, { died }] = [after[i] as NodeUsage, this.#result]
+      const { incarnation, cpuMs } = (i === kill?.index && kill.usage) || usage
+      if (incarnation !== this.#firstUsages[i]?.incarnation && !died.includes(url)) died.push(url)
+      return compareUsages(url, before[i] as NodeUsage, { ...usage, incarnation, cpuMs }, elapsedMs)
+    })
     const nodesMs = sum(nodes.map(({ cores }) => cores)) * elapsedMs
     const messages = total(settings.subscribers > 0 ? 'delivered' : 'published')
     const latency = mergeTimes(counts.map((each) => each.latency))
@@ -173,8 +192,20 @@ export class Runner {
       nodes,
       overload,
       ...judgeUtilization({ cores: availableParallelism(), machineBusy, generatorCores, nodes }, settings),
-      hasKill,
+      wasCapped: counts.some(({ wasCapped }) => wasCapped),
+      copies: [...new Set(counts.flatMap(({ copies }) => [...copies]))],
+      killMs: kill && kill.at - startAt,
     }
+  }
+
+  /** Kills the last member. Its usage is read first, or its CPU time could not be told from that of other programs. */
+  async #killAfter(ms: number) {
+    await sleep(ms, undefined, { ref: false })
+    const index = this.settings.nodes - 1
+    const victim = this.options.cluster?.members[index]
+    const usage = readProcess(victim?.pid)
+    void victim?.kill()
+    return { index, usage, at: clock() }
   }
 
   /** Adds the checks of a step to the result. Returns true if messages were evicted before they were read. */
@@ -200,7 +231,7 @@ export const isFaulty = ({ lost, repeated, reordered }: DeliveryFaults): boolean
 
 const compareUsages = (url: string, before: NodeUsage, after: NodeUsage, elapsedMs: number): NodeLoad => {
   const perMs = (name: 'published' | 'delivered' | 'cpuMs'): number =>
-    Object.is(before.startedAt, after.startedAt) ? (after[name] - before[name]) / elapsedMs : Number.NaN
+    before.incarnation === after.incarnation ? (after[name] - before[name]) / elapsedMs : Number.NaN
   const { version, subscribers, memoryMiB } = after
   const rates = { published: perMs('published') * 1000, delivered: perMs('delivered') * 1000 }
   return { url, version, subscribers, ...rates, cores: perMs('cpuMs'), memoryMiB }
@@ -238,7 +269,7 @@ export const judgeUtilization = (
   // Given nodes may run elsewhere, so other programs on this machine say nothing about them.
   if (isMachineFull && (server.length === 0 || isGeneratorFull))
     bottleneck = `this machine's ${formatCount(cores, 'core')}`
-  // Given nodes may run on this machine, and a killed node has no figures. Neither could be told from other programs.
+  // Given nodes may run on this machine, and a crashed node has no figures. Neither could be told from other programs.
   const isAllKnown = server.length === 0 && nodes.every((node) => node.cores >= 0)
   const isDisturbed = isMachineFull && isAllKnown && usedCores - ownCores >= disturbanceCores
   return { bottleneck, otherCores: isDisturbed ? usedCores - ownCores : 0 }

@@ -1,7 +1,7 @@
 // Decides whether a cluster keeps up with a rate, and searches for the highest such rate.
 
-/** Why a rate is too high. */
-export type Overload = 'p99 too high' | 'backlog' | 'evicted'
+/** Why a rate is too high. `one pause` decides nothing: the search repeats that step. */
+export type Overload = 'p99 too high' | 'one pause' | 'backlog' | 'evicted'
 
 export const searchLimits = {
   /** Smallest and largest ratio between the next rate and the highest good one. */
@@ -28,6 +28,12 @@ export const hasGrowingBacklog = (course: readonly number[], seconds: number): b
   const fifth = Math.ceil(known.length / 5)
   const rise = Math.min(...known.slice(-fifth)) - Math.min(...known.slice(0, fifth))
   return rise > Math.max(growth.floorMs, growth.share * seconds * 1000)
+}
+
+/** True if latency passed `limitMs` only in one stretch of at most a fifth of the step. */
+export const isOnePause = (course: readonly number[], limitMs: number): boolean => {
+  const isHigh = course.map((ms) => ms > limitMs)
+  return isHigh.includes(true) && isHigh.lastIndexOf(true) - isHigh.indexOf(true) < course.length / 5
 }
 
 /**

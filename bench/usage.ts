@@ -2,16 +2,11 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { tokenOfUser } from '../src/cli/client.js'
-import { askNode } from '../src/client/ask-node.js'
+import { AttemptFailed, askNode } from '../src/client/ask-node.js'
 import { sum } from './plan.js'
 
 /** What one node has used and done since its start. Unknown figures are NaN. */
 export interface NodeUsage extends ProcessUsage {
-  /**
-   * When the node's process started. It differs between readings if the node has restarted, or if a proxy has chosen
-   * another node.
-   */
-  readonly startedAt: number
   readonly version: string
   readonly published: number
   readonly delivered: number
@@ -19,6 +14,11 @@ export interface NodeUsage extends ProcessUsage {
 }
 
 interface ProcessUsage {
+  /**
+   * Identifies the node's processes, by their ids or their start time. It differs between readings if one of them has
+   * died, if a given node has stopped responding, or if a proxy has chosen another node.
+   */
+  readonly incarnation: string
   readonly cpuMs: number
   readonly memoryMiB: number
 }
@@ -44,6 +44,7 @@ export const readProcess = (pid: number | undefined): ProcessUsage | undefined =
     const children = (existsSync(`/proc/${pid}/${list}`) && read(list).match(/\d+/g)) || []
     const others = children.flatMap((child) => readProcess(Number(child)) ?? [])
     return {
+      incarnation: `processes ${pid} ${children}`,
       cpuMs: (ticks / ticksPerSecond) * 1000 + sum(others.map(({ cpuMs }) => cpuMs)),
       memoryMiB: Number(resident) / 1024 + sum(others.map(({ memoryMiB }) => memoryMiB)),
     }
@@ -59,7 +60,10 @@ const workerMetricsSeconds = 5
 /** Reads the usage of a node before or after a step of `seconds`. `pid` is given if this command has started it. */
 export const readUsage = async (url: string, pid: number | undefined, seconds: number): Promise<NodeUsage> => {
   const question = { path: '/metrics', token: tokenOfUser(), timeoutMs: metricsTimeoutMs }
-  const { text } = await askNode(url, question).catch(() => ({ text: '' }))
+  const answer = await askNode(url, question).catch((error: Error) => error)
+  const text = answer instanceof Error ? '' : answer.text
+  // A node that refuses to show its metrics has still responded.
+  const start = answer instanceof AttemptFailed ? 'silent' : /^process_start_time_seconds.*/m.exec(text)
   const read = (name: string): number => {
     const values = [...text.matchAll(new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'gm'))].map(([, value]) =>
       Number(value),
@@ -68,7 +72,7 @@ export const readUsage = async (url: string, pid: number | undefined, seconds: n
   }
   const isStale = seconds <= workerMetricsSeconds && text.includes('process="')
   return {
-    startedAt: read('process_start_time_seconds'),
+    incarnation: `${pid ?? start}`,
     version: /^carillon_build_info\{version="(.*?)"/m.exec(text)?.[1] ?? '',
     published: read('carillon_messages_published_total'),
     delivered: read('carillon_messages_delivered_total'),

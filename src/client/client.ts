@@ -116,15 +116,18 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   #state: 'open' | 'closing' | 'closed' = 'open'
   readonly #abort = (): void => void this.close()
 
-  /** Use `connect` to create a client. Throws TypeError for invalid options. */
-  constructor(given: ConnectOptions, open: Open) {
+  /**
+   * Use `connect` to create a client. Throws TypeError for invalid options. `firstServer` is the one of `servers` that
+   * the client starts with; by default it picks one at random.
+   */
+  constructor(given: ConnectOptions, open: Open, firstServer?: string) {
     const options = withDefaults(given)
     // Resolve a server that is given as a path, such as `/push`, against the URL of the browser page. There is no page
     // during server-side rendering; creating the client must still succeed there, and only using it fails.
     const page = (globalThis as { readonly location?: { readonly href: string } }).location?.href
     const servers = options.servers.map((server) => (isPath(server) ? new URL(server, page ?? noPage).href : server))
     this.#lacksPage = page === undefined && options.servers.some(isPath)
-    const resolved = { ...options, servers, isInPage: page !== undefined }
+    const resolved = { ...options, servers, firstServer, isInPage: page !== undefined }
     this.#machine = new ClientMachine(resolved, Math.random, randomText, given.onPublishTrouble)
     this.#options = given
     this.#openIo = open

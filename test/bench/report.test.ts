@@ -4,7 +4,7 @@ import { compareResults, findBaseline } from '../../bench/baseline.js'
 import { renderPage } from '../../bench/html.js'
 import { noFaults } from '../../bench/message.js'
 import type { Settings } from '../../bench/plan.js'
-import { describeCheck, formatResult, type Judged, judge, summarize } from '../../bench/report.js'
+import { describeCheck, formatResult, type Judged, judge, listNotes, summarize } from '../../bench/report.js'
 import { type BenchReport, type BenchResult, readMachine, reportFormat } from '../../bench/result.js'
 import type { Run, Step } from '../../bench/run.js'
 
@@ -31,12 +31,14 @@ const createStep = (rate: number, more: Partial<Step> = {}): Step => ({
     },
   ],
   otherCores: 0,
-  hasKill: false,
+  wasCapped: false,
+  copies: [3],
+  killMs: undefined,
   ...more,
 })
 
 const createRun = (steps: readonly Step[], more: Partial<Run> = {}): Run => ({
-  ...{ steps, checked: 1000, unchecked: 0, faults: noFaults() },
+  ...{ steps, checked: 1000, unchecked: 0, faults: noFaults(), died: [] },
   ...more,
 })
 
@@ -77,8 +79,54 @@ test('a change counts only beyond the spread of both results', (t) => {
   t.equal(verdict([15_000, 15_500, 16_000]), 'slower')
   t.equal(verdict([24_000, 25_000, 26_000]), 'faster')
   t.equal(verdict([18_500, 18_500, 18_500]), 'within the noise', 'runs that agree by chance prove no precision')
-  t.equal(verdict([10_000, 15_500, 21_000]), 'within the noise', 'runs that disagree prove nothing')
+  t.equal(verdict([10_000, 15_500, 21_000]), 'too noisy to compare', 'runs that disagree prove nothing')
   t.equal(verdict([24_000, 25_000, 26_000], 70), 'slower', 'one figure that is worse decides')
+  t.end()
+})
+
+/** A result at a given rate, with one run for each of these steps. */
+const createGiven = (...steps: readonly Partial<Step>[]): Judged => ({
+  settings: { ...settings, rate: [100] },
+  runs: steps.map((step) => createRun([createStep(100, step)])),
+  baseline: undefined,
+  comparisons: [],
+})
+
+test('a wide spread does not let a regression through', (t) => {
+  const withP50 = (values: readonly number[]) => createGiven(...values.map((p50) => ({ latency: { ...latency, p50 } })))
+  const verdict = (now: readonly number[], before = [15, 16, 17], threshold = 10): string =>
+    judge({ ...withP50(now), comparisons: compareResults(withP50(now), withP50(before), threshold) })
+  t.equal(verdict([116, 304, 916]), 'slower')
+  t.equal(verdict([24, 32, 4000]), 'slower', 'every run is far worse')
+  t.equal(verdict([15, 16, 17], [24, 32, 4000]), 'faster')
+  t.equal(verdict([20, 20.5, 21]), 'slower', 'a small change shows if the runs agree')
+  t.equal(verdict([17.5, 18, 20]), 'within the noise', 'every run is a little worse in one of twenty comparisons')
+  t.equal(verdict([16, 16, 200]), 'too noisy to compare', 'one very bad run')
+  t.equal(verdict([15, 16, 17], [5, 16, 50]), 'too noisy to compare', 'a noisy baseline')
+  t.equal(verdict([15, 16, 17], [5, 16, 50], 500), 'within the noise', 'the noise hides nothing above the threshold')
+  const idle = createGiven({ cpuPerMessage: 0 }, { cpuPerMessage: 0 })
+  t.notMatch(formatResult(compare(idle, idle), report), /NaN/)
+  t.end()
+})
+
+test('the report says what was observed besides the figures', (t) => {
+  const notes = (step: Partial<Step>): string => listNotes(createGiven(step)).join(' ')
+  t.notMatch(notes({}), /busy|generator|died|kill/)
+  t.match(notes({}), 'confirmed 3 copies of each message')
+  t.match(notes({ copies: [3, 2] }), 'confirmed 2 to 3 copies')
+  t.notMatch(notes({ copies: [] }), 'confirmed')
+  t.match(summarize(createGiven({ copies: [1] })), /, with 1 copy\.$/)
+  t.match(notes({ otherCores: 1.5 }), 'other programs used up to 1.5 cores')
+  t.end()
+})
+
+test('a kill is not blamed for earlier pauses, and the chart marks it', (t) => {
+  // Each value covers 500 ms. The messages of the third were planned before the kill, but arrived after it.
+  const killed = createGiven({ killMs: 1800, course: [700, 10, 400, 300, 10, 10] })
+  t.match(listNotes(killed).join(' '), '700 ms before the kill, and 400 ms after it')
+  t.match(listNotes(createGiven({ killMs: 1800, course: [5000, 4000] })).join(' '), 'unknown before the kill')
+  t.match(renderPage([killed], report), /node killed<\/span>.*d="M60.0 0V100"/)
+  t.notMatch(renderPage([createGiven({})], report), 'node killed')
   t.end()
 })
 

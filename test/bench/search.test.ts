@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { createMessage, type Mark, noFaults, SequenceCheck, scanMarks } from '../../bench/message.js'
 import { upTo } from '../../bench/plan.js'
 import { judgeUtilization } from '../../bench/run.js'
-import { hasGrowingBacklog, searchLimits, searchRate } from '../../bench/search.js'
+import { hasGrowingBacklog, isOnePause, searchLimits, searchRate } from '../../bench/search.js'
 
 const search = async (capacity: number, first: number) => {
   const tried: number[] = []
@@ -43,6 +43,19 @@ test('a backlog is latency that keeps rising, not latency that is high', (t) => 
     [grows((i) => 5 + i / 4, 0.5), grows((i) => (i % 10 === 0 ? 5 + i * 2 : 0)), grows(() => 0)],
     [false, true, false],
   )
+  t.end()
+})
+
+test('one pause is a single short stretch of high latency', (t) => {
+  const isPause = (...high: readonly number[]): boolean =>
+    isOnePause(
+      upTo(50).map((i) => (high.includes(i) ? 200 : 5)),
+      50,
+    )
+  t.equal(isPause(...upTo(10)), true)
+  t.equal(isPause(...upTo(11)), false, 'too long')
+  t.equal(isPause(5, 40), false, 'two pauses')
+  t.equal(isPause(), false)
   t.end()
 })
 

@@ -16,6 +16,14 @@ const knowing = (random: () => number, ...subscribers: readonly number[]): Pool 
   return pool
 }
 
+test('a client that is told where to start does so, and still knows the other servers', (t) => {
+  const pool = new Pool([a, b], () => 0, `${b}/`)
+  t.equal(pool.pick(0), b)
+  pool.failed(b, 0)
+  t.equal(pool.pick(0), a)
+  t.end()
+})
+
 test('the first server is random, and the client stays there', (t) => {
   const random = prng()
   const starts = new Map<string, number>()

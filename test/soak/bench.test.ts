@@ -1,6 +1,7 @@
 // The time limits of `carillon bench`, which take too long for the other suites.
+import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
-import { brief, startDropper } from '../support/bench.js'
+import { brief, startDropper, startProxy, unwrap } from '../support/bench.js'
 import { Cli, run } from '../support/cli.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { startNode } from '../support/test-nodes.js'
@@ -11,6 +12,27 @@ test('a lost message is caught even if no later one follows it', async (t) => {
   const dropper = await startDropper(t, (await startNode(t)).url, (n) => n === 50)
   const ended = await run(['bench', '--server', dropper, '--rate', '100', ...brief])
   t.match(ended, { code: 1, stdout: /Read back 49 messages: 1 lost/ })
+})
+
+test('a subscriber that cannot get through proves no loss', async (t) => {
+  // The proxy swallows the polls that wait for messages, and lets those through that return immediately.
+  const proxy = await startProxy(t, (await startNode(t)).url, (text) => (text.includes('"timeout":20') ? '' : text))
+  const ended = await run(['bench', 'channels', '--transport', 'poll', '--server', proxy, '--rate', '100', ...brief])
+  t.equal(ended.code, 1)
+  t.match(unwrap(ended.stderr), 'although the nodes hold its messages')
+  t.notMatch(ended.stdout + ended.stderr, 'lost')
+})
+
+test('a search repeats a step with one short pause, but only once', async (t) => {
+  // The search begins at 20 messages a second, so these messages are in the middle of its first two steps.
+  const proxy = await startProxy(t, (await startNode(t)).url, (text) =>
+    /"mark":\[0,(30|90),/.test(text) ? sleep(500, text) : text,
+  )
+  const load = ['fan-out', '--subscribers', '100', '--warmup', '0', '--max-p99', '300', '--allow-overload']
+  const cli = new Cli(['bench', ...load, '--server', proxy])
+  t.teardown(() => cli.kill())
+  const [steps] = await cli.shows(/(^ +\d.*\n){2}/m, 'stderr')
+  t.match(steps, /^ +20 .* one pause\n +20 .* p99 too high\n$/)
 })
 
 test('clients leave a node that stays frozen, and give up if all nodes do', async (t) => {

@@ -1,11 +1,15 @@
-// Runs `carillon bench` as a process, and provides a server that loses messages.
+// Runs `carillon bench` as a process, and provides proxies that lose or delay messages.
 import { connect, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
 import type { BenchReport } from '../../bench/result.js'
 import { type Ended, run } from './cli.js'
 
 /** Flags for a light load and a short step. Latency is not limited, because the machine may be busy. */
 export const brief = ['--duration', '0.5', '--warmup', '0', '--subscribers', '6', '--max-p99', '60000']
+
+/** Undoes the wrapping of lines. */
+export const unwrap = (text: string): string => text.replace(/\s+/g, ' ')
 
 /** Runs a benchmark with `--json`. Throws unless it has printed a report. */
 export const runBench = async (args: readonly string[], env?: NodeJS.ProcessEnv): Promise<Ended & BenchReport> => {
@@ -18,12 +22,38 @@ export const runBench = async (args: readonly string[], env?: NodeJS.ProcessEnv)
  * Returns the URL of a proxy that makes a node acknowledge and drop the messages that `isDropped` selects by their
  * number, from 1. It renames their channel, so the node stores them where nobody reads.
  */
-export const startDropper = async (t: Test, url: string, isDropped: (n: number) => boolean): Promise<string> => {
+export const startDropper = (t: Test, url: string, isDropped: (n: number) => boolean): Promise<string> => {
   let count = 0
   const rename = (field: string): string => (isDropped(++count) ? field.replace('bench', 'waste') : field)
+  return startProxy(t, url, (text) => text.replace(/"channel":"bench/g, rename))
+}
+
+/** Returns the URL of a proxy that delays the publishes of each run of a benchmark by the next value of `delaysMs`. */
+export const startDelayer = (t: Test, url: string, delaysMs: number[]): Promise<string> => {
+  const byRun = new Map<string, number>()
+  return startProxy(t, url, (text) => {
+    const run = /"channel":"bench-\w+/.exec(text)?.[0]
+    if (run && !byRun.has(run)) byRun.set(run, delaysMs.shift() ?? 0)
+    return run ? sleep(byRun.get(run), text) : text
+  })
+}
+
+/**
+ * Returns the URL of a proxy that passes what clients send through `edit`, in order. It marks requests as forwarded, so
+ * that clients learn no address by which they could bypass it.
+ */
+export const startProxy = async (
+  t: Test,
+  url: string,
+  edit: (text: string) => string | Promise<string>,
+): Promise<string> => {
   const server = createServer({ noDelay: true }, (near) => {
     const far = connect({ port: Number(new URL(url).port), host: '127.0.0.1', noDelay: true })
-    near.on('data', (chunk) => far.write(chunk.toString('latin1').replace(/"channel":"bench/g, rename), 'latin1'))
+    let sent: Promise<unknown> = Promise.resolve()
+    near.on('data', (chunk) => {
+      const edited = edit(chunk.toString('latin1').replace(' HTTP/1.1\r\n', '$&x-forwarded-for: 127.0.0.1\r\n'))
+      sent = sent.then(async () => far.write(await edited, 'latin1'))
+    })
     near.on('error', () => {}).on('close', () => far.destroy())
     far.on('error', () => {}).on('close', () => near.destroy())
     far.pipe(near)

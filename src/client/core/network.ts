@@ -114,7 +114,7 @@ export class Network {
     readonly options: ClientOptions,
     readonly random: () => number,
   ) {
-    this.pool = new Pool(options.servers, random)
+    this.pool = new Pool(options.servers, random, options.firstServer)
     this.path = `/${encodeURIComponent(options.database)}/bus`
   }
 

@@ -79,7 +79,7 @@ const defaults = {
 }
 
 export type ClientOptions = Readonly<typeof defaults> &
-  Pick<ConnectOptions, 'servers' | 'token'> & { readonly isInPage?: boolean }
+  Pick<ConnectOptions, 'servers' | 'token'> & { readonly isInPage?: boolean; readonly firstServer?: string | undefined }
 
 /** For each value of the `transport` option, the transports that the client tries, in order. */
 export const transportsFor: { readonly [choice in ClientOptions['transport']]: readonly TransportName[] } = {

@@ -97,7 +97,8 @@ export class Pool {
   /** The discovered nodes that `Discovery` should probe now. */
   readonly toProbe = new Set<string>()
 
-  constructor(servers: readonly string[], random: () => number) {
+  constructor(servers: readonly string[], random: () => number, firstServer?: string) {
+    this.#home = firstServer && normal(firstServer)
     this.#random = random
     for (const server of servers) {
       const url = normal(server)

@@ -4,7 +4,7 @@ import { noFaults } from '../../../bench/message.js'
 import type { BenchReport } from '../../../bench/result.js'
 import { signToken } from '../../../src/index.js'
 import { version } from '../../../src/runtime/version.js'
-import { brief, runBench, startDropper } from '../../support/bench.js'
+import { brief, runBench, startDropper, startProxy, unwrap } from '../../support/bench.js'
 import { Cli, run } from '../../support/cli.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { ask } from '../../support/request.js'
@@ -47,6 +47,17 @@ test('a server that drops one message in a thousand is caught', async (t) => {
   t.equal(code, 1)
   t.match(stdout, /Read back 1,998 messages: 2 lost, 0 repeated.*no result/s)
   t.match(stderr, /messages were lost/)
+})
+
+test('separate nodes do not pass as a cluster', async (t) => {
+  const urls = (await Promise.all([1, 2, 3].map(() => startNode(t)))).map(({ url }) => url)
+  const args = ['bench', 'publish', '--rate', '100', ...brief, '--subscribers', '0', '--server']
+  const refused = await run([...args, urls.join()])
+  t.equal(refused.code, 2)
+  t.match(unwrap(refused.stderr), 'are separate clusters')
+  const hidden = await Promise.all(urls.map((url) => startProxy(t, url, (text) => text.replace('/cluster', '/hidden'))))
+  const { stdout } = await run([...args, [...hidden, ...hidden].join()])
+  t.match(unwrap(stdout), /3 nodes acknowledged .* with 1 copy/, 'if proxies hide it, the result names the copies')
 })
 
 test('messages that were evicted are not called lost', async (t) => {
@@ -100,7 +111,7 @@ const runDisturbed = async (t: Test, cluster: TestProcesses, workload: string, d
   t.equal(code, 0, stderr)
   const { results }: BenchReport = JSON.parse(stdout)
   t.match(results, [{ runs: [{ checked: 300, faults: noFaults() }] }])
-  return results[0]?.runs[0]?.steps[0]
+  return results[0]?.runs[0]
 }
 
 test('nodes that pause or stop', async (t) => {
@@ -109,14 +120,18 @@ test('nodes that pause or stop', async (t) => {
   const [, second, third] = cluster.nodes
 
   await t.test('a pause of a second shows in the maximum', async (t) => {
-    const step = await runDisturbed(t, cluster, 'app', async () => {
+    const result = await runDisturbed(t, cluster, 'app', async () => {
       second?.pause()
       await new Promise((resolve) => setTimeout(resolve, 1000))
       second?.resume()
     })
+    const step = result?.steps[0]
     // This is a lower bound that the pause itself guarantees. A busy machine only raises the maximum.
     t.ok((step?.latency?.max ?? 0) >= 900, `the maximum is ${step?.latency?.max} ms`)
   })
 
-  await t.test('a clean stop loses nothing', (t) => runDisturbed(t, cluster, 'channels', async () => third?.stop()))
+  await t.test('a clean stop loses nothing, and the report names the node', async (t) => {
+    const result = await runDisturbed(t, cluster, 'channels', async () => third?.stop())
+    t.equal(result?.died.includes(third?.url ?? ''), true)
+  })
 })

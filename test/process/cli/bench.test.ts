@@ -1,11 +1,12 @@
 // `carillon bench` on nodes of its own.
-import { readFile, writeFile } from 'node:fs/promises'
+import { link, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
 import { noFaults } from '../../../bench/message.js'
 import { workloads } from '../../../bench/plan.js'
-import { brief, runBench } from '../../support/bench.js'
+import { brief, runBench, unwrap } from '../../support/bench.js'
 import { Cli, run } from '../../support/cli.js'
+import { fromRoot } from '../../support/paths.js'
 
 // Nodes and generators as processes, on a machine that may be busy.
 tap.setTimeout(300_000)
@@ -60,6 +61,7 @@ test('a rate beyond all capacity is reported as a backlog, and its messages do n
   t.equal(code, 0, stderr)
   t.match(stdout, /^ ?10,000,000 .* backlog$/m)
   t.match(stdout, 'No message was read back')
+  t.match(stdout, 'The load generator reached its own limit')
 })
 
 test('a node that is killed costs a pause, and no message', async (t) => {
@@ -75,8 +77,13 @@ test('a node that is killed costs a pause, and no message', async (t) => {
   ])
   t.equal(code, 0, stderr)
   t.match(stdout, /^Nodes: 3 started for this benchmark/m)
-  t.match(stdout, /^ +200 .* - .* node killed$/m, 'the CPU time of the dead node is unknown')
-  t.match(stdout.replace(/\s+/g, ' '), /longest pause .* ms\. Read back 300 messages: none lost/)
+  t.match(stdout, /^ +200 .* - .* node killed$/m, 'the memory of the dead node is unknown')
+  t.match(stdout, /^ +200( +[\d,.]+){5} /m, 'its CPU time is known')
+  t.match(stdout, /confirmed ([12] to )?3 copies/)
+  t.match(
+    stdout.replace(/\s+/g, ' '),
+    /longest pause .* before the kill, and .* after it\. Read back 300 messages: none lost/,
+  )
 })
 
 test('clusters of several sizes, with an observer or workers, published through one node', async (t) => {
@@ -106,8 +113,53 @@ test('a baseline is saved and compared, and a regression beyond the threshold fa
   }
   await writeFile(file, JSON.stringify(JSON.parse(await readFile(file, 'utf8')), edit))
   const slower = { stdout: /messages\/s at 100\/s +10,000 .* slower\n.*This is slower than the baseline/s }
-  t.match(await run([...args, '--baseline', file]), { ...slower, code: 1, stderr: /more than 10%/ })
-  t.match(await run([...args, '--baseline', file, '--threshold', '100']), { ...slower, code: 0 })
+  const [text, alias] = [await readFile(file, 'utf8'), `${file}.link`]
+  const compare = (...more: readonly string[]) => run([...args, '--baseline', file, ...more])
+  await link(file, alias)
+  t.match(await compare('--save', file.replace('before.', './before.')), {
+    ...slower,
+    code: 1,
+    stderr: /more than 10%/,
+  })
+  t.match(await compare('--save', alias, '--threshold', '100'), { ...slower, code: 0, stderr: /not replaced/ })
+  t.match(await compare('--html', alias), { code: 2, stderr: /would overwrite the baseline/ })
+  t.equal(await readFile(file, 'utf8'), text, 'a regression replaces the baseline under none of its names')
+
+  const spread = [1, 10_000]
+  const noisy = JSON.stringify(JSON.parse(text), (name, value) => (name === 'throughput' ? spread.pop() : value))
+  await writeFile(file, noisy)
+  t.match(await compare('--save', file), { code: 1, stdout: /too noisy to compare/, stderr: /too noisy to compare/ })
+  t.equal(await readFile(file, 'utf8'), noisy)
+})
+
+test('a node or a worker that dies is in the report, and fails the benchmark', async (t) => {
+  const findFirstChild = async (pid: number): Promise<number> =>
+    Number.parseInt(await readFile(`/proc/${pid}/task/${pid}/children`, 'utf8'), 10)
+  for (const layout of [
+    ['--nodes', '2'],
+    ['--nodes', '1', '--workers', '2'],
+  ]) {
+    const cli = new Cli(['bench', ...layout, '--rate', '20,20,20,20,20', ...brief])
+    t.teardown(() => cli.kill())
+    await cli.shows(/^ +20 /m, 'stderr')
+    const node = await findFirstChild(cli.pid)
+    process.kill(layout.includes('--workers') ? await findFirstChild(node) : node, 'SIGKILL')
+    const { code, stdout, stderr } = await cli.ended
+    t.equal(code, 1, stderr)
+    t.match(unwrap(stdout), /The node at \S+ died or lost a worker during a run\. A node died/)
+  }
+})
+
+test('a generator without file descriptors names its own limit', async (t) => {
+  const bench = [process.execPath, fromRoot('dist/bin/carillon.js'), 'bench', ...brief, '--subscribers', '400']
+  const { code, stderr } = await run(
+    ['-c', 'ulimit -n 256 && exec "$@"', 'sh', ...bench, '--rate', '10'],
+    '',
+    {},
+    '/bin/sh',
+  )
+  t.equal(code, 1)
+  t.match(unwrap(stderr), 'the load generator has run out of file descriptors. Raise `ulimit -n`')
 })
 
 test('bad settings end with status 2 and say what to do', async (t) => {

@@ -1,0 +1,64 @@
+// Repeats the verdicts of `carillon bench` on real nodes, because one right verdict may be luck. The comparisons need a
+// machine that is otherwise idle.
+import { availableParallelism } from 'node:os'
+import { join } from 'node:path'
+import { Worker } from 'node:worker_threads'
+import tap, { type Test, test } from 'tap'
+import { upTo } from '../../bench/plan.js'
+import { brief, startDelayer, unwrap } from '../support/bench.js'
+import { run } from '../support/cli.js'
+import { TestProcesses } from '../support/node-processes.js'
+import { fromRoot } from '../support/paths.js'
+
+tap.setTimeout(1_200_000)
+
+const trials = upTo(10)
+
+/** Saves a baseline, and returns a function that compares three new runs with it. */
+const saveBaseline = async (t: Test, flags: readonly string[]) => {
+  const [args, file] = [['bench', ...brief, ...flags], join(t.testdir(), 'before.json')]
+  const saved = await run([...args, '--save', file])
+  t.equal(saved.code, 0, 'the baseline is saved')
+  return async () => {
+    const ended = await run([...args, '--baseline', file])
+    t.comment(ended.stdout.match(/^.* at \d+\/s .*$/gm)?.join('\n') ?? ended.stderr)
+    return ended
+  }
+}
+
+for (const trial of trials)
+  test(`doubled latency, trial ${trial}`, async (t) => {
+    const cluster = await TestProcesses.launch(3)
+    t.teardown(() => cluster.stop())
+    // The nodes and the proxy add up to 6 ms, so the median latency doubles from 16 to 32 ms.
+    const delaysMs = [0, 10, 10, 10]
+    const flags = ['--server', await startDelayer(t, cluster.urls[0] ?? '', delaysMs), '--rate', '60']
+    // The first run only warms the nodes up.
+    await run(['bench', ...brief, ...flags, '--rate', '1000'])
+    const compare = await saveBaseline(t, flags)
+    const cases = { even: [26, 26, 26], uneven: [20, 25, 36], ...(trial === 0 && { 'far worse': [100, 200, 600] }) }
+    for (const [name, delays] of Object.entries(cases)) {
+      delaysMs.push(...delays)
+      t.match(await compare(), { code: 1, stdout: /^p50 .* slower$/m, stderr: /has regressed/ }, name)
+    }
+  })
+
+for (const trial of trials)
+  test(`unchanged build, trial ${trial}`, async (t) => {
+    const compare = await saveBaseline(t, ['--rate', '100', '--warmup', '0.5', '--duration', '1'])
+    const { stdout } = await compare()
+    t.match(stdout, /the baseline\.$/m)
+    t.notMatch(stdout, 'slower')
+  })
+
+for (const trial of trials)
+  test(`kill on a busy machine, trial ${trial}`, { timeout: 300_000 }, async (t) => {
+    const hogs = upTo(availableParallelism()).map(() => new Worker('for (;;);', { eval: true }))
+    t.teardown(() => Promise.all(hogs.map((hog) => hog.terminate())))
+    const bench = [process.execPath, fromRoot('dist/bin/carillon.js'), 'bench', ...brief, '--kill']
+    const load = ['--subscribers', '100', '--rate', '500', '--duration', '1']
+    const { code, stdout, stderr } = await run(['-n', '5', ...bench, ...load], '', {}, '/usr/bin/nice')
+    t.equal(code, 0, stderr)
+    t.match(unwrap(stdout), 'messages: none lost, repeated or out of order')
+    t.match(unwrap(stdout), 'The machine was busy')
+  })
