@@ -27,13 +27,19 @@ export const runsMin = 2
 
 /** Ratios between two results. */
 const ratios = {
-  /** A few runs may agree by chance, so the noise is taken to be at least this. */
+  /** Even many runs may agree by chance, so the noise is taken to be at least this. */
   noiseMin: 1.08,
   /** If every run of one result is this far from every run of the other, they differ whatever their spread is. */
   apart: 1.25,
   /** Runs that could hide a slowdown of this size are too noisy to compare. */
   hiddenMax: 2,
 }
+
+/**
+ * The speed of a machine drifts between two commands, which their spreads cannot show. More runs average that out, so
+ * the noise is at least this share divided by the number of runs: 25 % for three.
+ */
+const drift = 0.75
 
 const average = (values: readonly number[]): number => sum(values) / values.length
 
@@ -51,7 +57,8 @@ const estimateError = (values: readonly number[]): number =>
 const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick<Comparison, 'noise' | 'verdict'> => {
   const rise = average(later) - average(earlier)
   const error = Math.sqrt(estimateError(earlier) + estimateError(later))
-  const noise = Math.max(ratios.noiseMin, Math.exp((2.4 + 4 / (earlier.length + later.length - 3)) * error))
+  const floor = Math.max(ratios.noiseMin, 1 + drift / Math.min(earlier.length, later.length))
+  const noise = Math.max(floor, Math.exp((2.4 + 4 / (earlier.length + later.length - 3)) * error))
   const distance = Math.max(Math.min(...later) - Math.max(...earlier), Math.min(...earlier) - Math.max(...later))
   if (Math.exp(Math.abs(rise)) > noise || Math.exp(distance) >= ratios.apart)
     return { noise, verdict: rise > 0 ? 'slower' : 'faster' }
