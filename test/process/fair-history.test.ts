@@ -48,6 +48,23 @@ test('large messages of one user evict only her own, also at a node that joins a
   }
 })
 
+test('an eviction between two pages of `last` is a gap, at another node too', async (t) => {
+  const options: TestOptions = { ...access, retentionCount: 3 }
+  const first = await startNode(t, { ...options, name: 'first' })
+  const publish = (channel: string, count: number): Promise<Batch> =>
+    post(first, '/main/bus/publish', bob, { messages: new Array(count).fill({ channel, message: {} }) })
+  await publish('quiet', 3)
+  await publish('busy', 4)
+  const second = await startNode(t, { ...options, name: 'second', join: [first.address] })
+  await agreed([first, second])
+  const channels = ['quiet', 'busy']
+  const { cursor } = await post(first, '/main/bus/poll', bob, { channels, cursor: 'last:3', limit: 1 })
+  for (const node of [first, second]) t.equal((await read(node, 'main', channels, cursor)).gap, undefined)
+  await publish('quiet', 2)
+  await until('both have evicted', () => second.status().counters.evicted === 2)
+  for (const node of [first, second]) t.equal((await read(node, 'main', channels, cursor)).gap, true)
+})
+
 test('messages to 1,000 channels that expire together all go, without a gap', async (t) => {
   const node = await startNode(t, access)
   const eve = { sub: 'eve', publish: 'user:eve:*', subscribe: 'user:eve:*', patterns: true }

@@ -616,7 +616,8 @@ export const mutants = {
   /** A subscriber that reads old values gets no gap for what is forgotten ahead of it. */
   lastingExcuse: {
     edits: [
-      ['reading.reported = excusedLosses(channels, reading)', 'reading.reported = lossesAhead(channels, reading)'],
+      ['const time = hasValues ?', 'const time = false ?'],
+      ['Math.max(seq - 1, hasGap ?', 'Math.max(0, true ?'],
     ],
     caughtBy: 'pagesAcrossCopies',
   },

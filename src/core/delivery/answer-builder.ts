@@ -15,6 +15,7 @@ import type { Entry } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import type { Answer, DeliveredMessage, GapReason, Poll } from '../step.js'
+import { excusedLosses, findGap, hashFloors, hasLossesAhead } from './gaps.js'
 import { ReadPosition, type UnknownOrigins } from './read-position.js'
 import { bytesOf, countMatches, listed, newest, type PageBudget, recent, selecting, unread } from './unread.js'
 
@@ -215,7 +216,10 @@ export class AnswerBuilder {
     // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
     const hasValues = this.context.channels.lasting.count > 0
-    if (hasValues && (gap || reading.isFresh)) reading.reported = excusedLosses(channels, reading)
+    const needsHash = !gap && (reading.isFresh || reading.floorsHash > 0)
+    if ((gap || reading.isFresh) && (hasValues || reading.hasMore))
+      reading.reported = excusedLosses(channels, reading, { hasGap: gap !== undefined, hasValues })
+    const floorsHash = needsHash && hasValues ? hashFloors(channels, reading) : 0
     let last = ''
     // Fill the array in a loop instead of using `map`. In V8, `map` would give the array a different element kind,
     // which makes the code that reads answers polymorphic.
@@ -229,7 +233,7 @@ export class AnswerBuilder {
       last = reading.take(entry)
       const message = toDelivered(
         entry,
-        entry.lasting ? withReported(last, reading.reported, reading.lastOrigin) : last,
+        entry.lasting ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last,
         late,
       )
       results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
@@ -256,11 +260,10 @@ export class AnswerBuilder {
     const oldestId = gap && this.#findOldestId(channels, entries)
     const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, oldestId)
     if (!reading.hasMore) return answer
-    // Note in the cursor which evictions the subscriber has been told about, so that the next pages do not report the
-    // same gap again. The cursor itself may still be before those evictions, because a quiet channel can have messages
-    // older than those that a busy channel has evicted.
-    if (!hasValues && (gap || reading.reported || reading.isFresh)) reading.reported = lossesAhead(channels, reading)
-    const cursor = withReported(answer.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined)
+    // The cursor becomes short again once the subscriber has passed all losses.
+    if (!hasValues && reading.reported && !hasLossesAhead(channels, reading)) reading.reported = undefined
+    const nextHash = needsHash ? hashFloors(channels, reading) : 0
+    const cursor = withReported(answer.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined, nextHash)
     // Avoid the object spread in the common case, because it would add a fifth to the cost of a short page.
     return gap ? { ...answer, cursor, more: true } : { messages, cursor, more: true }
   }
@@ -284,54 +287,6 @@ const areManyLasting = (channels: readonly Channel[], { lastChannelsMax }: CoreO
 export const onChannels = (message: DeliveredMessage, channels: readonly string[]): DeliveredMessage => {
   const [channel = ''] = channels
   return channels.length > 1 ? { ...message, channel, channels } : { ...message, channel }
-}
-
-/**
- * Returns the reason for a gap if the subscriber has missed messages on these channels, or undefined if it has missed
- * none.
- */
-export const findGap = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
-  const { orderedLog } = reading
-  if (reading.isFresh)
-    return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : reading.missed
-  if (reading.hasNewGap) return 'unknown_origin'
-  if (reading.missed) return reading.missed
-  if (Math.max(reading.time, reading.reported?.time ?? 0) < orderedLog.horizon) return 'evicted'
-  for (const origin of orderedLog.origins) if (reading.lacks(origin, reading.mergedFloor(origin))) return 'evicted'
-  for (const { losses } of channels) {
-    // Most channels have lost no messages, and checking the size is faster than creating an iterator.
-    if (losses.size === 0) continue
-    for (const [origin, floor] of losses) if (reading.lacks(origin, floor.seq)) return 'evicted'
-  }
-  return undefined
-}
-
-/**
- * Returns the position up to which these channels have evicted messages, or undefined if the subscriber is already past
- * all of those evictions.
- */
-const lossesAhead = (channels: readonly Channel[], reading: ReadPosition): Position | undefined => {
-  const { origins, ids, horizon } = reading.orderedLog
-  const seqs = origins.map((origin) => {
-    const merged = reading.mergedFloor(origin)
-    const lost = channels.reduce((seq, { losses }) => Math.max(seq, losses.get(origin)?.seq ?? 0), merged)
-    return lost > (reading.seqs[origin.slot] ?? 0) ? lost : 0
-  })
-  return reading.time < horizon || seqs.some((seq) => seq > 0) ? { time: horizon, origins: ids, seqs } : undefined
-}
-
-/**
- * Returns the position up to which evictions cause no further gap for this subscriber. Unlike `lossesAhead`, it covers
- * everything before the oldest ordinary message of each log. A subscriber that reads old lasting values stays before
- * that message for many pages, while the node merges eviction marks and forgets origins. Those changes would cause
- * gaps, although they remove no message that the subscriber could still have received.
- */
-const excusedLosses = (channels: readonly Channel[], reading: ReadPosition): Position => {
-  const { origins, ids, horizon, lastTime } = reading.orderedLog
-  const lost = lossesAhead(channels, reading)?.seqs ?? []
-  const firsts = origins.map((origin) => origin.oldest() ?? { seq: origin.committed + 1, time: lastTime + 1 })
-  const time = Math.max(horizon, Math.min(...firsts.map((first) => first.time - 1)))
-  return { time, origins: ids, seqs: firsts.map(({ seq }, slot) => Math.max(seq - 1, lost[slot] ?? 0)) }
 }
 
 const oldest = (channels: readonly Channel[]): Entry | undefined =>

@@ -58,6 +58,8 @@ export class ReadPosition {
    * page.
    */
   reported: Position | undefined
+  /** See `Cursor.floorsHash`. It is 0 if the cursor has none. */
+  floorsHash = 0
   /**
    * If a scan of the log has used up its work budget, the last record that it examined. The next cursor continues after
    * that record. For a lasting value that was carried over, it is the place of the original.
@@ -84,6 +86,7 @@ export class ReadPosition {
     const { originsMax } = unknownOrigins.options
     reading.originsMax = originsMax
     if ('reported' in cursor) reading.reported = cursor.reported
+    if ('floorsHash' in cursor) reading.floorsHash = cursor.floorsHash
     if ('lastOrigin' in cursor) reading.lastOrigin = cursor.lastOrigin
     if (isOurs) return reading
     // Track whether the cursor names any node that is known here. If it does, its unknown nodes are on the other side

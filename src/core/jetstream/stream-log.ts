@@ -5,7 +5,7 @@
 import type { Channel } from '../channels/channel.js'
 import { completeClaims, type Repeat } from '../channels/claims.js'
 import { isPresenceName, plainName } from '../channels/names.js'
-import { findGap } from '../delivery/answer-builder.js'
+import { findGap } from '../delivery/gaps.js'
 import { MessageStore } from '../delivery/message-store.js'
 import { type OriginStatus, ReadPosition, UnknownOrigins } from '../delivery/read-position.js'
 import { countMatches, listed } from '../delivery/unread.js'

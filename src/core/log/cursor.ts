@@ -25,6 +25,11 @@ export interface Cursor extends Position {
    * text, it follows `reported` as a third position with this one origin.
    */
   readonly lastOrigin?: NodeId
+  /**
+   * A hash of the floors that lay ahead of a subscriber when it started without a cursor. They cause no gap as long as
+   * they stay the same. In the text, it is the time of the third position. See `delivery/gaps.ts`.
+   */
+  readonly floorsHash?: number
 }
 
 /**
@@ -176,10 +181,12 @@ const originAt = (text: string, from: number, expected: NodeId | undefined): Nod
 
 const reportedMark = '..'
 
-export const withReported = (cursor: string, reported: Position | undefined, lastOrigin?: NodeId): string => {
+/** Appends the optional parts of a `Cursor` to its text. Without `reported`, the other two parts are left out. */
+export const withReported = (cursor: string, reported?: Position, lastOrigin?: NodeId, floorsHash = 0): string => {
   if (!reported) return cursor
   const text = cursor + reportedMark + formatPosition(reported)
-  return lastOrigin ? withReported(text, { time: 0, origins: [lastOrigin], seqs: [1] }) : text
+  if (!lastOrigin && floorsHash === 0) return text
+  return withReported(text, { time: floorsHash, origins: lastOrigin ? [lastOrigin] : none, seqs: [1] })
 }
 
 /**
@@ -190,8 +197,9 @@ export const parseCursor = (text: string, originsMax: number, known: readonly No
   if (!text.includes(reportedMark)) return parsePosition(text, originsMax, known)
   const [cursor, reported, ...rest] = text.split(reportedMark, 4).map((part) => parsePosition(part, originsMax, known))
   const lastOrigin = rest[0]?.origins[0]
-  if (!cursor || !reported || rest.length > (lastOrigin ? 1 : 0)) return undefined
-  return { ...cursor, reported, ...(lastOrigin && { lastOrigin }) }
+  const floorsHash = rest[0]?.time
+  if (!cursor || !reported || rest.length > (lastOrigin || floorsHash ? 1 : 0)) return undefined
+  return { ...cursor, reported, ...(lastOrigin && { lastOrigin }), ...(floorsHash && { floorsHash }) }
 }
 
 const parsePosition = (text: string, originsMax: number, known: readonly NodeId[]): Cursor | undefined => {

@@ -1,0 +1,91 @@
+// Decides whether a subscriber receives a gap, and which losses its next cursor excuses.
+//
+// A subscriber that reads history in pages can stay behind a floor for many pages, because a quiet channel keeps older
+// messages than a busy one. Its cursor prevents a gap on each page in one of two ways:
+// - After a gap, `reported` excuses all losses up to a position. The gap covers everything that was published before it.
+// - A subscriber that started without a cursor has received no gap, so it must learn of every later loss. Its cursor
+//   excuses the floors that existed at its start only while their hash, `floorsHash`, stays the same.
+
+import type { Channel } from '../channels/channel.js'
+import type { Position } from '../log/record.js'
+import type { OriginLog } from '../log/record-store.js'
+import type { GapReason } from '../step.js'
+import type { ReadPosition } from './read-position.js'
+import { countMatches, listed } from './unread.js'
+
+/**
+ * Returns the reason for a gap if the subscriber has missed messages on these channels, or undefined if it has missed
+ * none.
+ */
+export const findGap = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
+  const { orderedLog } = reading
+  if (reading.isFresh)
+    return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : reading.missed
+  if (reading.hasNewGap) return 'unknown_origin'
+  if (reading.missed) return reading.missed
+  if (Math.max(reading.time, reading.reported?.time ?? 0) < orderedLog.horizon) return 'evicted'
+  for (const origin of orderedLog.origins) if (reading.lacks(origin, reading.mergedFloor(origin))) return 'evicted'
+  if (!hasFloorAhead(channels, reading)) return undefined
+  return reading.floorsHash > 0 && reading.floorsHash === hashFloors(channels, reading) ? undefined : 'evicted'
+}
+
+const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
+  for (const { losses } of channels) {
+    // Most channels have lost no messages, and checking the size is faster than creating an iterator.
+    if (losses.size === 0) continue
+    for (const [origin, floor] of losses) if (reading.lacks(origin, floor.seq)) return true
+  }
+  return false
+}
+
+/** Patterns that match more channels than this get no hash, and hence a gap, because hashing would take too long. */
+export const hashedChannelsMax = 40_000
+
+/**
+ * Returns a positive hash of the floors that lie ahead of the subscriber, or 0 if there are none. The hash is a sum, so
+ * that it is the same at all nodes, in whatever order they have found the channels of a pattern.
+ */
+export const hashFloors = (channels: readonly Channel[], reading: ReadPosition): number => {
+  if (!hasFloorAhead(channels, reading) || countMatches(channels) > hashedChannelsMax) return 0
+  let sum = 1
+  for (const { losses } of listed(channels))
+    for (const [origin, { seq }] of losses) if (reading.lacks(origin, seq)) sum += scramble(seq)
+  return sum
+}
+
+/** Mixes the bits of a number, so that a floor that has risen is unlikely to cancel out one that has disappeared. */
+const scramble = (seq: number): number => {
+  const product = Math.imul(seq, 0x9e3779b1)
+  return (product ^ (product >>> 15)) >>> 0
+}
+
+/** Returns the highest sequence number of this origin that the channels may have evicted. */
+const highestFloor = (channels: readonly Channel[], reading: ReadPosition, origin: OriginLog): number =>
+  channels.reduce((seq, { losses }) => Math.max(seq, losses.get(origin)?.seq ?? 0), reading.mergedFloor(origin))
+
+/** True if these channels have evicted anything after the subscriber's position, whether it is excused or not. */
+export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
+  const { orderedLog, seqs, time } = reading
+  const isAhead = (origin: OriginLog): boolean => highestFloor(channels, reading, origin) > (seqs[origin.slot] ?? 0)
+  return time < orderedLog.horizon || orderedLog.origins.some(isAhead)
+}
+
+/**
+ * Returns the position up to which evictions cause no further gap for this subscriber. It covers everything before the
+ * oldest ordinary message of each log, and if the answer has a gap, all that the channels have lost so far.
+ *
+ * A subscriber that reads old lasting values stays before those oldest messages for many pages, while the node merges
+ * floors and forgets origins. Neither removes a message that the subscriber could still have received, so a store with
+ * lasting values also excuses the origins that it has yet to forget.
+ */
+export const excusedLosses = (
+  channels: readonly Channel[],
+  reading: ReadPosition,
+  { hasGap, hasValues }: { readonly hasGap: boolean; readonly hasValues: boolean },
+): Position => {
+  const { origins, ids, horizon, lastTime } = reading.orderedLog
+  const firsts = origins.map((origin) => origin.oldest() ?? { origin, seq: origin.committed + 1, time: lastTime + 1 })
+  const time = hasValues ? Math.max(horizon, Math.min(...firsts.map((first) => first.time - 1))) : horizon
+  const seqs = firsts.map(({ origin, seq }) => Math.max(seq - 1, hasGap ? highestFloor(channels, reading, origin) : 0))
+  return { time, origins: ids, seqs }
+}
