@@ -14,7 +14,7 @@ export interface Mutant {
 
 const allHold = 'this.#matrixClock.allHold(origin.id, seq)'
 const alwaysOpen = ['isOpen: () => !this.viewChange.frozen', 'isOpen: () => true'] as const
-const resumeAtCursor = 'if (cursor) return this.#at(cursor)'
+const resumeAtCursor = 'if (cursor) return this.at(cursor)'
 
 /** Each comment states the rule that the mutant breaks. R1 to R9 are in ARCHITECTURE.md. */
 export const mutants = {
@@ -191,7 +191,7 @@ export const mutants = {
       [
         resumeAtCursor,
         `if (cursor) {
-          const at = this.#at(cursor)
+          const at = this.at(cursor)
           for (const origin of at.orderedLog.origins)
             at.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(cursor.time))
           return at
@@ -202,7 +202,7 @@ export const mutants = {
   },
   /** R7: cursors keep the numbers of origins that this node does not know. */
   keepUnknownOrigins: {
-    edits: [[resumeAtCursor, 'if (cursor) return Object.assign(this.#at(cursor), { unknownOrigins: [] })']],
+    edits: [[resumeAtCursor, 'if (cursor) return Object.assign(this.at(cursor), { unknownOrigins: [] })']],
     caughtBy: ['crashes', 1],
   },
   /** R7: an unknown origin is a gap only for cursors that share no origin with this node. */
@@ -612,6 +612,16 @@ export const mutants = {
   lastingTie: {
     edits: [['if (this.#isBefore(place)) this.lastOrigin = origin.id', '']],
     caughtBy: 'pagesAcrossCopies',
+  },
+  /** The direct push leaves out a subscriber with several changed channels, which need one order. */
+  directOrder: {
+    edits: [['each.changedIn !== channel.changedIn', 'true']],
+    caughtBy: ['swarm', 1],
+  },
+  /** The direct push leaves out a channel that has evicted a new message in the same step. */
+  directGap: {
+    edits: [[' || findGap([channel], this.#reading)', '']],
+    caughtBy: 'batchOverrunsRing',
   },
   /** A subscriber that reads old values gets no gap for what is forgotten ahead of it. */
   lastingExcuse: {

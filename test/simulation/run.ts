@@ -3,6 +3,7 @@ import { coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Answer, Effect, From } from '../../src/core/step.js'
 import { Prng } from '../../src/verify/prng.js'
+import { differs } from './both-ways.js'
 import type { Given, Issued, RunFacts } from './chain.js'
 import { Crowding } from './crowding.js'
 import { Features } from './features.js'
@@ -215,6 +216,10 @@ export class Run {
         break
       case 'report':
         if (effect.report.event === 'view_installed') this.presence?.troubled()
+        if (effect.report.event === 'request_failed') {
+          const error = String(effect.report.detail?.error)
+          throw new Violation(error.includes(differs) ? 'direct' : 'throw', `${life.host.name}: ${error}`)
+        }
         if (effect.report.event === 'invariant_broken')
           throw new Violation('I', `${life.host.name}: ${JSON.stringify(effect.report.detail)}`)
         break

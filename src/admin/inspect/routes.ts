@@ -51,6 +51,7 @@ export const createInspection = (server: HttpServer, { surveys, stores }: Inspec
     },
     '/revocations': (request) => {
       const [filter, user] = parseQuery(request, 'revocations', 'user')
+      if (filter.channel !== undefined) refuse('a revocation has no channel: filter by user or database')
       const { bus, workQueue } = server.context
       checkReady(bus)
       return workQueue.complete(listRevocations(bus, surveys.ownName, { ...filter, user }))

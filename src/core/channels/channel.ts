@@ -104,8 +104,8 @@ export class Channel implements ChannelRef {
   subscribers: WaitingSubscription[] = []
   /** For each entry of `subscribers`, the index of this channel in that subscriber's own list of channels. */
   #indexes: number[] = []
-  /** True if a message was added or evicted since this channel's subscribers were last woken. */
-  dirty = false
+  /** The number of the last round of waking subscribers for which this channel has changed. */
+  changedIn = 0
   /**
    * True while the channel counts towards the node's limit on channels: from its first message until it has neither
    * messages nor eviction marks.

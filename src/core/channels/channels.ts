@@ -61,6 +61,8 @@ export type PresenceListener = (channel: Channel, isKept: boolean) => void
  */
 export class Channels extends ChannelMap {
   #dirty: Channel[] = []
+  /** Counts the calls of `takeDirty`. See `Channel.changedIn`. */
+  #round = 1
   readonly claims: Claims
   readonly lasting: LastingValues
   /** The discarded logs that still have records, each with the sequence number up to which those must go. */
@@ -283,13 +285,13 @@ export class Channels extends ChannelMap {
     const dirty = this.#dirty
     if (dirty.length === 0) return dirty
     this.#dirty = []
-    for (const channel of dirty) channel.dirty = false
+    this.#round++
     return dirty
   }
 
   #touch(channel: Channel): void {
-    if (channel.dirty || channel.subscribers.length === 0) return
-    channel.dirty = true
+    if (channel.changedIn === this.#round || channel.subscribers.length === 0) return
+    channel.changedIn = this.#round
     this.#dirty.push(channel)
   }
 

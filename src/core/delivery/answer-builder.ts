@@ -52,7 +52,7 @@ const freshStartWork = 6
  * The estimated cost of putting a message into a response, in units of the per-step work budget: per message, per byte,
  * and per entry in its id for a node that is unknown here.
  */
-const answerWork = { message: 8, byte: 1 / 128, origin: 3 }
+export const answerWork = { message: 8, byte: 1 / 128, origin: 3 }
 
 /** Resolves a subscriber's position, finds the messages that it has not received, and turns them into answers. */
 export class AnswerBuilder {
@@ -67,7 +67,7 @@ export class AnswerBuilder {
     return new ReadPosition(orderedLog, orderedLog.lastTime, orderedLog.committed.slice())
   }
 
-  #at(position: Position | Cursor): ReadPosition {
+  at(position: Position | Cursor): ReadPosition {
     return ReadPosition.at(this.context.orderedLog, position, this.context.unknownOrigins)
   }
 
@@ -81,7 +81,7 @@ export class AnswerBuilder {
   #resolve({ from, lenientMs }: Poll): ReadPosition | undefined {
     if (typeof from === 'object' && 'cursor' in from) {
       const cursor = this.#parse(from.cursor)
-      if (cursor) return this.#at(cursor)
+      if (cursor) return this.at(cursor)
       if (lenientMs === undefined) return undefined
     }
     const start = from === 'now' ? this.tip : new ReadPosition(this.context.orderedLog)
@@ -106,9 +106,9 @@ export class AnswerBuilder {
    * subscriber came from another node.
    */
   ofSubscription({ ahead }: WaitingSubscription, before?: Position): ReadPosition {
-    if (!ahead) return before ? this.#at(before) : this.tip
-    const reading = before ? this.#at(this.#without(before, ahead)) : this.tip
-    const further = this.#at(ahead)
+    if (!ahead) return before ? this.at(before) : this.tip
+    const reading = before ? this.at(this.#without(before, ahead)) : this.tip
+    const further = this.at(ahead)
     reading.missed ??= further.missed
     further.seqs.forEach((seq, slot) => {
       reading.seqs[slot] = Math.max(reading.seqs[slot] ?? 0, seq)
@@ -192,7 +192,7 @@ export class AnswerBuilder {
   /** Yields all messages since `before` as answers for streams, split into batches of limited size. */
   *pages(channels: readonly Channel[], before: Position): Generator<Answer> {
     const page = this.#page(this.context.options.streamBatchMax)
-    const at = this.#at(before)
+    const at = this.at(before)
     for (let isFirst = true; ; isFirst = false) {
       const found = unread(channels, at, page)
       const gap = findGap(channels, at)
@@ -299,13 +299,17 @@ const oldest = (channels: readonly Channel[]): Entry | undefined =>
  * True if this message's id equals the end of the log, so that the answer can use the id as its cursor instead of
  * formatting another.
  */
-const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {
+export const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {
   if (entry?.time !== orderedLog.lastTime || formatId(entry) !== id) return false
   const { position } = entry
   return position?.origins === orderedLog.ids && orderedLog.committed.every((seq, slot) => position.seqs[slot] === seq)
 }
 
-const toDelivered = ({ channel, head, tail, attributes }: Entry, id: string, late: boolean): DeliveredMessage => ({
+export const toDelivered = (
+  { channel, head, tail, attributes }: Entry,
+  id: string,
+  late: boolean,
+): DeliveredMessage => ({
   channel,
   head,
   tail,

@@ -24,12 +24,12 @@ export const findGap = (channels: readonly Channel[], reading: ReadPosition): Ga
   if (reading.hasNewGap) return 'unknown_origin'
   if (reading.missed) return reading.missed
   if (Math.max(reading.time, reading.reported?.time ?? 0) < orderedLog.horizon) return 'evicted'
-  for (const origin of orderedLog.origins) if (reading.lacks(origin, reading.mergedFloor(origin))) return 'evicted'
   if (!hasFloorAhead(channels, reading)) return undefined
   return reading.floorsHash > 0 && reading.floorsHash === hashFloors(channels, reading) ? undefined : 'evicted'
 }
 
 const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
+  for (const origin of reading.orderedLog.origins) if (reading.lacks(origin, reading.mergedFloor(origin))) return true
   for (const { losses } of channels) {
     // Most channels have lost no messages, and checking the size is faster than creating an iterator.
     if (losses.size === 0) continue
@@ -42,12 +42,20 @@ const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boo
 export const hashedChannelsMax = 40_000
 
 /**
- * Returns a positive hash of the floors that lie ahead of the subscriber, or 0 if there are none. The hash is a sum, so
- * that it is the same at all nodes, in whatever order they have found the channels of a pattern.
+ * Returns a positive hash of the floors that lie ahead of the subscriber, or 0 if there are none or they cannot be
+ * excused. The hash is a sum, so that it is the same at all nodes, in whatever order they list a pattern's channels.
  */
 export const hashFloors = (channels: readonly Channel[], reading: ReadPosition): number => {
   if (!hasFloorAhead(channels, reading) || countMatches(channels) > hashedChannelsMax) return 0
   let sum = 1
+  for (const origin of reading.orderedLog.origins) {
+    const floor = reading.mergedFloor(origin)
+    if (!reading.lacks(origin, floor)) continue
+    // A merged floor need not change when a message below it is evicted, so it can be excused only if it covers a
+    // single message, which is still there. `Tombstones.forget` sets such floors.
+    if (reading.lacks(origin, floor - 1) || !origin.at(floor)?.kept) return 0
+    sum += scramble(floor)
+  }
   for (const { losses } of listed(channels))
     for (const [origin, { seq }] of losses) if (reading.lacks(origin, seq)) sum += scramble(seq)
   return sum

@@ -10,7 +10,8 @@ import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Results } from '../results.js'
 import type { Answer, GapReason, Poll, Subscriber } from '../step.js'
-import { AnswerBuilder, type StoreContext } from './answer-builder.js'
+import { AnswerBuilder, answerWork, type StoreContext } from './answer-builder.js'
+import { DirectPush } from './direct-push.js'
 import { findGap } from './gaps.js'
 import type { ReadPosition } from './read-position.js'
 import { WaitingList } from './waiting-list.js'
@@ -277,13 +278,16 @@ export class Subscribers {
 
   /**
    * Delivers the messages committed since `before` to the subscribers of the changed channels. Thousands may need
-   * answers of their own, so those beyond the step's work budget are deferred.
+   * answers of their own, so those beyond the step's work budget are deferred. Pass `isInOrder` if nothing
+   * but commits in the total order has happened since `before`, so that small channels can be served directly.
    */
-  wake(before: Position): void {
-    const changed = this.context.channels.takeDirty()
+  wake(before: Position, isInOrder = false): void {
+    let changed = this.context.channels.takeDirty()
     if (changed.length === 0) return
     const waking: Waking = { before, workByPayer: new Map(), deferred: [] }
-    for (const audience of groupAudiences(changed))
+    const direct = isInOrder ? new DirectPush(this.builder, before) : undefined
+    if (direct) changed = changed.filter((channel) => !this.#push(channel, direct, waking))
+    for (const audience of changed.length > 0 ? groupAudiences(changed) : [])
       try {
         this.#deliver(audience, waking)
       } catch (error) {
@@ -291,6 +295,37 @@ export class Subscribers {
         this.#fail(error, subscribers)
       }
     if (waking.deferred.length > 0) this.#defer(waking)
+  }
+
+  /** Serves all subscribers of a channel directly, and returns false if that is not possible. */
+  #push(channel: Channel, direct: DirectPush, waking: Waking): boolean {
+    const { results } = this.context
+    try {
+      const answer = direct.answer(channel)
+      if (!answer) return false
+      const work = answer.messages.reduce(
+        (sum, { tail }) => sum + answerWork.message + tail.length * answerWork.byte,
+        0,
+      )
+      for (const subscription of channel.subscribers.slice())
+        if (!this.#charge(subscription, work, waking)) waking.deferred.push(subscription)
+        else if (subscription.isStream) results.push([subscription.subscriber], answer)
+        else if (this.#takes(subscription, answer)) results.answer([subscription.subscriber], answer)
+    } catch (error) {
+      this.#fail(
+        error,
+        channel.subscribers.map(({ subscriber }) => subscriber),
+      )
+    }
+    return true
+  }
+
+  /** Charges a subscriber's payer for an answer. Returns false if that payer had already used up its work in this step. */
+  #charge({ payer }: WaitingSubscription, work: number, { workByPayer }: Waking): boolean {
+    if (payer === undefined) return true
+    const spent = workByPayer.get(payer) ?? 0
+    workByPayer.set(payer, spent + work + sendWork)
+    return spent <= this.context.options.stepWorkMax
   }
 
   #defer({ deferred, before }: Waking): void {

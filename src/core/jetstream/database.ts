@@ -238,7 +238,7 @@ export class StreamDatabase {
     this.reader.heard(event)
     this.#stores.heard(event)
     this.history.heard(event)
-    if (log === this.log) log.store.subscribers.wake(before)
+    if (log === this.log) log.store.subscribers.wake(before, true)
     // If the stream has just finished loading, resume the queued polls. This must come after `wake`, which would
     // otherwise offer them the messages that they have just read.
     if (!wasOpen && this.reader.isOpen) this.changed()

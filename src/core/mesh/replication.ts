@@ -236,7 +236,7 @@ export class Replication {
     // copy takes time.
     const before = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
     for (; next; next = this.#next()) this.#commitOne(next)
-    if (before) store.subscribers.wake(before)
+    if (before) store.subscribers.wake(before, true)
   }
 
   #next(): Entry | undefined {

@@ -95,7 +95,7 @@ export class FollowedLog {
         this.#keep(entry, record)
       }
     }
-    if (start) store.subscribers.wake(start)
+    if (start) store.subscribers.wake(start, isSame)
     return true
   }
 

@@ -26,6 +26,13 @@ export const busyBesideQuiet: Scenario = () => {
   return expect(readAll(node, from, ['quiet', 'busy'], 1), 'gap 1 2 5 6')
 }
 
+export const batchOverrunsRing: Scenario = () => {
+  const node = new SingleNode({ retentionCount: 2 })
+  const waiting = node.poll('now', ['a'])
+  node.publish([1, 2, 3].map((n) => message('a', n)))
+  return expect([waiting.answer?.gap && 'gap', ...waiting.texts].join(' '), 'gap 2 3')
+}
+
 export const beginningIsGone: Scenario = () => {
   const node = new SingleNode({ retentionCount: 2 })
   node.publish([1, 2, 3].map((n) => message('answer', n)))

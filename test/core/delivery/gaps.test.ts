@@ -30,7 +30,7 @@ const selections = { names: ['c:quiet', 'c:busy'], 'a pattern': [patternName('c:
 
 for (const [selection, channels] of Object.entries(selections))
   for (const channelRetention of [[], ['sensor=newest:30d']])
-    test(`by ${selection}, beside ${channelRetention.length} lasting values`, async (t) => {
+    test(`by ${selection}, beside ${channelRetention.length} lasting values`, (t) => {
       for (const [cause, evict] of Object.entries(evictions)) {
         const node = prepare({ channelRetention })
         const first = node.poll({ last: 3 }, channels, { limit: 1 })
@@ -41,9 +41,25 @@ for (const [selection, channels] of Object.entries(selections))
         t.equal(third.answer?.gap?.reason, 'evicted', `an eviction by ${cause} between two pages is a gap`)
         t.equal(node.poll({ cursor: third.cursor }, channels).answer?.gap, undefined, 'the gap is reported once')
       }
+      t.end()
     })
 
-test('a pattern with too many channels to hash gets a gap', async (t) => {
+test('a merged floor is excused only while it cannot hide an eviction', (t) => {
+  const gapWith = (floor: number, passedMs: number): string | undefined => {
+    const node = new SingleNode({ retentionMs: 1000, channelRetention: ['sensor=newest:30d'] })
+    node.publish([message('sensor', 0), ...new Array(floor - 1).fill(message('a', 0))])
+    for (const origin of node.engine.channels[0]?.orderedLog.origins ?? []) origin.evictedUpTo = floor
+    const { cursor } = node.poll({ last: 3 }, ['sensor', 'a'], { limit: 1 })
+    node.pass(passedMs)
+    return node.poll({ cursor }, ['sensor', 'a']).answer?.gap?.reason
+  }
+  t.equal(gapWith(2, 0), undefined, 'the only message below the floor is still there')
+  t.equal(gapWith(2, 10_000), 'evicted', 'that message and the floor of its channel have gone')
+  t.equal(gapWith(3, 0), 'evicted', 'several messages lie below the floor')
+  t.end()
+})
+
+test('a pattern with too many channels to hash gets a gap', (t) => {
   const node = prepare({ retentionBytes: 2 ** 28 })
   const channels = selections['a pattern']
   const { cursor } = node.poll({ last: 3 }, channels, { limit: 1 })
@@ -51,9 +67,10 @@ test('a pattern with too many channels to hash gets a gap', async (t) => {
   t.equal(node.poll({ cursor }, channels).answer?.gap, undefined)
   node.publish(message('c:more', 0))
   t.equal(node.poll({ cursor }, channels).answer?.gap?.reason, 'evicted')
+  t.end()
 })
 
-test('the first gap comes exactly when an unread message is evicted after the start', async (t) => {
+test('the first gap comes exactly when an unread message is evicted after the start', (t) => {
   const channels = ['a', 'b', 'c']
   const channel = fc.constantFrom(...channels)
   const steps = fc.array(fc.oneof(channel, fc.constant('read')), { maxLength: 20 })
@@ -79,4 +96,5 @@ test('the first gap comes exactly when an unread message is evicted after the st
     return true
   })
   t.doesNotThrow(() => fc.assert(property, { numRuns: 300 }))
+  t.end()
 })

@@ -1,0 +1,85 @@
+// A commit serves the subscribers of small channels directly. They must see exactly what the general way gives them.
+import fc from 'fast-check'
+import { test } from 'tap'
+import { joinNames, patternName } from '../../../src/core/channels/names.js'
+import { directMax } from '../../../src/core/delivery/direct-push.js'
+import type { Answer, Subscriber } from '../../../src/core/step.js'
+import { message, SingleNode, textsOf } from '../../support/single-node.js'
+
+const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i)
+
+const follow = (node: SingleNode, channels: readonly string[], payer?: string): Subscriber =>
+  node.poll('now', channels, { isStream: true, subscriber: { payer } }).subscriber
+
+const answersFor = ({ effects }: SingleNode, subscriber: Subscriber): Answer[] =>
+  effects.flatMap((effect) => ('answer' in effect && effect.subscribers.includes(subscriber) ? effect.answer : []))
+
+const countDeferred = ({ effects }: SingleNode): number =>
+  effects.flatMap((effect) => (effect.type === 'deferred' ? effect.subscribers : [])).length
+
+test('one batch to a thousand users defers none of them', (t) => {
+  const node = new SingleNode()
+  for (const user of upTo(1000)) follow(node, [`user:${user}`, 'all'], `${user}`)
+  node.publish(upTo(1000).map((user) => message(`user:${user}`, user)))
+  t.equal(node.effects.filter(({ type }) => type === 'push').length, 1000)
+  t.equal(countDeferred(node), 0)
+  t.end()
+})
+
+test('one user with a thousand streams is deferred, and the user after her is not', (t) => {
+  const node = new SingleNode()
+  for (const i of upTo(1000)) follow(node, [`eve:${i}`], 'eve')
+  const bob = follow(node, ['bob'], 'bob')
+  node.publish([...upTo(1000).map((i) => message(`eve:${i}`, i)), message('bob', 'hello')])
+  t.ok(countDeferred(node) >= 900, `${countDeferred(node)} are deferred`)
+  t.strictSame(answersFor(node, bob).map(textsOf), [['hello']])
+  t.end()
+})
+
+test('beyond each limit of the direct push, the work of the step is counted', (t) => {
+  const deferredWith = ({ subscribers, channels, messages }: typeof directMax): number => {
+    const node = new SingleNode({ stepWorkMax: 1 })
+    for (const user of ['a', 'b'])
+      for (const _ of upTo(subscribers))
+        follow(
+          node,
+          upTo(channels).map((i) => `${user}${i}`),
+        )
+    node.publish(upTo(messages).flatMap((i) => [message('a0', i), message('b0', i)]))
+    return countDeferred(node)
+  }
+  t.equal(deferredWith(directMax), 0)
+  for (const [name, max] of Object.entries(directMax)) t.not(deferredWith({ ...directMax, [name]: max + 1 }), 0, name)
+  t.end()
+})
+
+test('a subscriber gets the same answers as one that has too many channels for the direct push', (t) => {
+  const names = ['a', 'b', 'state', 'value']
+  const published = fc.record({
+    channel: fc.constantFrom(...names, joinNames(['a', 'b']), 'other'),
+    size: fc.constantFrom(1, 1, 200),
+    more: fc.constantFrom({}, {}, { ttlMs: 0 }),
+  })
+  const wanted = fc.record({
+    channels: fc.subarray([...names, patternName('b*')], { minLength: 1, maxLength: 2 }),
+    isStream: fc.boolean(),
+    limit: fc.constantFrom(1, 100),
+  })
+  const channelRetention = ['state=newest', 'value=newest:30d']
+  const batches = fc.array(fc.array(published, { minLength: 1, maxLength: 12 }), { minLength: 1, maxLength: 3 })
+  const property = fc.property(wanted, batches, ({ channels, ...poll }, all) => {
+    const [direct, general] = [[], upTo(directMax.channels).map(String)].map((unused) => {
+      const node = new SingleNode({ retentionCount: 3, streamBatchMax: 2, answerBytes: 300, channelRetention })
+      const { subscriber } = node.poll('now', [...channels, ...unused], poll)
+      for (const batch of all)
+        node.publish(batch.map((each) => message(each.channel, 'x'.repeat(each.size), each.more)))
+      // The two nodes differ in their ids, and hence in the checksums of their cursors.
+      return JSON.stringify(answersFor(node, subscriber))
+        .replaceAll(node.engine.id, '')
+        .replace(/\.[\w-]{4}(?="|\.\.)/g, '')
+    })
+    return direct === general
+  })
+  t.doesNotThrow(() => fc.assert(property, { numRuns: 500 }))
+  t.end()
+})
