@@ -1,4 +1,6 @@
 // Merges the status and metrics of a node's main process and its worker processes into one report for the node.
+
+import { missing } from '../core/log/missing.js'
 import type { HistogramData } from '../core/status.js'
 import type { Numbers, Snapshot, Traffic } from './metrics.js'
 
@@ -36,7 +38,7 @@ const plusMap = (a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>)
 
 const addHistograms = (a: HistogramData, b: HistogramData): HistogramData => ({
   bounds: a.bounds,
-  counts: a.counts.map((count, i) => count + (b.counts[i] ?? 0)),
+  counts: a.counts.map((count, i) => count + (b.counts[i] ?? missing())),
   sum: a.sum + b.sum,
 })
 

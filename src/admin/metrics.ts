@@ -230,10 +230,12 @@ export class Metrics {
   /** The cached result of `ofProcess`, and the time at which it was computed. */
   #processJson = Promise.resolve('[]')
   #processMs = Number.NEGATIVE_INFINITY
-  /** Collects the process metrics of all processes of the node. It is set only if the node has workers. */
-  ofAllProcesses: (() => Promise<readonly string[]>) | undefined
 
-  constructor(private readonly snapshot: () => Snapshot) {}
+  constructor(
+    private readonly snapshot: () => Snapshot,
+    /** Collects the process metrics of all processes of the node. It is given only if the node has workers. */
+    private readonly ofAllProcesses?: () => Promise<readonly string[]>,
+  ) {}
 
   get contentType(): string {
     return library().prometheusContentType

@@ -17,6 +17,13 @@ import { version } from '../runtime/version.js'
 import { client, example, openapi, type PageView, page, trialExample } from './assets.js'
 import type { Inspection } from './inspect/routes.js'
 import { Metrics, type Snapshot } from './metrics.js'
+import type { Siblings } from './siblings.js'
+
+export interface AdminParts {
+  readonly siblings?: Siblings | undefined
+  /** Makes all nodes forget the crashed node with this id. */
+  readonly removeNode?: (id: NodeId) => void
+}
 
 const notReady = 'the node is not ready; `carillon status` and the log of the node say why'
 
@@ -43,19 +50,10 @@ export class Admin {
    */
   isChecked = false
   /**
-   * In a node with worker processes, the reason why the node as a whole is not ready although this process is: either
-   * the main process is not ready, or none of the workers is.
-   */
-  othersUnready: Refusal | undefined
-  /** True in a worker whose main process has been silent for so long that the node needs a restart. */
-  isMemberHung = false
-  /**
    * Stops the node with this name, for the buttons of the example page. Set only in the local trial cluster that
    * `carillon cluster` runs.
    */
   stopNode: ((name: string) => void) | undefined
-  /** Makes all nodes forget the crashed node with this id. */
-  removeNode: (id: NodeId) => void = () => {}
   readonly metrics: Metrics
   readonly directory: Directory
 
@@ -66,9 +64,10 @@ export class Admin {
   constructor(
     private readonly context: Pick<RequestContext, 'bus' | 'options' | 'allowedHosts' | 'authenticator'>,
     private readonly snapshot: () => Snapshot,
+    private readonly parts: AdminParts,
     private readonly inspection: Inspection = {},
   ) {
-    this.metrics = new Metrics(snapshot)
+    this.metrics = new Metrics(snapshot, parts.siblings?.collectMetrics)
     this.directory = new Directory(() => snapshot().status, context.options)
   }
 
@@ -156,7 +155,7 @@ export class Admin {
 
   #readiness({ query }: HttpRequest, showsReason: boolean): PageView {
     this.isChecked = true
-    const refusal = this.othersUnready ?? this.unready
+    const refusal = this.parts.siblings?.unready ?? this.unready
     if (refusal)
       throw new BusError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
     // Only proxies add `?balance`. If plain `/readyz` failed too, a rolling update that changes a key would stop at its
@@ -167,7 +166,8 @@ export class Admin {
   }
 
   #liveness(): PageView {
-    if (this.isMemberHung) throw new BusError('not_ready', 'the main process of the node hangs: restart the node')
+    if (this.parts.siblings?.isMainHung)
+      throw new BusError('not_ready', 'the main process of the node hangs: restart the node')
     return asJson({ status: 'ok' })
   }
 
@@ -183,7 +183,7 @@ export class Admin {
     const processes = status.workers?.length || 1
     const limits = { connections: connectionsMax * processes, streams: streamsMax * processes }
     // Report the same readiness here as `/readyz` does.
-    const unready = (this.othersUnready ?? this.unready)?.reason
+    const unready = (this.parts.siblings?.unready ?? this.unready)?.reason
     const readiness = { ready: unready === undefined, unready, ...(this.isStopping && { state: 'draining' }) }
     return asJson({ ...status, ...readiness, ...identify(status), version, limits }, withoutPeerFields)
   }
@@ -205,7 +205,7 @@ export class Admin {
     if (observer) throw new BusError('not_found', 'an observer knows only the running members: ask a member')
     if (!member)
       throw new BusError('not_found', `no node is named "${name}"; there are ${members.map((each) => each.name)}`)
-    this.removeNode(member.id)
+    this.parts.removeNode?.(member.id)
     return asJson({ name })
   }
 

@@ -1,7 +1,7 @@
 // Authentication for an embedded node by a function of the host program, which looks up the client's session.
 import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../core/errors.js'
-import type { Report } from '../core/step.js'
+import type { Report } from '../core/report.js'
 import type { Authenticator, AuthRequest, Identity } from '../http/access/authenticator.js'
 import { messageOf } from '../runtime/error-message.js'
 import { foreignCookie, invalidToken, readBearer, tokenNeeded, withOwnCookies } from './bearer.js'

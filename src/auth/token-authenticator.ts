@@ -4,7 +4,7 @@
 import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'
-import type { Report } from '../core/step.js'
+import type { Report } from '../core/report.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import {
   foreignCookie,

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import type { Options } from '../config/options.js'
 import { asArguments, asVariables, clusterOptions, toVariableName } from '../config/sources.js'
+import { missing } from '../core/log/missing.js'
 import type { Status } from '../core/status.js'
 import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
 import { freePort } from '../runtime/listening.js'
@@ -56,8 +57,8 @@ export const placesFor = async ({
   const free = await Promise.all(ports.map(checkedPort))
   return Array.from({ length: count }, (_, i) => ({
     name: i < nodes ? `node-${i + 1}` : `observer-${i + 1 - nodes}`,
-    port: free[i] ?? 0,
-    peerPort: free[count + i] ?? 0,
+    port: free[i] ?? missing(),
+    peerPort: free[count + i] ?? missing(),
     observes: i >= nodes,
   }))
 }

@@ -3,6 +3,7 @@
 // option and the rule. Combinations that would open a node to everyone by accident are refused.
 import { hasLastingRule, parseRetentionRule } from '../core/channels/retention.js'
 import { BusError } from '../core/errors.js'
+import { missing } from '../core/log/missing.js'
 import { isOrigin } from '../http/access/cors.js'
 import { parseTrytondUrl } from '../protocols/tryton/authenticator.js'
 import { type Address, isLoopback, isNetwork, parseAddress } from '../runtime/address.js'
@@ -182,12 +183,12 @@ const distance = (a: string, b: string): number => {
   for (let i = 1; i <= a.length; i++) {
     const next = [i]
     for (let j = 1; j <= b.length; j++) {
-      const change = (row[j - 1] ?? 0) + (a[i - 1] === b[j - 1] ? 0 : 1)
-      next.push(Math.min(change, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1))
+      const change = (row[j - 1] ?? missing()) + (a[i - 1] === b[j - 1] ? 0 : 1)
+      next.push(Math.min(change, (row[j] ?? missing()) + 1, (next[j - 1] ?? missing()) + 1))
     }
     row = next
   }
-  return row[b.length] ?? 0
+  return row[b.length] ?? missing()
 }
 
 /** Longer input gets no "did you mean" suggestion, because the edit distance takes quadratic time. */

@@ -10,6 +10,7 @@ import { Headroom, shareLimits } from './channels/quota.js'
 import { revocationDatabase } from './channels/revocations.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
 import { formatId } from './log/cursor.js'
+import { missing } from './log/missing.js'
 import type { NewMessage } from './log/record.js'
 import { detachMessage, type Entry, sizeOfAll } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
@@ -66,7 +67,7 @@ export class PendingPublish {
    * `first` describes the original message.
    */
   confirm(index: number, entry: Entry, first: Repeat | undefined): void {
-    const message = this.fresh[index] ?? 0
+    const message = this.fresh[index] ?? missing()
     this.ids[message] = first?.id ?? formatId(entry)
     this.duplicates[message] = first !== undefined
     if (entry.origin.failedSeq === entry.seq) this.#hasFailed = true

@@ -5,6 +5,7 @@
 import { stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
 import type { Channels, PresenceListener } from './channels/channels.js'
+import { auditHolders, auditPayers } from './channels/invariants.js'
 import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from './channels/names.js'
 import type { Quota } from './channels/quota.js'
 import type { Revocations } from './channels/revocations.js'
@@ -200,7 +201,7 @@ export class Engine {
    * Processes one input, and returns the effects that the caller must carry out.
    *
    * Invalid input from a client or peer does not throw, and neither does a bug that affects only one request or message
-   * (see `Results.contain`). Any other bug throws or reports `invariant_broken`. The state may then be inconsistent, so
+   * (see `Results.contain`). Any other bug throws or emits the effect `stop`. The state may then be inconsistent, so
    * `step` must not be called again.
    */
   step(input: Input, now: Now): readonly Effect[] {
@@ -430,6 +431,7 @@ export class Engine {
 
   /** Returns a description of each broken invariant. This is slow, and meant for the simulator and for debugging. */
   audit(): readonly string[] {
-    return [...this.#log.audit(), ...this.#log.stores.flatMap((store) => store.audit())]
+    const shared = [auditHolders, auditPayers].flatMap((audit) => audit(this.channels, this.#usage))
+    return [...this.#log.audit(), ...this.#log.stores.flatMap((store) => store.audit()), ...shared]
   }
 }

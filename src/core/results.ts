@@ -1,8 +1,10 @@
 // How the parts of the core report the results of requests. Each result becomes an effect, and is counted for the
 // metrics.
 import { internalError, type Refusal } from './errors.js'
+import { missing } from './log/missing.js'
 import type { NodeId } from './log/node-id.js'
 import type { ForwardId } from './peer-messages.js'
+import type { Report } from './report.js'
 import type { HistogramData } from './status.js'
 import type {
   Answer,
@@ -13,7 +15,6 @@ import type {
   Poll,
   Publish,
   Publisher,
-  Report,
   Subscriber,
 } from './step.js'
 
@@ -26,8 +27,8 @@ export class Histogram {
 
   add(ms: number): void {
     let i = 0
-    while (i < boundsMs.length && ms > (boundsMs[i] ?? 0)) i++
-    this.#counts[i] = (this.#counts[i] ?? 0) + 1
+    while (i < boundsMs.length && ms > (boundsMs[i] ?? missing())) i++
+    this.#counts[i] = (this.#counts[i] ?? missing()) + 1
     this.#sum += ms
   }
 
@@ -80,7 +81,7 @@ export class Results {
 
   constructor(readonly emit: (effect: Effect) => void) {}
 
-  report(event: string, detail: NonNullable<Report['detail']>): void {
+  report(event: Report['event'], detail: NonNullable<Report['detail']>): void {
     this.emit({ type: 'report', report: { event, detail } })
   }
 
@@ -92,6 +93,12 @@ export class Results {
   contain(error: unknown, subscribers: readonly Subscriber[] = []): void {
     this.report('request_failed', { error: error instanceof Error ? error.stack : String(error) })
     for (const subscriber of subscribers) this.emit({ type: 'refuse', subscriber, ...internalError })
+  }
+
+  /** Stops the node, because one of the invariants in ARCHITECTURE.md does not hold. */
+  stopBroken(invariant: string): void {
+    this.report('invariant_broken', { invariant })
+    this.emit({ type: 'stop', reason: `an invariant is broken: ${invariant}`, isBroken: true })
   }
 
   /** Closes the link to a peer that has violated the protocol. */

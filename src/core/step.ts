@@ -5,6 +5,7 @@ import type { LogEvent, LogRequest } from './jetstream-messages.js'
 import type { NodeId } from './log/node-id.js'
 import type { MessageBody, NewMessage } from './log/record.js'
 import type { NodeInfo, PeerMessage } from './peer-messages.js'
+import type { Report } from './report.js'
 
 /**
  * An opaque handle for the request that waits for a publish's result. The core only hands it back in the effect
@@ -196,12 +197,6 @@ export interface Answer {
   readonly more?: true
 }
 
-/** An event that the shell writes to the node's log, such as `member_lost`. */
-export interface Report {
-  readonly event: string
-  readonly detail?: { readonly [field: string]: string | number | boolean | readonly string[] | undefined }
-}
-
 export type Effect =
   /** Send a message to these peers. The shell encodes it once, and writes it to each peer's link. */
   | { readonly type: 'send'; readonly to: readonly NodeId[]; readonly message: PeerMessage }
@@ -237,5 +232,10 @@ export type Effect =
   /** The peer has violated the protocol. Close its link with this code, and refuse its connections for a while. */
   | { readonly type: 'hangup'; readonly peer: NodeId; readonly code: number; readonly reason: string }
   | { readonly type: 'report'; readonly report: Report }
+  /**
+   * The node must stop. If `isBroken`, a bug has left the engine in an unknown state, so no later effect may be carried
+   * out, and the engine must not be called again.
+   */
+  | { readonly type: 'stop'; readonly reason: string; readonly isBroken: boolean }
   /** A request to JetStream. */
   | { readonly type: 'log'; readonly request: LogRequest }

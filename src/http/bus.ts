@@ -1,8 +1,9 @@
 // The interface between the client port and the node that runs the core.
 
 import type { Revocations } from '../core/channels/revocations.js'
+import type { Report } from '../core/report.js'
 import type { Status } from '../core/status.js'
-import type { Effect, Input, Membership, Report, Subscriber } from '../core/step.js'
+import type { Effect, Input, Membership, Subscriber } from '../core/step.js'
 
 /** Whether clients would be better served by another node. `node/monitor.ts` decides it. */
 export interface Standing {

@@ -2,7 +2,7 @@
 import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
 import type { Limit } from '../core/errors.js'
-import type { Report } from '../core/step.js'
+import type { Report } from '../core/report.js'
 import { ClientEvents, type Concerned } from './client-events.js'
 import { describeRefusal, type ErrorResponse } from './errors.js'
 

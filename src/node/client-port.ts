@@ -2,7 +2,7 @@
 import { createInspection, type Inspected } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { revokeRoute } from '../admin/revoke.js'
-import { Admin } from '../admin/routes.js'
+import { Admin, type AdminParts } from '../admin/routes.js'
 import { roomMargin } from '../core/channels/usage.js'
 import type { Authenticator } from '../http/access/authenticator.js'
 import type { NodeHandle } from '../http/bus.js'
@@ -16,7 +16,7 @@ import { resolveAddresses } from '../runtime/listening.js'
 import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
 
-export interface ClientPortOptions {
+export interface ClientPortOptions extends AdminParts {
   readonly bus: NodeHandle
   readonly options: HttpOptions
   readonly authenticator?: Authenticator | undefined
@@ -36,21 +36,18 @@ const adminLimits: Partial<HttpOptions> = { connectionsMax: 64, corsOrigins: [] 
 export class ClientPort {
   readonly server: HttpServer
   readonly admin: Admin
-  /**
-   * The combined state of all processes, if the node has worker processes. Status requests then show it instead of this
-   * process's own state.
-   */
-  wholeNode: Snapshot | undefined
+  readonly #siblings: AdminParts['siblings']
   /** The port on which the server actually listens, which matters if the options ask for port 0. */
   port = 0
   /** True if clients can reach this node: it has a client port, or is attached to the server of a program. */
   isReachable = false
   readonly #adminPort: { readonly server: HttpServer; readonly address: Address } | undefined
 
-  constructor({ bus, options, authenticator, adminListen, tls, inspected }: ClientPortOptions) {
+  constructor({ bus, options, authenticator, adminListen, tls, inspected, ...parts }: ClientPortOptions) {
+    this.#siblings = parts.siblings
     this.server = new HttpServer({ bus, options, authenticator, tls })
     const { context, streams } = this.server
-    this.admin = new Admin(context, () => this.state(), inspected && createInspection(this.server, inspected))
+    this.admin = new Admin(context, () => this.state(), parts, inspected && createInspection(this.server, inspected))
     context.router.add([
       ...nativeRoutes(streams, this.admin.directory),
       ...trytonRoutes,
@@ -105,7 +102,7 @@ export class ClientPort {
 
   /** Returns the state of the node with all its processes. Throws BusError while the node is starting. */
   state(): Snapshot {
-    return this.wholeNode ?? this.snapshot()
+    return this.#siblings?.wholeNode ?? this.snapshot()
   }
 
   /** Returns the state of this process. Throws BusError while the node is starting. */

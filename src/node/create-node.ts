@@ -43,7 +43,7 @@ const workerBackend =
 /** Starts a node with options that have already been validated. An empty `listen` or `peerListen` opens no port. */
 export const startWith = async (
   options: Options,
-  parts: Pick<NodeParts, 'role' | 'logger' | 'authenticate'>,
+  parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange' | 'logger' | 'authenticate'>,
   overrides?: LimitOverrides,
   secrets?: Secrets,
 ): Promise<NodeRuntime> => {
@@ -67,7 +67,7 @@ export const startWith = async (
  */
 export const startNode = async (
   given: Partial<Options>,
-  role?: ProcessRole,
+  parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange'> = {},
   overrides?: LimitOverrides,
   secrets?: Secrets,
-): Promise<NodeRuntime> => await startWith(resolveOptions(given), { role }, overrides, secrets)
+): Promise<NodeRuntime> => await startWith(resolveOptions(given), parts, overrides, secrets)

@@ -111,10 +111,10 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
   #isReady = false
   #closing: Promise<void> | undefined
 
-  constructor(inner: InnerNode, options: ConnectOptions) {
+  constructor(inner: InnerNode, changes: EventEmitter, options: ConnectOptions) {
     super(options, inProcess(inner.http.server))
     this.#inner = inner
-    inner.onChange = () => queueMicrotask(() => this.#watch())
+    changes.on('change', () => queueMicrotask(() => this.#watch()))
     void inner.failed.then((why) => {
       options.onError?.(new CarillonError('node_failed', why))
       return this.close()
@@ -232,10 +232,12 @@ export const createNode = async <Channels extends object = AnyChannels>(
   options: NodeOptions = {},
 ): Promise<Node<Channels>> => {
   const { authenticate, logger, database, publishMs, onError, ...given } = options
-  const inner = await startWith(resolveEmbeddedOptions(given, options), { authenticate, logger })
+  const changes = new EventEmitter()
+  const onChange = (): boolean => changes.emit('change')
+  const inner = await startWith(resolveEmbeddedOptions(given, options), { authenticate, logger, onChange })
   try {
     checkDatabase(database ?? 'main', inner.http.server.context.options)
-    return new EmbeddedNode<Channels>(inner, { ...inProcessOptions, database, publishMs, onError })
+    return new EmbeddedNode<Channels>(inner, changes, { ...inProcessOptions, database, publishMs, onError })
   } catch (error) {
     await inner.close()
     throw error

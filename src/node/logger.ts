@@ -1,51 +1,8 @@
-// The node's log, built on pino: the level of each event, the text format, and the removal of secrets from log lines.
+// The node's log, built on pino: the text format and the removal of secrets from log lines.
 import { writeSync } from 'node:fs'
 import { type Logger, pino } from 'pino'
 import type { Options } from '../config/options.js'
-import type { Report } from '../core/step.js'
-
-/** The log level of each event. Events that are not listed here are logged as `info`. */
-const levels = new Map<string, 'debug' | 'warn' | 'error'>([
-  ['access', 'debug'],
-  ['view_proposed', 'debug'],
-  ['member_stalled', 'warn'],
-  ['member_lost', 'warn'],
-  ['majority_lost', 'error'],
-  ['handover_incomplete', 'warn'],
-  ['settings_differ', 'warn'],
-  ['survey_failed', 'warn'],
-  ['keys_evicted', 'warn'],
-  ['producers_evicted', 'warn'],
-  ['request_failed', 'error'],
-  ['node_failed', 'error'],
-  ['not_ready', 'warn'],
-  ['clock_differs', 'warn'],
-  ['name_unknown', 'warn'],
-  ['certificate_ends', 'warn'],
-  ['duplicate_node_name', 'error'],
-  ['jetstream_disconnected', 'warn'],
-  ['stream_lost', 'warn'],
-  ['stream_replaced', 'warn'],
-  ['peer_secret_missing', 'warn'],
-  ['peer_rejected', 'warn'],
-  ['peer_too_slow', 'warn'],
-  ['trytond_unavailable', 'warn'],
-  ['proxy_not_trusted', 'warn'],
-  ['authenticate_failed', 'error'],
-  ['keys_unavailable', 'warn'],
-  ['keys_not_refreshed', 'warn'],
-  ['reload_failed', 'error'],
-  ['worker_silent', 'error'],
-  ['worker_ended', 'error'],
-  ['tryton_lost', 'warn'],
-  ['tryton_refused', 'warn'],
-  ['notifications_dropped', 'warn'],
-  ['peer_frame_too_large', 'error'],
-  ['http_internal_error', 'error'],
-  ['descriptors_exhausted', 'error'],
-  ['origin_refused', 'warn'],
-  ['invariant_broken', 'error'],
-])
+import { type Report, reportLevels } from '../core/report.js'
 
 /** Fields that contain node ids. The log shows node names instead. */
 const nodeFields = new Set(['node', 'members', 'silent'])
@@ -162,7 +119,7 @@ export const createLogger = ({ logLevel, logFormat }: LoggerOptions, own?: Progr
 
 /** Logs an event. Replaces node ids by the names that `nameOf` returns. */
 export const logReport = (logger: Logger, { event, detail = {} }: Report, nameOf: (id: string) => string): void => {
-  const level = levels.get(event) ?? 'info'
+  const level = reportLevels[event]
   if (!logger.isLevelEnabled(level)) return
   const named = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(named)

@@ -4,7 +4,7 @@ import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import type { Limits } from '../config/limits.js'
 import { costs } from '../core/channels/usage.js'
-import type { Report } from '../core/step.js'
+import type { Report } from '../core/report.js'
 
 /** Memory that this process may use, in bytes. */
 export interface ProcessMemory {
@@ -96,7 +96,8 @@ export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMe
     core.subscribersMax * costs.subscriber +
     core.subscriptionsMax * costs.subscription
   const detail = { memory_mib: toMib(memoryBytes), limits_mib: toMib(wanted), lowered }
-  const report = wanted > memoryBytes || lowered.length > 0 ? { event: 'limits_exceed_memory', detail } : undefined
+  const report =
+    wanted > memoryBytes || lowered.length > 0 ? { event: 'limits_exceed_memory' as const, detail } : undefined
   return { limits: { ...limits, core: fittedCore, http: fittedHttp }, report }
 }
 

@@ -13,7 +13,6 @@ import type { ClientPort } from './client-port.js'
 interface MonitoredNode extends NodeHandle {
   readonly http: ClientPort
   readonly balances: boolean
-  standing: Standing
   /** A digest of each setting that must be equal on all nodes, as computed by `digestSettings`. */
   readonly settings: ReadonlyMap<string, number>
 }
@@ -52,11 +51,7 @@ const outvoted =
   'it gets no new clients, and no subscribers are moved, until its access settings equal those of the other nodes'
 
 export class Monitor {
-  /**
-   * Closes subscriber connections, so that their clients reconnect elsewhere. In a node with worker processes,
-   * this is replaced by a function that has the workers do it.
-   */
-  move = (moves: Moves): void => this.node.http.server.move(moves)
+  standing: Standing = {}
   /** A warning for each setting that differs between this node and others. */
   #differences: readonly string[] = []
   /** When the node last reloaded its configuration, by `performance.now()`. */
@@ -85,11 +80,13 @@ export class Monitor {
   constructor(
     private readonly node: MonitoredNode,
     private readonly limits: MonitorLimits,
+    /** Closes the connections of subscribers, so that their clients reconnect elsewhere. */
+    private readonly move: (moves: Moves) => void,
   ) {}
 
   /** The warnings about this node that `carillon status` and `carillon doctor` show. */
   get warnings(): readonly string[] {
-    const { isFull, isOutvoted } = this.node.standing
+    const { isFull, isOutvoted } = this.standing
     return [...this.#differences, ...(isOutvoted ? [outvoted] : []), ...(isFull ? [describeFull(this.#reached)] : [])]
   }
 
@@ -131,7 +128,7 @@ export class Monitor {
     this.#reached = traffic.reached
     const workers = status.workers?.filter(({ ready }) => ready).length ?? 1
     const processes = http.isReachable && !http.admin.isStopping ? workers : 0
-    this.node.standing = this.#assess(subscribers, processes > 0 && room === 0, nowMs)
+    this.standing = this.#assess(subscribers, processes > 0 && room === 0, nowMs)
     const info = {
       version,
       uptimeSeconds: Math.round((nowMs - this.#startedMs) / 1000),
@@ -139,7 +136,7 @@ export class Monitor {
       polls,
       room,
       processes,
-      weight: room === 0 || this.node.standing.isOutvoted ? 0 : processes,
+      weight: room === 0 || this.standing.isOutvoted ? 0 : processes,
       ...this.#rates,
       catchUp: status.catchUp ?? '',
       settings: [...settings.values()],
@@ -155,7 +152,7 @@ export class Monitor {
     const others = loadsIn(status, ['alive', 'apart']).filter(({ id }) => id !== own.id)
     const prevailing = findPrevailing([own, ...others])
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
-    const isSure = this.node.standing.isOutvoted || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
+    const isSure = this.standing.isOutvoted || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
     const isOutvoted = isSure && differs(own)
     // A node that steps aside gets no requests at all from the proxy, not even polls or publishes. So the remaining
     // nodes must have room for the subscribers of all full or outvoted nodes. Otherwise, in a nearly full cluster, the

@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
 import { Surveys } from '../admin/inspect/surveys.js'
+import type { Siblings } from '../admin/siblings.js'
 import { ApiKeyAuthenticator } from '../auth/api-keys.js'
 import { computeFingerprint, RemoteKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
@@ -22,8 +23,9 @@ import type { Engine } from '../core/engine.js'
 import { BusError } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import { detachMessage } from '../core/log/record-store.js'
+import type { Report } from '../core/report.js'
 import type { Status } from '../core/status.js'
-import type { Effect, Input, Membership, Report } from '../core/step.js'
+import type { Effect, Input, Membership } from '../core/step.js'
 import type { NodeHandle, ResultHandler, Standing } from '../http/bus.js'
 import { parseTrytondUrl, TrytondAuthenticator } from '../protocols/tryton/authenticator.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
@@ -97,6 +99,9 @@ export interface NodeParts {
   readonly secrets: Secrets
   readonly createBackend: CreateBackend
   readonly role?: ProcessRole | undefined
+  readonly siblings?: Siblings
+  /** Called when the node's readiness, configuration or token keys have changed. */
+  readonly onChange?: () => void
   readonly logger?: ProgramLogger | undefined
   /** The embedding program's function that looks up clients' login sessions. It replaces the `auth` option. */
   readonly authenticate?: Authenticate | undefined
@@ -125,8 +130,7 @@ export class NodeRuntime implements NodeHandle {
   #url = ''
   readonly http: ClientPort
   readonly monitor: Monitor
-  /** Set by the monitor or, in a worker, by the main process. */
-  standing: Standing = {}
+  readonly #siblings: Siblings | undefined
   readonly #role: ProcessRole | undefined
   readonly #hasOwnAuthentication: boolean
   /** True after the engine has thrown an error, which means a bug. The engine is not called again after that. */
@@ -142,8 +146,7 @@ export class NodeRuntime implements NodeHandle {
   #reloading: Promise<unknown> = Promise.resolve()
   #settings: { readonly checksAccess: boolean; readonly digests: ReadonlyMap<string, number> } | undefined
   #wasReady = false
-  /** Called when the node's readiness, configuration or token keys have changed, so that its workers can be told. */
-  onChange: (() => void) | undefined
+  readonly #onChange: NodeParts['onChange']
   /** The time until which a stopping node keeps serving, so that health checks can notice the stop. */
   #noticeEndMs: number | undefined
   #isDraining = false
@@ -154,7 +157,9 @@ export class NodeRuntime implements NodeHandle {
     this.#reportFailure = resolve
   })
 
-  constructor({ options, limits, secrets, createBackend, role, logger, authenticate }: NodeParts) {
+  constructor({ options, limits, secrets, createBackend, role, siblings, onChange, logger, authenticate }: NodeParts) {
+    this.#siblings = siblings
+    this.#onChange = onChange
     this.#options = options
     this.#role = role
     this.#take(secrets)
@@ -173,6 +178,8 @@ export class NodeRuntime implements NodeHandle {
     })
     this.http = new ClientPort({
       bus: this,
+      siblings,
+      removeNode: siblings?.removeNode ?? ((id) => this.monitor.remove(id)),
       inspected: { surveys, stores: () => this.#engine?.channels ?? [] },
       authenticator: this.#authenticator,
       options: Object.assign(http, { clusterIds: identifyCluster(options, secrets) }),
@@ -180,8 +187,7 @@ export class NodeRuntime implements NodeHandle {
       tls: secrets.tls,
     })
     this.#hasOwnAuthentication = authenticate !== undefined
-    this.monitor = new Monitor(this, limits.monitor)
-    this.http.admin.removeNode = (id) => this.monitor.remove(id)
+    this.monitor = new Monitor(this, limits.monitor, siblings?.move ?? ((moves) => this.http.server.move(moves)))
     const bridged = { bus: this, report, http, random }
     this.#bridges = createBridges(options.trytonListen, options.retentionSeconds * 1000, bridged)
     // The id and address are placeholders here. They are filled in when the peer port is bound, before any peer can
@@ -221,7 +227,11 @@ export class NodeRuntime implements NodeHandle {
 
   /** True if the node can take requests. A worker cannot while its main process is not ready. */
   get serves(): boolean {
-    return this.#engine?.serves === true && this.http.admin.othersUnready?.code !== 'not_ready'
+    return this.#engine?.serves === true && this.#siblings?.unready?.code !== 'not_ready'
+  }
+
+  get standing(): Standing {
+    return this.#siblings?.standing ?? this.monitor.standing
   }
 
   get draining(): boolean {
@@ -291,10 +301,7 @@ export class NodeRuntime implements NodeHandle {
   }
 
   report(report: Report): void {
-    if (report.event === 'duplicate_node_name')
-      this.#reportFailure(`another node of the cluster is named ${this.#self.name}: give each node a --name of its own`)
     logReport(this.#log, report, (id) => this.#nameOf(id))
-    if (report.event === 'invariant_broken') throw new Error(`an invariant is broken: ${report.detail?.['invariant']}`)
   }
 
   /**
@@ -350,7 +357,7 @@ export class NodeRuntime implements NodeHandle {
     this.#options = options
     this.#take(secrets)
     this.monitor.reloadedMs = performance.now()
-    this.onChange?.()
+    this.#onChange?.()
     this.#log.level = options.logLevel
     this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
     this.#authenticator?.applyConfig(secrets)
@@ -370,7 +377,7 @@ export class NodeRuntime implements NodeHandle {
     this.#peerSecrets.splice(0, this.#peerSecrets.length, ...secrets.secrets)
     this.#certificateEnds = secrets.tls ? certificateEnds(secrets.tls) : []
     this.remoteKeys?.adopt(known)
-    if (this.remoteKeys) this.remoteKeys.onKnown = () => this.onChange?.()
+    if (this.remoteKeys) this.remoteKeys.onKnown = () => this.#onChange?.()
   }
 
   step(input: Input): void {
@@ -391,7 +398,7 @@ export class NodeRuntime implements NodeHandle {
     const waitMs = admin.isChecked && this.ready ? Math.min(noticeMs, (this.#options.drainTimeout * 1000) / 2) : 0
     this.#noticeEndMs ??= performance.now() + waitMs
     admin.isStopping = true
-    this.onChange?.()
+    this.#onChange?.()
     return this.#noticeEndMs - performance.now()
   }
 
@@ -479,7 +486,7 @@ export class NodeRuntime implements NodeHandle {
     this.#wasReady = engine.ready
     // A node must know its standing before it answers its first client.
     if (engine.ready && this.#role?.part !== 'worker') this.monitor.announce()
-    this.onChange?.()
+    this.#onChange?.()
   }
 
   #wake(): void {
@@ -510,6 +517,10 @@ export class NodeRuntime implements NodeHandle {
         break
       case 'report':
         this.report(effect.report)
+        break
+      case 'stop':
+        if (effect.isBroken) throw new Error(effect.reason)
+        this.#reportFailure(effect.reason)
         break
       default:
         this.#backend.carryOut(effect)

@@ -2,6 +2,7 @@
 // main process is the cluster member; its side is in workers.ts.
 import { once } from 'node:events'
 import type { Snapshot } from '../admin/metrics.js'
+import type { Siblings } from '../admin/siblings.js'
 import type { FetchedKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import type { Options } from '../config/options.js'
@@ -9,6 +10,7 @@ import { readSecrets } from '../config/secrets.js'
 import { checkAddress } from '../config/validate.js'
 import type { Moves } from '../core/balancer.js'
 import type { Refusal } from '../core/errors.js'
+import { missing } from '../core/log/missing.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { Standing } from '../http/bus.js'
 import { resolveAddresses, sharedPort } from '../runtime/listening.js'
@@ -122,69 +124,88 @@ const loadSecrets = async ({ options, files, ticketSecret }: WorkerConfiguration
 
 const silent: Refusal = { code: 'not_ready', reason: 'the main process of the node does not answer' }
 
-/**
- * Sends regular reports to the main process, and acts on its messages. Calls `listening` once the worker accepts
- * clients.
- */
-const followMember = (node: NodeRuntime, listening: () => void): void => {
-  const { http, name } = node
-  const { admin, server } = http
-  let missed = 0
-  admin.removeNode = (id) => send({ remove: id })
-  const ownMetrics = async (): Promise<readonly string[]> => [await admin.metrics.ofProcess(name)]
-  const member = new ProcessMetrics(send, ownMetrics)
-  admin.metrics.ofAllProcesses = async () => {
-    // Ask the main process for all metrics. Allow twice the timeout that it uses itself to collect them from the
-    // workers.
-    const all = await member.ask(2 * reportMs)
-    return all.length > 0 ? all : ownMetrics()
+/** The main process as a worker sees it. The worker sends it regular reports, and acts on its messages. */
+class MainProcess implements Siblings {
+  wholeNode: Snapshot | undefined
+  unready: Refusal | undefined
+  standing: Standing = {}
+  isMainHung = false
+  #node: NodeRuntime | undefined
+  /** The number of reports that this worker has sent since it last heard from the main process. */
+  #missed = 0
+  readonly #metrics = new ProcessMetrics(send, () => this.#ownMetrics())
+
+  readonly removeNode = (id: NodeId): void => send({ remove: id })
+
+  readonly collectMetrics = async (): Promise<readonly string[]> => {
+    // Allow twice the timeout that the main process uses itself to collect the metrics from the workers.
+    const all = await this.#metrics.ask(2 * reportMs)
+    return all.length > 0 ? all : this.#ownMetrics()
   }
-  const report = (): void => {
+
+  async #ownMetrics(): Promise<readonly string[]> {
+    const { http, name } = this.#node ?? missing()
+    return [await http.admin.metrics.ofProcess(name)]
+  }
+
+  /** Starts the exchange of reports. Calls `listening` once the worker accepts clients. */
+  follow(node: NodeRuntime, listening: () => void): void {
+    this.#node = node
+    let handled = Promise.resolve()
+    process.on('message', (message: PrimaryMessage) => {
+      if ('metrics' in message) void this.#metrics.receive(message)
+      else if ('node' in message) handled = handled.then(() => this.#apply(node, message, listening))
+      else handled = handled.then(async () => node.applyConfig(message.options, await loadSecrets(message)))
+    })
+    setInterval(() => this.#check(node), reportMs).unref()
+    this.report()
+  }
+
+  report(): void {
+    if (!this.#node) return
+    const { http, remoteKeys } = this.#node
     const own = http.snapshot()
-    const status = { ...own.status, ready: server.isListening && !admin.unready }
-    send({ report: { ...own, status }, keys: node.remoteKeys?.known })
+    const status = { ...own.status, ready: http.server.isListening && !http.admin.unready }
+    send({ report: { ...own, status }, keys: remoteKeys?.known })
   }
-  const follow = async ({ node: whole, unready, keys, move, standing }: NodeMessage): Promise<void> => {
-    missed = 0
-    http.wholeNode = whole
-    admin.othersUnready = unready
-    admin.isMemberHung = false
-    node.standing = standing
-    server.move(move)
-    node.remoteKeys?.adopt(keys)
+
+  #check(node: NodeRuntime): void {
+    this.report()
+    if (++this.#missed <= silentReports) return
+    // The main process has stopped reporting, so drop its data. Status requests now show only this worker's own state.
+    this.wholeNode = undefined
+    this.unready = silent
+    this.isMainHung = this.#missed > hungReports(node.configuration.options)
+  }
+
+  async #apply(node: NodeRuntime, message: NodeMessage, listening: () => void): Promise<void> {
+    const { admin, server } = node.http
+    this.#missed = 0
+    this.wholeNode = message.node
+    this.unready = message.unready
+    this.isMainHung = false
+    this.standing = message.standing
+    server.move(message.move)
+    node.remoteKeys?.adopt(message.keys)
     // Stop listening if this worker is not ready but another one is, so that clients reach the ready workers. If no
     // worker is ready, all of them listen, so that clients get an error with the reason.
-    if (admin.unready && whole.status.ready) server.stopListening()
+    if (admin.unready && message.node.status.ready) server.stopListening()
     else if (!server.isListening && !node.draining) {
       const { host, port } = checkAddress(node.configuration.options.listen)
       await server.listen(await resolveAddresses(host), { port, ...sharedPort })
-      report()
+      this.report()
       listening()
     }
   }
-  let handled = Promise.resolve()
-  process.on('message', (message: PrimaryMessage) => {
-    if ('metrics' in message) void member.receive(message)
-    else if ('node' in message) handled = handled.then(() => follow(message))
-    else handled = handled.then(async () => node.applyConfig(message.options, await loadSecrets(message)))
-  })
-  setInterval(() => {
-    report()
-    if (++missed <= silentReports) return
-    // The main process has stopped reporting, so drop its data. Status requests now show only this worker's own state.
-    http.wholeNode = undefined
-    admin.othersUnready = silent
-    admin.isMemberHung = missed > hungReports(node.configuration.options)
-  }, reportMs).unref()
-  node.onChange = report
-  report()
 }
 
 /** Starts a worker with the configuration that the main process sends. Resolves when the worker accepts clients. */
 export const startWorker = async (): Promise<NodeRuntime> => {
   send({ configuration: 'wanted' })
   const [configuration] = (await once(process, 'message')) as [WorkerConfiguration]
-  const node = await startNode(configuration.options, configuration.role, {}, await loadSecrets(configuration))
-  await new Promise<void>((resolve) => followMember(node, resolve))
+  const main = new MainProcess()
+  const parts = { role: configuration.role, siblings: main, onChange: () => main.report() }
+  const node = await startNode(configuration.options, parts, {}, await loadSecrets(configuration))
+  await new Promise<void>((resolve) => main.follow(node, resolve))
   return node
 }

@@ -7,10 +7,12 @@ import { randomBytes } from 'node:crypto'
 import { availableParallelism } from 'node:os'
 import { endedWorker, plusWorker } from '../admin/combine.js'
 import type { Snapshot } from '../admin/metrics.js'
+import type { Siblings } from '../admin/siblings.js'
 import { type Options, specOf } from '../config/options.js'
 import { checkAddress, isWildcard } from '../config/validate.js'
 import { MixedBalancer, type Moves } from '../core/balancer.js'
 import { BusError, type Refusal } from '../core/errors.js'
+import { missing } from '../core/log/missing.js'
 import { type Address, formatAddress } from '../runtime/address.js'
 import { execArgvOfNode, SupervisedProcess } from '../runtime/supervised-process.js'
 import { startNode } from './create-node.js'
@@ -44,7 +46,10 @@ const noWorker: Refusal = { code: 'not_ready', reason: 'no worker is ready; the 
  * Starts and supervises the worker processes that serve a node's clients. Each worker copies messages from this
  * process, and accepts connections itself on the shared port.
  */
-export class Workers {
+export class Workers implements Siblings {
+  wholeNode: Snapshot | undefined
+  unready: Refusal | undefined
+  #node: NodeRuntime | undefined
   readonly #ticketSecret = randomBytes(32)
   readonly #running = new Map<SupervisedProcess, RunningWorker>()
   readonly #processes: readonly SupervisedProcess[]
@@ -52,34 +57,42 @@ export class Workers {
   #past: Snapshot | undefined
   /** How many subscribers the workers together should disconnect at the next check, to shift load to other nodes. */
   #surplus: Moves = { streams: 0, polls: 0 }
-  readonly #timer = setInterval(() => this.#check(), reportMs)
+  #timer: NodeJS.Timeout | undefined
   #fail: (why: string) => void = () => {}
   /** Resolves with the reason if the workers can't be started. */
   readonly failed = new Promise<string>((resolve) => {
     this.#fail = resolve
   })
   /** Resolves when all workers are listening, or when one of them has failed to start. */
-  readonly started: Promise<unknown>
+  started: Promise<unknown> | undefined
 
-  private constructor(
-    readonly node: NodeRuntime,
-    count: number,
-  ) {
+  private constructor(count: number) {
     this.#processes = Array.from({ length: count }, (_, i) => this.#worker(`worker ${i + 1}`))
-    node.http.admin.metrics.ofAllProcesses = this.#allMetrics
-    node.onChange = () => this.#tell()
-    node.monitor.move = (moves) => {
-      this.#surplus = moves
-    }
-    this.#tell()
-    this.started = Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
   }
 
   /** Starts the node's main process, and launches its workers without waiting for them; see `started`. */
   static async start(given: Partial<Options>, count: number): Promise<Workers> {
     if (cluster.isWorker)
       throw new BusError('bad_option', 'workers cannot start in node:cluster or the cluster mode of pm2: use fork mode')
-    return new Workers(await startNode(given, { part: 'member', processes: count + 1 }), count)
+    const siblings = new Workers(count)
+    const role = { part: 'member', processes: count + 1 } as const
+    siblings.#launch(await startNode(given, { role, siblings, onChange: () => siblings.#node && siblings.#tell() }))
+    return siblings
+  }
+
+  #launch(node: NodeRuntime): void {
+    this.#node = node
+    this.#timer = setInterval(() => this.#check(), reportMs)
+    this.#tell()
+    this.started = Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
+  }
+
+  get node(): NodeRuntime {
+    return this.#node ?? missing()
+  }
+
+  readonly move = (moves: Moves): void => {
+    this.#surplus = moves
   }
 
   /**
@@ -117,7 +130,7 @@ export class Workers {
     return worker
   }
 
-  readonly #allMetrics = async (): Promise<readonly string[]> => {
+  readonly collectMetrics = async (): Promise<readonly string[]> => {
     const ofWorkers = this.#reporting.map(({ metrics }) => metrics.ask(reportMs))
     return (await Promise.all([this.node.http.admin.metrics.ofProcess(this.node.name), ...ofWorkers])).flat()
   }
@@ -139,7 +152,7 @@ export class Workers {
     const member = localAddressOf(node, checkAddress(options.peerListen))
     // Name the worker after its node. Cut the result to the maximum length, which the node's name alone may already
     // have.
-    const name = `${node.name} ${worker.name}`.slice(-(specOf('name').max ?? 0))
+    const name = `${node.name} ${worker.name}`.slice(-(specOf('name').max ?? missing()))
     const listen = formatAddress({ ...checkAddress(options.listen), port: node.http.port })
     // Only the main process opens the admin port and connects to Tryton's databases.
     const own = { ...options, name, listen, adminListen: '', trytonListen: [] }
@@ -150,7 +163,7 @@ export class Workers {
   #received(worker: SupervisedProcess, message: WorkerMessage): void {
     const running = this.#running.get(worker)
     if ('configuration' in message) {
-      const metrics = new ProcessMetrics((answer) => worker.send(answer), this.#allMetrics)
+      const metrics = new ProcessMetrics((answer) => worker.send(answer), this.collectMetrics)
       this.#running.set(worker, { metrics, balancer: new MixedBalancer(), missed: 0 })
       this.#configure(worker)
     } else if ('metrics' in message) void running?.metrics.receive(message)
@@ -228,8 +241,8 @@ export class Workers {
     const traffic = { ...own.traffic, room: 0, reached: [], maxima: { memory: own.traffic.maxima['memory'] ?? 0 } }
     const total = reports.reduce(plusWorker, { ...own, traffic })
     const node = { ...total, status: { ...total.status, ready, workers } }
-    http.wholeNode = node
-    http.admin.othersUnready = ready || unready ? undefined : noWorker
+    this.wholeNode = node
+    this.unready = ready || unready ? undefined : noWorker
     for (const { worker } of reporting) {
       this.#configure(worker)
       const move = moves?.get(worker) ?? {}

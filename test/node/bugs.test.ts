@@ -4,6 +4,7 @@ import type { CarillonError } from '../../src/client/index.js'
 import { Channel, Ring } from '../../src/core/channels/channel.js'
 import { Channels } from '../../src/core/channels/channels.js'
 import { AnswerBuilder } from '../../src/core/delivery/answer-builder.js'
+import { DirectPush } from '../../src/core/delivery/direct-push.js'
 import { Arena } from '../../src/core/log/arena.js'
 import { OrderedLog } from '../../src/core/log/ordered-log.js'
 import { Entry } from '../../src/core/log/record-store.js'
@@ -102,8 +103,16 @@ for (const [where, plantPoison] of Object.entries(poisons))
 test('a message that throws when it is delivered fails the polls that meet it, and no others', async (t) => {
   const node = await startNode(t)
   plant(t, AnswerBuilder.prototype, 'make', (_, [, , entries]) => (entries as Entry[]).some(isPoison))
-  const waiting = t.rejects(poll(node, { channels: ['a'], timeout: 10 }), /^500 /)
-  await until('it waits', () => node.status().gauges['subscribers'] === 1)
+  plant(t, DirectPush.prototype, 'answer', (_, [channel]) =>
+    [(channel as Channel).ring.last ?? []].flat().some(isPoison),
+  )
+  // The channel is served directly, and the pattern in the general way.
+  const waiting = Promise.all(
+    [{ channels: ['a'] }, { channels: ['unused'], patterns: ['a*'] }].map((each) =>
+      t.rejects(poll(node, { ...each, timeout: 10 }), /^500 /),
+    ),
+  )
+  await until('both wait', () => node.status().gauges['subscribers'] === 2)
   t.equal((await publish(node, 'a', { poison: 1 })).status, 200)
   await waiting
   await t.rejects(poll(node, { channels: ['a'], cursor: 'earliest' }), /^500 /)

@@ -1,6 +1,6 @@
 import { pino } from 'pino'
 import { test } from 'tap'
-import type { Report } from '../../src/core/step.js'
+import type { Report } from '../../src/core/report.js'
 import { asText, logReport } from '../../src/node/logger.js'
 
 const names = new Map([
@@ -32,10 +32,9 @@ test('each report is as loud as it matters, and calls nodes by their names', (t)
     [{ event: 'invariant_broken', detail: { invariant: 'I1' } }, 'ERROR invariant broken invariant=I1\n'],
     [{ event: 'http_internal_error', detail: { error: 'a\nb' } }, 'ERROR http internal error error="a\\nb"\n'],
     [{ event: 'linked', detail: { peer: 'node-1', id: '-a1' } }, 'info  linked peer=node-1\n'],
-    [{ event: 'something new' }, 'info  something new\n'],
   ]
   for (const [report, text] of rows) t.ok(told(report).startsWith(text), told(report))
-  t.match(told(rows[0]?.[0] ?? { event: '' }), 'members=["node-1","-x"]')
+  t.match(told(rows[0]?.[0] ?? { event: 'linked' }), 'members=["node-1","-x"]')
   t.equal(told({ event: 'linked' }, 'warn'), '')
   t.end()
 })

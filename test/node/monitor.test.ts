@@ -62,7 +62,7 @@ test('with --balance off nobody is moved, and a skew that lasts is shown', async
   const crowded = await StreamingNode.set(t, { name: 'a', secret, limits, balance: 'off' })
   const empty = await startNode(t, { name: 'b', secret, limits, join: [crowded.node.address] })
   await agreed([crowded.node, empty])
-  const moves = t.capture(crowded.node.monitor, 'move')
+  const moves = t.capture(crowded.node.http.server, 'move')
   for (let i = 0; i < 10; i++) crowded.events('channel=a', ['Accept: text/event-stream'])
   await until('the other node shows it', () => empty.status().skew?.includes('(a 10, b 0)'))
   t.match((await ask(empty.url, 'GET', '/metrics')).text, /^carillon_subscriber_skew 1$/m)

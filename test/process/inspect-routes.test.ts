@@ -97,6 +97,13 @@ test('only an operator may ask, and only valid questions', async (t) => {
   for (const claims of [{}, { subscribe: 'b' }, { subscribe: 'a', databases: 'other' }])
     t.equal((await ask(node, '/history?channel=a', { admin: true, ...claims })).status, 403)
   const ofClients = ['subject=a', 'limit=0', 'limit=1001', 'database=%01', 'channel='].map((each) => `/clients?${each}`)
-  for (const path of [...ofClients, '/top?sort=x', '/top?limit=101', '/history', '/history?channel=a&from=x'])
+  for (const path of [
+    ...ofClients,
+    '/revocations?channel=a',
+    '/top?sort=x',
+    '/top?limit=101',
+    '/history',
+    '/history?channel=a&from=x',
+  ])
     t.equal((await ask(node, path, { ...all, admin: true })).status, 400, path)
 })

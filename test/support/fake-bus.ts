@@ -1,7 +1,8 @@
 import type { Refusal } from '../../src/core/errors.js'
+import type { Report } from '../../src/core/report.js'
 import { Histogram } from '../../src/core/results.js'
 import type { Status } from '../../src/core/status.js'
-import type { Answer, Effect, Input, Outcome, Poll, Publish, Report, Subscriber } from '../../src/core/step.js'
+import type { Answer, Effect, Input, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
 import type { NodeHandle, ResultHandler } from '../../src/http/bus.js'
 import { keepable } from '../../src/node/node.js'
 

@@ -6,7 +6,7 @@
 import { setMaxListeners } from 'node:events'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { LinkMessage } from '../../core/peer-messages.js'
-import type { Report } from '../../core/step.js'
+import type { Report } from '../../core/report.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
 import { encode } from '../wire/codec.js'

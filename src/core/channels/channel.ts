@@ -6,6 +6,7 @@
 import { Int32Ring } from '../log/arena.js'
 import type { Cursor } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
+import { missing } from '../log/missing.js'
 import type { ChannelRef, Entry, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../step.js'
 import { Glob } from './glob.js'
@@ -60,7 +61,7 @@ export class Ring {
     // Most subscribers are nearly up to date, so look at the newest records first.
     const { length } = this
     for (let index = length; index > 0 && index > length - nearby; index--)
-      if ((this.at(index - 1)?.time ?? 0) < time) return index
+      if ((this.at(index - 1)?.time ?? missing()) < time) return index
     return this.search((candidate) => candidate.time < time)
   }
 

@@ -1,6 +1,8 @@
 // Limits the memory used for deduplication, with one budget for idempotency keys and one for producers. A full budget
 // never causes a publish to be refused. Instead, it forgets the least recently used entries of the user who has the
 // most, so that one busy publisher cannot push out the keys of the others.
+
+import { missing } from '../log/missing.js'
 import type { Results } from '../results.js'
 
 /**
@@ -76,7 +78,7 @@ export class ClaimBudget {
     // that were just deleted.
     const queues: Iterator<Holders>[] = []
     const target = Math.ceil(this.max * (1 - freedShare))
-    for (let level = largestFirst[0]?.size ?? 0, i = 0; level > 0 && this.used > target; i++) {
+    for (let level = largestFirst[0]?.size ?? missing(), i = 0; level > 0 && this.used > target; i++) {
       const owner = largestFirst[i]
       if (owner && owner.size >= level) {
         queues[i] ??= owner.claims.values()

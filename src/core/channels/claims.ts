@@ -15,6 +15,7 @@
 import { keyConflict, type Refusal, settledNumber } from '../errors.js'
 import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
+import { missing } from '../log/missing.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Claim, NewMessage } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
@@ -158,8 +159,8 @@ export class Claims {
     // Extend the range of the producer's earlier records back to the new record's `since`. After a network split, the
     // ranges of stored sequence numbers from the two sides may overlap, and `#cover` expects all records in a merged
     // range to have the same start.
-    for (let i = rival ? index : index - 1; i >= 0 && this.#entry(cells[i] ?? 0).since > entry.since; i--)
-      this.#entry(cells[i] ?? 0).since = entry.since
+    for (let i = rival ? index : index - 1; i >= 0 && this.#entry(cells[i] ?? missing()).since > entry.since; i--)
+      this.#entry(cells[i] ?? missing()).since = entry.since
     if (rival && (rival.run === entry.run ? !precedes(rival, entry) : rival.run > entry.run)) {
       entry.claim = undefined
       return
@@ -294,7 +295,7 @@ export class Claims {
     let high = cells.length
     while (low < high) {
       const middle = (low + high) >> 1
-      if (this.#entry(cells[middle] ?? 0).number < number) low = middle + 1
+      if (this.#entry(cells[middle] ?? missing()).number < number) low = middle + 1
       else high = middle
     }
     return low

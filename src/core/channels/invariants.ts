@@ -3,9 +3,10 @@
 
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { OriginLog } from '../log/record-store.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
 import { type Channel, channelsOf } from './channel.js'
 import type { Channels } from './channels.js'
+import { chargeOf, type QuotaName, type Usage } from './usage.js'
 
 /** Checks that the array `orderedLog.committed` matches the `committed` field of each origin's log (invariant I1). */
 export const auditCommitted = (orderedLog: OrderedLog): string[] =>
@@ -87,4 +88,52 @@ const auditOrigin = (origin: OriginLog): string[] => {
     time = entry.time
   }
   return broken
+}
+
+/**
+ * Checks that each holder of a key or producer is listed by its owner, in the order of their numbers, and that the
+ * budgets count exactly these holders (invariant I11).
+ */
+export const auditHolders = (stores: readonly Channels[], { budgets }: Usage): string[] => {
+  const broken: string[] = []
+  let unlisted = 0
+  for (const { orderedLog, forgetting } of stores)
+    for (const origin of new Set([...orderedLog.origins, ...forgetting.keys()]))
+      for (const { isHolder } of origin.between(0)) if (isHolder) unlisted++
+  if (unlisted !== budgets.keys.holders + budgets.producers.holders) broken.push('I11: the budgets are off')
+  for (const { store, claims, size, subject } of Object.values(budgets).flatMap(({ owners }) => [...owners.values()])) {
+    const records = stores.find((each) => each.claims === store)?.orderedLog.records
+    for (const [key, cells] of claims) {
+      const holders = [cells].flat().map((cell) => records?.entry(cell))
+      const isRight = (holder: Entry | undefined, i: number): boolean =>
+        holder?.isHolder === true && holder.claim?.key === key && holder.number > (holders[i - 1]?.number ?? -1)
+      if (holders.length === 0 || !holders.every(isRight)) broken.push(`I11: ${key} has wrong holders`)
+    }
+    if ([...claims.values()].flat().length !== size) broken.push(`I11: the holders of "${subject}" are miscounted`)
+    unlisted -= size
+  }
+  return unlisted === 0 ? broken : [...broken, `I11: ${unlisted} holders have no owner`]
+}
+
+/** Checks that each payer is charged for exactly its channels and waiting subscribers (invariant I12). */
+export const auditPayers = (stores: readonly Channels[], usage: Usage): string[] => {
+  const channels = stores.flatMap((store) => [...store.all()])
+  const waiting = [...new Set(channels.flatMap(({ subscribers }) => subscribers))]
+  const check = (name: QuotaName, ofChannel: (each: Channel) => number, ofWaiting: typeof chargeOf): string[] => {
+    const excess = new Map(usage[name].holdings.payers.map((payer) => [payer, usage[name].heldBy(payer)]))
+    const deduct = (payer: string | undefined, due: number) => excess.set(payer, (excess.get(payer) ?? 0) - due)
+    for (const channel of channels) deduct(channel.owner, ofChannel(channel))
+    for (const subscription of waiting) deduct(subscription.payer, ofWaiting(subscription))
+    excess.delete(undefined)
+    return [...excess].flatMap(([payer, amount]) =>
+      amount === 0 ? [] : `I12: ${name} of ${payer} is off by ${amount}`,
+    )
+  }
+  const [none, one] = [() => 0, () => 1]
+  return [
+    ...check('memory', ({ heapBytes }) => heapBytes, chargeOf),
+    ...check('channels', one, none),
+    ...check('subscribers', none, one),
+    ...check('subscriptions', none, (each) => each.channels.length),
+  ]
 }

@@ -81,6 +81,10 @@ export class Holdings<Item> {
     return this.#zeros.push(0) - 1
   }
 
+  get payers(): readonly (string | undefined)[] {
+    return [...this.#byPayer.keys()]
+  }
+
   /** Returns a payer's items, or undefined if it has none. */
   get(payer: string | undefined): ReadonlySet<Item> | undefined {
     return this.#byPayer.get(payer)?.items

@@ -1,4 +1,6 @@
 // Decides how many messages each channel keeps, from the rules of `--channel-retention`.
+
+import { missing } from '../log/missing.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
 import { isLeaseDatabase, isPresenceName } from './names.js'
@@ -29,7 +31,7 @@ export const parseRetentionRule = (text: string): (Retention & { readonly glob: 
     /^(.+)=(?:([1-9]\d{0,6})|newest(?::([1-9]\d{0,4})([smhd]))?)$/.exec(text) ?? []
   if (pattern === undefined) return undefined
   const rule = { glob: new Glob(pattern), count: Number(count ?? 1), isState: count === undefined }
-  return age ? { ...rule, lastsMs: Number(age) * (unitMs[unit] ?? 0) } : rule
+  return age ? { ...rule, lastsMs: Number(age) * (unitMs[unit] ?? missing()) } : rule
 }
 
 export const hasLastingRule = (rules: readonly string[]): boolean =>

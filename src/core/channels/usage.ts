@@ -135,14 +135,13 @@ export class Usage {
     const bytes = bytesOf(subscription) + channels.length * costs.subscription
     this.subscribers.add(database, count, payer)
     this.subscriptions.add(database, count * channels.length, payer)
-    // Also charge the payer for the subscriber's channels, because they may exist only for this subscriber.
-    this.memory.add(database, count * bytes, payer, count * (bytes + channels.length * costs.channel))
+    this.memory.add(database, count * bytes, payer, count * chargeOf(subscription))
     if (count > 0) this.holdings.hold(payer, subscription)
     else this.holdings.release(payer, subscription)
   }
 }
 
-type QuotaName = 'memory' | 'channels' | 'subscribers' | 'subscriptions'
+export type QuotaName = 'memory' | 'channels' | 'subscribers' | 'subscriptions'
 
 /**
  * Returns the heap memory of a subscriber, excluding its channel subscriptions. If the subscriber's cursor is ahead of
@@ -150,3 +149,7 @@ type QuotaName = 'memory' | 'channels' | 'subscribers' | 'subscriptions'
  */
 const bytesOf = ({ subscriber, ahead }: WaitingSubscription): number =>
   costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
+
+/** Returns the memory that a subscriber's payer is charged. It includes the channels, which may exist only for it. */
+export const chargeOf = (subscription: WaitingSubscription): number =>
+  bytesOf(subscription) + subscription.channels.length * (costs.subscription + costs.channel)

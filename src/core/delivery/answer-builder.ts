@@ -8,6 +8,7 @@ import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
 import { type Cursor, formatId, parseCursor, withReported } from '../log/cursor.js'
 import { byPlace, placeOf, ticksPerMs } from '../log/lamport-order.js'
+import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
@@ -111,7 +112,7 @@ export class AnswerBuilder {
     const further = this.at(ahead)
     reading.missed ??= further.missed
     further.seqs.forEach((seq, slot) => {
-      reading.seqs[slot] = Math.max(reading.seqs[slot] ?? 0, seq)
+      reading.seqs[slot] = Math.max(reading.seqs[slot] ?? missing(), seq)
     })
     reading.unknownOrigins.push(...further.unknownOrigins)
     reading.time = Math.max(reading.time, further.time)
@@ -124,9 +125,9 @@ export class AnswerBuilder {
    */
   #without(before: Position, ahead: Cursor): Position {
     const { orderedLog } = this.context
-    const reached = new Map(ahead.origins.map((id, i) => [id, ahead.seqs[i] ?? 0]))
+    const reached = new Map(ahead.origins.map((id, i) => [id, ahead.seqs[i] ?? missing()]))
     const isBehind = (id: NodeId, i: number): boolean =>
-      !orderedLog.has(id) && (reached.get(id) ?? 0) >= (before.seqs[i] ?? 0)
+      !orderedLog.has(id) && (reached.get(id) ?? 0) >= (before.seqs[i] ?? missing())
     if (!before.origins.some(isBehind)) return before
     return {
       time: before.time,

@@ -7,6 +7,7 @@
 //   excuses the floors that existed at its start only while their hash, `floorsHash`, stays the same.
 
 import type { Channel } from '../channels/channel.js'
+import { missing } from '../log/missing.js'
 import type { Position } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { GapReason } from '../step.js'
@@ -74,7 +75,8 @@ const highestFloor = (channels: readonly Channel[], reading: ReadPosition, origi
 /** True if these channels have evicted anything after the subscriber's position, whether it is excused or not. */
 export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
   const { orderedLog, seqs, time } = reading
-  const isAhead = (origin: OriginLog): boolean => highestFloor(channels, reading, origin) > (seqs[origin.slot] ?? 0)
+  const isAhead = (origin: OriginLog): boolean =>
+    highestFloor(channels, reading, origin) > (seqs[origin.slot] ?? missing())
   return time < orderedLog.horizon || orderedLog.origins.some(isAhead)
 }
 

@@ -9,6 +9,7 @@ import { Glob } from '../channels/glob.js'
 import { isPatternName, isPresenceName, plainName } from '../channels/names.js'
 import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
 import { type Now, placeOf } from '../log/lamport-order.js'
+import { missing } from '../log/missing.js'
 import { bornAt, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Place, Position } from '../log/record.js'
@@ -93,7 +94,7 @@ export class ReadPosition {
     // of a network split, and their messages are delayed but not lost.
     let isRelated = false
     cursor.origins.forEach((id, i) => {
-      const seq = cursor.seqs[i] ?? 0
+      const seq = cursor.seqs[i] ?? missing()
       const origin = orderedLog.get(id)
       const mark = 'marks' in cursor ? (cursor.marks[i] ?? none) : none
       if (origin) {
@@ -185,7 +186,7 @@ export class ReadPosition {
    * without a mark of their own.
    */
   mergedFloor({ evictedUpTo, prefixFloors, slot }: OriginLog): number {
-    if (!this.poll || prefixFloors.highest <= Math.max(evictedUpTo, this.seqs[slot] ?? 0)) return evictedUpTo
+    if (!this.poll || prefixFloors.highest <= Math.max(evictedUpTo, this.seqs[slot] ?? missing())) return evictedUpTo
     const { database, channels } = this.poll
     const floorOf = (name: string): number =>
       isPatternName(name)
@@ -200,7 +201,7 @@ export class ReadPosition {
     return (
       this.unknownOrigins.length > 0 ||
       this.time > lastTime ||
-      this.seqs.some((seq, slot) => seq > (committed[slot] ?? 0))
+      this.seqs.some((seq, slot) => seq > (committed[slot] ?? missing()))
     )
   }
 
@@ -230,8 +231,8 @@ export class ReadPosition {
   #mergeSlots(seqs: readonly number[]): boolean {
     let exact = true
     for (let slot = 0; slot < seqs.length; slot++) {
-      const mine = this.seqs[slot] ?? 0
-      const theirs = seqs[slot] ?? 0
+      const mine = this.seqs[slot] ?? missing()
+      const theirs = seqs[slot] ?? missing()
       if (mine > theirs) exact = false
       else this.seqs[slot] = theirs
     }
@@ -242,7 +243,7 @@ export class ReadPosition {
     const seqs = this.orderedLog.ids.map(() => 0)
     position.origins.forEach((id, i) => {
       const origin = this.orderedLog.get(id)
-      if (origin) seqs[origin.slot] = position.seqs[i] ?? 0
+      if (origin) seqs[origin.slot] = position.seqs[i] ?? missing()
     })
     return this.#mergeSlots(seqs)
   }
@@ -291,7 +292,7 @@ export class ReadPosition {
     const unknown = this.#kept().filter(({ seq, mark }) => seq > 0 || mark === gapPending)
     const components = unknown.map(({ id, seq, mark }): [NodeId, number, OriginMark] => [id, seq, mark])
     this.orderedLog.ids.forEach((id, slot) => {
-      const seq = this.seqs[slot] ?? 0
+      const seq = this.seqs[slot] ?? missing()
       if (seq > 0) components.push([id, seq, none])
     })
     // If the cursor would name no node of this cluster, as before the first message, add the oldest node with sequence
@@ -382,7 +383,7 @@ export class UnknownOrigins {
     // It cannot be a member that has just joined.
     if (bornMs < viewSince() - skewMs || bornMs > latestMs(this.#now) + skewMs) return false
     if (!this.#seenMs.has(id)) this.see(id, this.#now.ms)
-    const seenMs = this.#seenMs.get(id) ?? 0
+    const seenMs = this.#seenMs.get(id) ?? missing()
     return this.#now.ms - seenMs < graceMs && !(currentMs && currentMs() > seenMs)
   }
 

@@ -7,6 +7,7 @@
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
 import type { LastingValues } from '../channels/lasting.js'
 import { byPlace, comparePlaces, placeOf, precedes } from '../log/lamport-order.js'
+import { missing } from '../log/missing.js'
 import type { Place } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ReadPosition } from './read-position.js'
@@ -53,7 +54,8 @@ export const bytesOf = ({ contentBytes, channelRef }: Entry): number =>
 
 /** True if the subscriber has read everything that this node has committed. */
 const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
-  for (let slot = 0; slot < committed.length; slot++) if ((seqs[slot] ?? 0) < (committed[slot] ?? 0)) return false
+  for (let slot = 0; slot < committed.length; slot++)
+    if ((seqs[slot] ?? missing()) < (committed[slot] ?? missing())) return false
   return true
 }
 
@@ -64,7 +66,7 @@ const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
 const firstUnreadTime = ({ orderedLog, seqs }: ReadPosition): number => {
   let time = Number.POSITIVE_INFINITY
   for (const origin of orderedLog.origins)
-    time = Math.min(time, recordAfter(origin, seqs[origin.slot] ?? 0)?.time ?? time)
+    time = Math.min(time, recordAfter(origin, seqs[origin.slot] ?? missing())?.time ?? time)
   return time
 }
 
@@ -108,7 +110,7 @@ export const newest = (
   const startOf = ({ ring }: Channel): number => {
     let from = Math.max(0, ring.length - count)
     for (let i = ring.length - 1; from > 0 && i >= from && step.work < page.workMax / 2; i--, step.work++)
-      if ((ring.at(i)?.expiresMs ?? 0) <= step.nowMs) from--
+      if ((ring.at(i)?.expiresMs ?? missing()) <= step.nowMs) from--
     return from
   }
   return startFresh(channels, startOf, reading, page)
@@ -259,7 +261,7 @@ export const selecting = (names: readonly string[]): ((channel: Channel) => bool
 }
 
 const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number =>
-  committed.reduce((sum, seq, slot) => sum + Math.max(0, seq - (seqs[slot] ?? 0)), 0)
+  committed.reduce((sum, seq, slot) => sum + Math.max(0, seq - (seqs[slot] ?? missing())), 0)
 
 /** Returns an origin's first committed record whose sequence number is above `seq`. */
 const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
@@ -275,7 +277,7 @@ const earliestOf = (heads: readonly (Entry | undefined)[]): Entry | undefined =>
  * is met twice: at the place of its original, and again in its log.
  */
 function* walk(reading: ReadPosition, lasting: LastingValues): Generator<readonly [Entry, Place]> {
-  const heads = reading.orderedLog.origins.map((origin) => recordAfter(origin, reading.seqs[origin.slot] ?? 0))
+  const heads = reading.orderedLog.origins.map((origin) => recordAfter(origin, reading.seqs[origin.slot] ?? missing()))
   const copies = lasting.copiesAfter(reading.time, reading.lastOrigin)
   let copy = copies.next().value
   for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {

@@ -13,6 +13,7 @@ import type { LogContext } from '../engine.js'
 import type { StreamMessage } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
+import { missing } from '../log/missing.js'
 import { isStreamId, makeStreamId, type NodeId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
 import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
@@ -196,14 +197,14 @@ export class StreamLog {
     const isShort = (channel: Channel): boolean => {
       const { ring, retention } = channel
       const from = completeFrom(channel)
-      let missing = retention.isState ? 1 : last
+      let lacking = retention.isState ? 1 : last
       for (
         let i = ring.length - 1;
-        missing > 0 && i >= from + missing - 1 && ++results.work < 2 * options.stepWorkMax;
+        lacking > 0 && i >= from + lacking - 1 && ++results.work < 2 * options.stepWorkMax;
         i--
       )
-        if ((ring.at(i)?.expiresMs ?? 0) > results.nowMs) missing--
-      return missing > 0
+        if ((ring.at(i)?.expiresMs ?? missing()) > results.nowMs) lacking--
+      return lacking > 0
     }
     // If the stream has older messages than this node, memory suffices only if every channel is named explicitly and
     // has enough messages here. A pattern could match older channels that this node has never seen.

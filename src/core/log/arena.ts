@@ -3,6 +3,8 @@
 // `RecordStore` owns one `Arena`, and stores in its own columns where each payload lies. The arena copies a payload in
 // when its record is stored, and compacts its blocks incrementally as records are evicted, so that its memory stays
 // proportional to the payloads that are kept.
+
+import { missing } from './missing.js'
 import { Piece } from './record.js'
 
 const none = new Int32Array(0)
@@ -48,7 +50,7 @@ export class Int32Ring {
   /** Inserts a number at this index, and moves all later numbers back by one. */
   insert(index: number, cell: number): void {
     this.push(cell)
-    for (let i = this.length - 1; i > index; i--) this.put(i, this.at(i - 1) ?? 0)
+    for (let i = this.length - 1; i > index; i--) this.put(i, this.at(i - 1) ?? missing())
     this.put(index, cell)
   }
 
@@ -69,7 +71,7 @@ export class Int32Ring {
 
   #resize(size: number): void {
     const ring = new Int32Array(size)
-    for (let i = 0; i < this.length; i++) ring[i] = this.at(i) ?? 0
+    for (let i = 0; i < this.length; i++) ring[i] = this.at(i) ?? missing()
     this.#ring = ring
     this.#head = 0
   }
@@ -193,7 +195,7 @@ export class Arena {
     const length = head.length + tail.length
     slab.lengths[index] = length
     const bytes = length > longMost ? this.#placeAlone(slab, index, length) : this.#place(slab, index, length).bytes
-    const at = slab.ats[index] ?? 0
+    const at = slab.ats[index] ?? missing()
     copyContent(tail, bytes, at + copyContent(head, bytes, at))
     if (length <= longMost) this.bytes += length
   }
@@ -207,7 +209,7 @@ export class Arena {
   }
 
   read(slab: TextColumns, index: number): string {
-    if ((slab.lengths[index] ?? 0) < sharedBytes) return this.#copy(slab, index)
+    if ((slab.lengths[index] ?? missing()) < sharedBytes) return this.#copy(slab, index)
     const cell = slab.cellOf(index)
     const known = this.#fresh.get(cell)
     if (known !== undefined) return known
@@ -228,7 +230,7 @@ export class Arena {
     const region = slab.regions[index] ?? noRegion
     const bytes = region === ownRegion ? this.#own.get(slab.cellOf(index)) : this.#regions[region]?.bytes
     if (!bytes) throw new Error("use after free: this record's payload was released")
-    return new Piece(bytes, (slab.ats[index] ?? 0) + skip, (slab.lengths[index] ?? 0) - skip)
+    return new Piece(bytes, (slab.ats[index] ?? missing()) + skip, (slab.lengths[index] ?? missing()) - skip)
   }
 
   endStep(): void {
@@ -243,7 +245,7 @@ export class Arena {
   release(slab: TextColumns, index: number): void {
     const number = slab.regions[index] ?? noRegion
     if (number === noRegion) return
-    const length = slab.lengths[index] ?? 0
+    const length = slab.lengths[index] ?? missing()
     if (length >= sharedBytes) {
       this.#fresh.delete(slab.cellOf(index))
       this.#own.delete(slab.cellOf(index))
@@ -253,7 +255,7 @@ export class Arena {
     const region = this.#regions[number]
     if (!region) return
     this.bytes -= length
-    this.#leave(region, slab.ranks[index] ?? 0, length)
+    this.#leave(region, slab.ranks[index] ?? missing(), length)
     const waste = this.capacity - this.bytes
     if (waste > this.bytes / 2 + slackRegions * regionBytes) this.#evacuate()
   }
@@ -314,11 +316,11 @@ export class Arena {
   #move(cell: number, from: Region): void {
     const slab = this.slabOf(cell)
     const index = indexOf(cell)
-    const at = slab.ats[index] ?? 0
-    const rank = slab.ranks[index] ?? 0
-    const length = slab.lengths[index] ?? 0
+    const at = slab.ats[index] ?? missing()
+    const rank = slab.ranks[index] ?? missing()
+    const length = slab.lengths[index] ?? missing()
     const to = this.#place(slab, index, length)
-    from.bytes.copy(to.bytes, slab.ats[index] ?? 0, at, at + length)
+    from.bytes.copy(to.bytes, slab.ats[index] ?? missing(), at, at + length)
     this.#leave(from, rank, length)
   }
 }

@@ -4,6 +4,7 @@
 // JetStream log reserves a whole range of numbers for each batch. So the index is a pair of sorted arrays, whose size
 // depends on how many records are stored and not on the range of their numbers. In this file, a "place" is an index
 // into those arrays.
+import { missing } from './missing.js'
 
 const leastRoom = 16
 
@@ -70,7 +71,7 @@ export class CellIndex {
     for (let place = this.#start + end; place < this.#end; place++) {
       const cell = this.#cells[place] ?? -1
       if (cell < 0) continue
-      seqs[end] = this.#seqs[place] ?? 0
+      seqs[end] = this.#seqs[place] ?? missing()
       cells[end++] = cell
     }
     this.#seqs = seqs
@@ -86,13 +87,13 @@ export class CellIndex {
   #search(seq: number): number {
     const seqs = this.#seqs
     const last = this.#end - 1
-    if (this.#count === 0 || seq > (seqs[last] ?? 0)) return this.#end
-    let low = Math.max(this.#start, last - ((seqs[last] ?? 0) - seq))
-    let high = Math.min(last, this.#start + seq - (seqs[this.#start] ?? 0))
-    if ((seqs[low] ?? 0) >= seq) return low
+    if (this.#count === 0 || seq > (seqs[last] ?? missing())) return this.#end
+    let low = Math.max(this.#start, last - ((seqs[last] ?? missing()) - seq))
+    let high = Math.min(last, this.#start + seq - (seqs[this.#start] ?? missing()))
+    if ((seqs[low] ?? missing()) >= seq) return low
     while (low < high) {
       const middle = (low + high) >> 1
-      if ((seqs[middle] ?? 0) < seq) low = middle + 1
+      if ((seqs[middle] ?? missing()) < seq) low = middle + 1
       else high = middle
     }
     return low
@@ -105,9 +106,9 @@ export class CellIndex {
   #skipRemoved(from: number): number {
     const cells = this.#cells
     let found = from
-    while (found < this.#end && (cells[found] ?? 0) < 0) found -= cells[found] ?? 0
+    while (found < this.#end && (cells[found] ?? missing()) < 0) found -= cells[found] ?? missing()
     for (let place = from; place < found; ) {
-      const next = place - (cells[place] ?? 0)
+      const next = place - (cells[place] ?? missing())
       cells[place] = place - found
       place = next
     }

@@ -2,6 +2,8 @@
 // for each origin (one run of one node), it holds how many of that origin's records the subscriber has passed. Any node
 // can therefore tell exactly what a subscriber still lacks. Parsing accepts only text that formatting could have
 // produced.
+
+import { missing } from './missing.js'
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
 import type { Position } from './record.js'
 import { type Entry, isRun } from './record-store.js'
@@ -68,7 +70,7 @@ const writeNumber = (number: number, from: number): number => {
 const countDigits = (bits: number): number => Math.ceil((32 - Math.clz32(bits | 1)) / 6)
 
 const writeDigits = (bits: number, from: number, count: number): number => {
-  for (let i = 0; i < count; i++) scratch[from + i] = digits[(bits >> (6 * (count - 1 - i))) & 63] ?? 0
+  for (let i = 0; i < count; i++) scratch[from + i] = digits[(bits >> (6 * (count - 1 - i))) & 63] ?? missing()
   return from + count
 }
 
@@ -99,7 +101,7 @@ const format = (
     at = writeNumber(number, at)
   }
   let hash = emptyHash
-  for (let i = 0; i < at; i++) hash = Math.imul(hash ^ (scratch[i] ?? 0), prime)
+  for (let i = 0; i < at; i++) hash = Math.imul(hash ^ (scratch[i] ?? missing()), prime)
   scratch[at] = point
   return scratch.toString('latin1', 0, writeDigits(fold(hash), at + 1, checksumLength - 1))
 }

@@ -6,6 +6,7 @@
 // without slowing down the garbage collector. A released cell stays readable until the current engine step ends.
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { CellIndex } from './cell-index.js'
+import { missing } from './missing.js'
 import type { NodeId } from './node-id.js'
 import { PrefixFloors } from './prefix-floors.js'
 import type {
@@ -92,7 +93,7 @@ export class Slab {
 
   /** Reserves a free cell of this slab, and returns its index. */
   take(): number {
-    return this.#free[--this.#freeCount] ?? 0
+    return this.#free[--this.#freeCount] ?? missing()
   }
 
   give(index: number): void {
@@ -199,7 +200,7 @@ export interface ChannelRef {
   readonly name: string
 }
 
-const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? 0
+const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? missing()
 
 /** Returns the payload of a record as a string. For a long payload, all callers in the same step get the same copy. */
 const readPayload = (entry: Entry): string =>
@@ -230,16 +231,16 @@ export class Entry {
   }
 
   get seq(): number {
-    return this.slab.seqs[this.index] ?? 0
+    return this.slab.seqs[this.index] ?? missing()
   }
 
   get time(): number {
-    return this.slab.times[this.index] ?? 0
+    return this.slab.times[this.index] ?? missing()
   }
 
   /** When some node accepted this message, in integer milliseconds of this node's monotonic clock. */
   get bornMs(): number {
-    return this.slab.bornMs[this.index] ?? 0
+    return this.slab.bornMs[this.index] ?? missing()
   }
 
   set bornMs(ms: number) {
@@ -261,7 +262,7 @@ export class Entry {
    * dropped.
    */
   get size(): number {
-    return this.slab.sizes[this.index] ?? 0
+    return this.slab.sizes[this.index] ?? missing()
   }
 
   get kept(): boolean {
@@ -417,7 +418,7 @@ export class Entry {
 
   /** In the first record of a batch, the number of further records in that batch. Otherwise 0. */
   get batchRemaining(): number {
-    return this.slab.batchRemainders[this.index] ?? 0
+    return this.slab.batchRemainders[this.index] ?? missing()
   }
 
   set batchRemaining(count: number) {
@@ -439,12 +440,12 @@ export class Entry {
    * The part of the message's JSON that comes before the inserted message id. It is usually empty. See `MessageBody`.
    */
   get head(): string {
-    const length = this.slab.headLengths[this.index] ?? 0
+    const length = this.slab.headLengths[this.index] ?? missing()
     return length === 0 ? '' : readPayload(this).slice(0, length)
   }
 
   get tail(): string {
-    const from = this.slab.headLengths[this.index] ?? 0
+    const from = this.slab.headLengths[this.index] ?? missing()
     return from === 0 ? readPayload(this) : readPayload(this).slice(from)
   }
 

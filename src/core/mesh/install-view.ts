@@ -84,9 +84,7 @@ const checkTarget = ({ orderedLog, results }: InstallContext, sync: Sync): void 
   for (const { id, committed, received } of orderedLog.origins) {
     const to = target.get(id) ?? 0
     if (committed > to || (received < to && !forgotten.has(id)))
-      results.report('invariant_broken', {
-        invariant: `I2: ${id} committed ${committed}, target ${to}, held ${received}`,
-      })
+      results.stopBroken(`I2: ${id} committed ${committed}, target ${to}, held ${received}`)
   }
 }
 

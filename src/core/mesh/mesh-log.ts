@@ -481,6 +481,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.draining = true
     this.#sayGoodbye()
     this.results.report('duplicate_node_name', { name: other.name, address: other.address })
+    const reason = `another node of the cluster is named ${other.name}: give each node a --name of its own`
+    this.results.emit({ type: 'stop', reason, isBroken: false })
   }
 
   status(now: Now): LogState {

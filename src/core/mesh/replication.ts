@@ -11,6 +11,7 @@ import { copyValues } from '../channels/lasting.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { formatPosition } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
+import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd, NewMessage } from '../log/record.js'
 import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
@@ -209,7 +210,7 @@ export class Replication {
     const own = this.#mesh.origin
     if (row.length !== this.#origins.length)
       return 'a row of acknowledgements whose length differs from the size of the view'
-    if ((row[this.#matrixClock.indexOf(own.id)] ?? 0) > own.received)
+    if ((row[this.#matrixClock.indexOf(own.id)] ?? missing()) > own.received)
       return 'an acknowledgement of more messages than were ever sent'
     let time = 0
     for (const [i, record] of records.entries()) {
@@ -260,10 +261,8 @@ export class Replication {
 
   #commitOne(entry: Entry): void {
     const { orderedLog, store, own, origin, results } = this.#mesh
-    if (!orderedLog.inOrder(entry)) {
-      const invariant = `I4: ${entry.origin.id} ${entry.seq} comes after a later one was committed`
-      results.report('invariant_broken', { invariant })
-    }
+    if (!orderedLog.inOrder(entry))
+      results.stopBroken(`I4: ${entry.origin.id} ${entry.seq} comes after a later one was committed`)
     own.uncommittedBytes -= entry.size
     orderedLog.advance(entry)
     entry.positionSource = orderedLog.positionSourceOf(entry)
@@ -329,7 +328,7 @@ class MatrixClock {
 
   /** Returns the sequence number up to which `member` is known to hold the log of `origin`. */
   of(member: NodeId, origin: NodeId): number {
-    return this.#rows[this.indexOf(member)]?.[this.indexOf(origin)] ?? 0
+    return this.#rows[this.indexOf(member)]?.[this.indexOf(origin)] ?? missing()
   }
 
   note(from: NodeId, row: readonly number[]): void {
@@ -348,7 +347,7 @@ class MatrixClock {
       const pending = this.#pending[j]
       const row = this.#rows[j]
       if (j === this.#me || !id || !pending || !row) continue
-      if (have(id) < (pending[j] ?? 0)) continue
+      if (have(id) < (pending[j] ?? missing())) continue
       if (raise(row, pending)) changed = true
     }
     return changed
@@ -359,7 +358,8 @@ class MatrixClock {
     // A view with one member needs no confirmation.
     if (this.members.length === 1) return true
     const k = this.indexOf(origin)
-    for (let j = 0; j < this.members.length; j++) if (j !== this.#me && (this.#rows[j]?.[k] ?? 0) < seq) return false
+    for (let j = 0; j < this.members.length; j++)
+      if (j !== this.#me && (this.#rows[j]?.[k] ?? missing()) < seq) return false
     return true
   }
 }
@@ -367,8 +367,8 @@ class MatrixClock {
 const raise = (row: number[], by: readonly number[]): boolean => {
   let raised = false
   for (let k = 0; k < row.length; k++) {
-    const value = by[k] ?? 0
-    if (value <= (row[k] ?? 0)) continue
+    const value = by[k] ?? missing()
+    if (value <= (row[k] ?? missing())) continue
     row[k] = value
     raised = true
   }

@@ -3,6 +3,7 @@
 import type { ClusterLog } from '../cluster/cluster-log.js'
 import { overloaded } from '../errors.js'
 import { parseCursor } from '../log/cursor.js'
+import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import { detachMessage, sizeOf, sizeOfAll } from '../log/record-store.js'
 import type { Forward, Forwarded, ForwardId, ObserverMessage } from '../peer-messages.js'
@@ -178,7 +179,9 @@ export class Forwards {
     return ids.every((id) => {
       const cursor = parseCursor(id, options.cursorOriginsMax, orderedLog.ids)
       const reached = (origin: NodeId): number => orderedLog.get(origin)?.committed ?? tombstones.forgottenOf(origin)
-      return cursor === undefined || cursor.origins.every((origin, i) => reached(origin) >= (cursor.seqs[i] ?? 0))
+      return (
+        cursor === undefined || cursor.origins.every((origin, i) => reached(origin) >= (cursor.seqs[i] ?? missing()))
+      )
     })
   }
 

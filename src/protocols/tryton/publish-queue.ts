@@ -1,6 +1,7 @@
 // Publishes the notifications of one Tryton database in the order in which they arrived.
 import type { OwnedMessage } from '../../core/log/record.js'
-import type { Effect, Outcome, Report } from '../../core/step.js'
+import type { Report } from '../../core/report.js'
+import type { Effect, Outcome } from '../../core/step.js'
 import type { NodeHandle, ResultHandler } from '../../http/bus.js'
 
 export const publishQueueDefaults = {

@@ -4,6 +4,7 @@
 import { Agent, type IncomingHttpHeaders, request as requestHttp } from 'node:http'
 import { Agent as AgentTls, request as requestHttps } from 'node:https'
 import { isIP } from 'node:net'
+import { missing } from '../../core/log/missing.js'
 
 /** A session of trytond as sent by a client, not yet checked. */
 export interface Credentials {
@@ -161,7 +162,7 @@ export class Trytond {
         response.on('data', (chunk: string) => {
           if (text.length < answerMax) text += chunk
         })
-        response.on('end', () => resolve({ status: response.statusCode ?? 0, body: text }))
+        response.on('end', () => resolve({ status: response.statusCode ?? missing(), body: text }))
       })
       outgoing.end(body)
     })

@@ -1,4 +1,6 @@
 // The checker's rules about single deliveries: no message is invented, altered, duplicated or given two ids.
+
+import { missing } from '../../core/log/missing.js'
 import type { Deliver } from './history.js'
 import type { HistoryIndex } from './history-index.js'
 import { type Finding, formatSeconds, type Violation, type ViolationKind } from './violation.js'
@@ -67,7 +69,7 @@ export const doubles = (index: HistoryIndex): Finding => {
           found(
             'doubled',
             last,
-            `${deliveries.length} times, ${isOneId ? '' : 'under several ids, '}first at ${formatSeconds(deliveries[0]?.at ?? 0)}`,
+            `${deliveries.length} times, ${isOneId ? '' : 'under several ids, '}first at ${formatSeconds(deliveries[0]?.at ?? missing())}`,
           ),
         )
     }

@@ -2,6 +2,7 @@
 // All rules of the checker work on this index. It uses nothing but the records, so a saved history can be checked again
 // later.
 import { parseCursor } from '../../core/log/cursor.js'
+import { missing } from '../../core/log/missing.js'
 import { ConnectedPeriods } from './connected-periods.js'
 import type {
   Deliver,
@@ -274,7 +275,9 @@ export class HistoryIndex {
   covers(id: string, other: string): boolean {
     const [mine, theirs] = [parseCursor(id, originsMax), parseCursor(other, originsMax)]
     if (!mine || !theirs || mine.time !== theirs.time) return id === other
-    return theirs.origins.every((origin, i) => (mine.seqs[mine.origins.indexOf(origin)] ?? 0) >= (theirs.seqs[i] ?? 0))
+    return theirs.origins.every(
+      (origin, i) => (mine.seqs[mine.origins.indexOf(origin)] ?? 0) >= (theirs.seqs[i] ?? missing()),
+    )
   }
 
   /**

@@ -6,7 +6,8 @@ import { Links } from '../../../src/backend/mesh/links.js'
 import type { Protocols } from '../../../src/backend/wire/versions.js'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
-import type { DialRefusal, Report } from '../../../src/core/step.js'
+import type { Report } from '../../../src/core/report.js'
+import type { DialRefusal } from '../../../src/core/step.js'
 
 export const secret = Buffer.from('a secret of the tests')
 

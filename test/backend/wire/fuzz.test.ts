@@ -131,6 +131,8 @@ test('changed frames between nodes make none of them fail', async (t) => {
       must(kept < 2 ** 20, 'too much is kept', kept)
       must(node.engine.audit().length === 0, 'broken', node.engine.audit())
       const asked = node.poll('earliest', ['a'])
+      const failure = node.reports.find(({ event }) => event === 'request_failed')
+      must(!failure, 'an assertion was reached', failure)
       // A peer that claims this node's name makes it leave (R1), which it reports.
       const hasSteppedAside = node.refusals.get(asked) === 'draining'
       must(node.answers.has(asked) || hasSteppedAside, 'it does not answer')

@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap'
 import { type AuthLimits, authDefaults, limitsFor } from '../../../src/config/limits.js'
 import { defaults, type Options } from '../../../src/config/options.js'
-import type { Report } from '../../../src/core/step.js'
+import type { Report } from '../../../src/core/report.js'
 import { createAuthenticator } from '../../../src/node/node.js'
 import { codeOf, type RawConnection, type Reply } from '../../support/raw-connection.js'
 import { TestServer } from '../../support/test-server.js'

@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import type { Report } from '../../../src/core/step.js'
+import type { Report } from '../../../src/core/report.js'
 import { httpDefaults } from '../../../src/http/limits.js'
 import {
   DatabaseBridge,

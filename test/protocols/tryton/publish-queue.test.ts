@@ -1,5 +1,6 @@
 import { test } from 'tap'
-import type { Outcome, Publish, Report } from '../../../src/core/step.js'
+import type { Report } from '../../../src/core/report.js'
+import type { Outcome, Publish } from '../../../src/core/step.js'
 import {
   PublishQueue,
   type PublishQueueOptions,

@@ -1,0 +1,24 @@
+// What one process of a node with `--workers` knows of the node's other processes, and what it leaves to them.
+// `node/workers.ts` implements this for the main process, and `node/worker.ts` for a worker.
+import type { Moves } from '../core/balancer.js'
+import type { Refusal } from '../core/errors.js'
+import type { NodeId } from '../core/log/node-id.js'
+import type { Standing } from '../http/bus.js'
+import type { Snapshot } from './metrics.js'
+
+export interface Siblings {
+  /** The combined state of all processes, which status requests show instead of this process's own state. */
+  readonly wholeNode: Snapshot | undefined
+  /** Why the node is not ready although this process is: the main process is not ready, or none of the workers is. */
+  readonly unready: Refusal | undefined
+  /** In a worker, true if the main process has been silent for so long that the node needs a restart. */
+  readonly isMainHung?: boolean
+  /** In a worker, the standing that the main process has found for the node. */
+  readonly standing?: Standing
+  /** Resolves with the process metrics of all processes, as one JSON text for each. */
+  readonly collectMetrics: () => Promise<readonly string[]>
+  /** In the main process, has the workers disconnect this many subscribers. */
+  readonly move?: (moves: Moves) => void
+  /** In a worker, has the main process make all nodes forget a crashed node. */
+  readonly removeNode?: (id: NodeId) => void
+}

@@ -1,0 +1,63 @@
+// The events that a node writes to its log. They only inform the operator: no event changes what the node does.
+
+/** An event for the node's log, such as `member_lost`. */
+export interface Report {
+  readonly event: keyof typeof reportLevels
+  readonly detail?: { readonly [field: string]: string | number | boolean | readonly string[] | undefined }
+}
+
+/** The log level of each event. */
+export const reportLevels = {
+  access: 'debug',
+  view_proposed: 'debug',
+  ban_lifted: 'info',
+  http_client_error: 'info',
+  keys_available: 'info',
+  limits_exceed_memory: 'info',
+  linked: 'info',
+  log_connected: 'info',
+  peer_trust_removed: 'info',
+  tryton_listening: 'info',
+  trytond_available: 'info',
+  unlinked: 'info',
+  user_revoked: 'info',
+  view_abandoned: 'info',
+  view_installed: 'info',
+  certificate_ends: 'warn',
+  clock_differs: 'warn',
+  handover_incomplete: 'warn',
+  jetstream_disconnected: 'warn',
+  keys_evicted: 'warn',
+  keys_not_refreshed: 'warn',
+  keys_unavailable: 'warn',
+  member_lost: 'warn',
+  member_stalled: 'warn',
+  messages_evicted: 'warn',
+  name_unknown: 'warn',
+  not_ready: 'warn',
+  notifications_dropped: 'warn',
+  origin_refused: 'warn',
+  peer_rejected: 'warn',
+  peer_secret_missing: 'warn',
+  peer_too_slow: 'warn',
+  producers_evicted: 'warn',
+  proxy_not_trusted: 'warn',
+  settings_differ: 'warn',
+  stream_lost: 'warn',
+  stream_replaced: 'warn',
+  survey_failed: 'warn',
+  tryton_lost: 'warn',
+  tryton_refused: 'warn',
+  trytond_unavailable: 'warn',
+  authenticate_failed: 'error',
+  descriptors_exhausted: 'error',
+  duplicate_node_name: 'error',
+  http_internal_error: 'error',
+  invariant_broken: 'error',
+  majority_lost: 'error',
+  peer_frame_too_large: 'error',
+  reload_failed: 'error',
+  request_failed: 'error',
+  worker_ended: 'error',
+  worker_silent: 'error',
+} as const
