@@ -185,3 +185,22 @@ test('equal counts are uneven if one node has all the polls', (t) => {
   t.strictSame(last, { streams: 0, polls: 2 })
   t.end()
 })
+
+test('nobody is moved for a while after a node has joined', (t) => {
+  const crowd = new Crowd([1000, 0], leastConnections)
+  t.equal(crowd.run(balancerLimits.afterChangeMs / 1000), 0)
+  t.not(crowd.run(1), 0)
+  t.end()
+})
+
+test('a node that is slightly too full moves no more clients than its excess', (t) => {
+  // The reports of the other nodes lag behind, so at first they show none of the moved clients.
+  const others = [1100, 880].map((subscribers, i) => ({ id: `${i}`, subscribers, weight: 1, room: 1e6 }))
+  const own = { id: 'own', subscribers: 1020, weight: 1, room: 1e6 }
+  const balancer = new Balancer()
+  for (let ms = 0; ms < balancerLimits.afterChangeMs + 3000; ms += 1000)
+    own.subscribers -= balancer.check(own, [own, ...others], ms)
+  t.not(own.subscribers, 1020)
+  t.ok(own.subscribers >= 1000, `${own.subscribers} are left of a fair share of 1,000`)
+  t.end()
+})

@@ -1,6 +1,9 @@
+import { readFileSync } from 'node:fs'
 import tap, { test } from 'tap'
+import { createTypeCheck } from '../mutation/type-errors.js'
+import { fromRoot } from '../support/paths.js'
 import { type Done, runAll, type Task, tasksFor } from './jobs.js'
-import { loadSubject } from './load-subject.js'
+import { loadSubject, mutatedSources } from './load-subject.js'
 import { type Mutant, mutants } from './mutants.js'
 
 tap.setTimeout(1_200_000)
@@ -22,11 +25,32 @@ test('scenarios catch their mutants, and pass without them', { timeout: 600_000 
   }
 })
 
-/** Returns the first of these runs that breaks a promise. */
+/** The compiler's codes for a name, a property or an export that does not exist, and for a missing argument. */
+const typingErrors = [2304, 2305, 2339, 2551, 2552, 2554]
+
+test('no mutant dies of its own typing error', { timeout: 600_000 }, (t) => {
+  const check = createTypeCheck(fromRoot('tsconfig.json'))
+  for (const [name] of all) {
+    const changed = [...mutatedSources(name)].filter(([path, text]) => text !== readFileSync(path, 'utf8'))
+    const errors = check(new Map(changed)).filter(({ code }) => typingErrors.includes(code))
+    t.strictSame(
+      errors.map(({ messageText }) => messageText),
+      [],
+      name,
+    )
+  }
+  t.end()
+})
+
+/** True if this run has broken the very rule that its mutant names. */
+const isCaught = ({ mutant, verdict }: Done): boolean =>
+  all.some(([name, { caughtBy }]) => name === mutant && verdict.rule === caughtBy[2])
+
+/** Returns the first of these runs that catches its mutant. */
 const search = async (tasks: readonly Task[]): Promise<Done | undefined> => {
   let found: Done | undefined
   await runAll(tasks, (done) => {
-    if (done.verdict.rule !== undefined) found = done
+    if (isCaught(done)) found = done
     return found && 'enough'
   })
   return found
@@ -38,7 +62,7 @@ test('seeds catch their mutants, and pass without them', { timeout: 1_200_000 },
   )
   const caught = new Map<string | undefined, Done>()
   await runAll(named, (done) => {
-    if (done.verdict.rule !== undefined) caught.set(done.mutant, done)
+    if (isCaught(done)) caught.set(done.mutant, done)
   })
   const controls = new Map<string, Task>()
   for (const { mutant, profile } of named) {
@@ -46,7 +70,7 @@ test('seeds catch their mutants, and pass without them', { timeout: 1_200_000 },
     t.ok(found, `${mutant}: ${found?.verdict.rule ?? `not caught by ${searchedSeeds} seeds of ${profile}`}`)
     if (!found) continue
     const { seed } = found.verdict
-    if (!caught.has(mutant)) t.comment(`update mutants.ts: ${mutant} is now caught by ['${profile}', ${seed}]`)
+    if (!caught.has(mutant)) t.comment(`update mutants.ts: ${mutant} is now caught by seed ${seed}`)
     controls.set(`${profile} ${seed}`, { profile, seed, twice: false })
   }
   // A mutant counts as caught only if its edit is the cause of the failure.

@@ -8,8 +8,8 @@ type ScenarioName = { [Name in keyof Scenarios]: Scenarios[Name] extends Scenari
 export interface Mutant {
   /** Each replaces a text that occurs exactly once in `src/core`. */
   readonly edits: readonly (readonly [from: string, to: string])[]
-  /** What fails with the mutant and passes without it. */
-  readonly caughtBy: ScenarioName | readonly [profile: string, seed: number]
+  /** What fails with the mutant and passes without it: a scenario, or this check of the simulator at this seed. */
+  readonly caughtBy: ScenarioName | readonly [profile: string, seed: number, rule: string]
 }
 
 const allHold = 'this.#matrixClock.allHold(origin.id, seq)'
@@ -23,7 +23,7 @@ export const mutants = {
   /** R1: Lamport time never runs behind the clock. */
   wallFloor: {
     edits: [['Math.max(this.#time + 1, Math.floor(this.clockMs(nowMs)) * ticksPerMs)', 'this.#time + 1']],
-    caughtBy: ['blackout', 1],
+    caughtBy: ['blackout', 1, 'C9'],
   },
   /** R1: a new node takes over the cluster's clock. */
   sharedClock: {
@@ -33,38 +33,38 @@ export const mutants = {
   /** R2: a record is committed once all members have confirmed it. */
   possession: {
     edits: [[`origin.received >= seq && ${allHold}`, 'true']],
-    caughtBy: ['crashes', 1],
+    caughtBy: ['crashes', 1, 'I4'],
   },
   /** R2: a publish succeeds once all members hold the message. */
   ackAll: {
     edits: [["ack === 'local' && this.#mesh.options.minMembers === 1", 'true']],
-    caughtBy: ['crashes', 1],
+    caughtBy: ['crashes', 1, 'I3'],
   },
   /** A refused batch has stored nothing, even if its conflict is found at the commit. */
   refusedBatch: {
-    edits: [['conflict && !duplicates.includes(false)', 'conflict']],
-    caughtBy: ['conflicts', 1],
+    edits: [['conflict && !duplicates.includes(false)', 'conflict && duplicates.length > 0']],
+    caughtBy: ['conflicts', 1, 'C6'],
   },
   /** A batch that is stored in part names the messages that are not stored. */
   partialBatch: {
     edits: [['{ ...stored, faults: conflict.faults }', 'stored']],
-    caughtBy: ['conflicts', 1],
+    caughtBy: ['conflicts', 1, 'key'],
   },
   /** R2: only agreed views exclude members. A node does not ignore members that it cannot reach. */
   agreedViews: {
     edits: [
       [
         allHold,
-        `this.#mesh.members.reachable(this.#mesh.now.ms)
+        `this.#mesh.detector.reachable(this.#mesh.now.ms)
           .every(({ id }) => !this.#matrixClock.has(id) || this.#matrixClock.of(id, origin.id) >= seq)`,
       ],
     ],
-    caughtBy: ['messages', 8],
+    caughtBy: ['messages', 8, 'C3'],
   },
   /** R3: a report of a member counts only once this node holds the member's own log up to it. */
   rowsNeedLog: {
-    edits: [['if (have(id) < (pending[j] ?? 0)) continue', '']],
-    caughtBy: ['messages', 6],
+    edits: [['if (have(id) < (pending[j] ?? missing())) continue', '']],
+    caughtBy: ['messages', 6, 'I4'],
   },
   /** A batch is delivered once all members hold all of it. */
   wholeBatches: {
@@ -74,7 +74,7 @@ export const mutants = {
   /** R1: the clock of a new cluster starts after the messages that it took over from the old one. */
   clockAfterMessages: {
     edits: [['lamport.advanceClock(lamport.time / ticksPerMs, now.ms)', '']],
-    caughtBy: ['hours', 60],
+    caughtBy: ['hours', 60, 'hangup'],
   },
   /** R1: the first messages of a new cluster are accepted before its clock is known here. */
   admitEarlyMessages: {
@@ -87,29 +87,31 @@ export const mutants = {
   /** R4: a node accepts nothing between its STATE message and the new view. */
   freeze: {
     edits: [alwaysOpen, ['viewChange.pausedTooLong || viewChange.frozen', 'viewChange.pausedTooLong']],
-    caughtBy: ['crashes', 8],
+    caughtBy: ['crashes', 8, 'I2'],
   },
   /** R4: publishes during a view change wait for the new view. */
   queueWhileFrozen: {
     edits: [alwaysOpen],
-    caughtBy: ['crashes', 8],
+    caughtBy: ['crashes', 8, 'I2'],
   },
   /** R6: the target of a view is the most that any member holds, not what the proposer holds. */
   targetOfAll: {
-    edits: [['{ have, committed }] of this.states', '{ have, committed }] of [[self, this.states.get(self)]]']],
-    caughtBy: ['crashes', 1],
+    edits: [
+      ['{ have, committed }] of this.states', '{ have, committed }] of [...this.states].filter(([id]) => id === self)'],
+    ],
+    caughtBy: ['crashes', 1, 'I2'],
   },
   /** R6: fetched records stay out of the log until the whole target is here. */
   staging: {
     edits: [
       ["if (result === 'broken') this.check()", 'staging.move(page.parts.map(({ origin, to }) => [origin, to]))'],
     ],
-    caughtBy: ['batches', 165],
+    caughtBy: ['batches', 165, 'restart'],
   },
   /** R6: a joining node drops what it has copied if no member of the new view has committed it. */
   dropOrphans: {
     edits: [['if (this.#heldTarget) return', 'return']],
-    caughtBy: ['batches', 21],
+    caughtBy: ['batches', 21, 'restart'],
   },
   /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
   keepTarget: {
@@ -123,12 +125,12 @@ export const mutants = {
       [' || !currentWith.includes(leader.id)', ''],
       ['const isSlow = serves', 'const isSlow = false'],
     ],
-    caughtBy: ['weak', 27],
+    caughtBy: ['weak', 27, 'frozen'],
   },
   /** Promise 5: a member that lags behind a greater view is not ready. */
   laggingIsUnready: {
     edits: [['>= graceMs ? greater : undefined', '>= graceMs ? undefined : undefined']],
-    caughtBy: ['weak', 27],
+    caughtBy: ['weak', 27, 'current'],
   },
   /** Promise 5: a member that confirms records, but ever later, is excluded. */
   excludeStragglers: {
@@ -162,7 +164,7 @@ export const mutants = {
   /** R9: messages go through a neighbour before a silent link makes its peer suspect. */
   earlyDetour: {
     edits: [
-      ['const quiet = this.#isQuiet(peer, nowMs)', 'return undefined'],
+      ['if (quiet) peer.quietMs = nowMs', 'return undefined'],
       ['replicator.rerouted(id, nowMs)', '{}'],
     ],
     caughtBy: 'cutCable',
@@ -170,7 +172,7 @@ export const mutants = {
   /** A node founds a cluster only if no other node answers, not even to refuse it. */
   oneCluster: {
     edits: [[' && this.#isAlone', '']],
-    caughtBy: ['names', 7],
+    caughtBy: ['names', 7, 'refused'],
   },
   /** A node that has always been alone stops serving when others start and refuse it. */
   refusedLater: {
@@ -180,7 +182,7 @@ export const mutants = {
   /** A restarted node replaces its former life, even if its clock was set back. */
   livingOutranks: {
     edits: [['if (aLives !== bLives) return aLives === true', '']],
-    caughtBy: ['clocksback', 4],
+    caughtBy: ['clocksback', 4, 'C7'],
   },
 
   // Cursors and gaps
@@ -198,12 +200,12 @@ export const mutants = {
         }`,
       ],
     ],
-    caughtBy: ['crashes', 1],
+    caughtBy: ['crashes', 1, 'C4'],
   },
   /** R7: cursors keep the numbers of origins that this node does not know. */
   keepUnknownOrigins: {
     edits: [[resumeAtCursor, 'if (cursor) return Object.assign(this.at(cursor), { unknownOrigins: [] })']],
-    caughtBy: ['crashes', 1],
+    caughtBy: ['crashes', 1, 'C5'],
   },
   /** R7: an unknown origin is a gap only for cursors that share no origin with this node. */
   commonHistory: {
@@ -218,32 +220,32 @@ export const mutants = {
   /** R8: each channel remembers what it evicted of each origin. */
   floors: {
     edits: [['channel.raise(origin, seq, nowMs)', '']],
-    caughtBy: ['tiny', 4],
+    caughtBy: ['tiny', 4, 'C4'],
   },
   /** R8: the publisher who holds most gives way, at every node. */
   publisherIsCopied: {
     edits: [["if (this.publisher !== '') record.publisher = this.publisher", '']],
-    caughtBy: ['crowded', 5],
+    caughtBy: ['crowded', 5, 'fair'],
   },
   /** R8: the floors of a channel outlive its early removal. */
   prefixFloors: {
     edits: [['origin.prefixFloors.add(channel.database, channel.name, seq, origin.evictedUpTo)', '']],
-    caughtBy: ['crowded', 5],
+    caughtBy: ['crowded', 5, 'silent'],
   },
   /** R8: a node that copies learns of the floors of removed channels. */
   prefixFloorsAreCopied: {
     edits: [['origin.prefixFloors.highest, this.staging', 'this.staging']],
-    caughtBy: ['crowded', 5],
+    caughtBy: ['crowded', 5, 'silent'],
   },
   /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
   keepReported: {
     edits: [["originStatus === 'beyond')", "originStatus === 'beyond' && mark !== gapReported)"]],
-    caughtBy: ['swarm', 2],
+    caughtBy: ['swarm', 2, 'C5'],
   },
   /** A stream gets no new messages while it reads the ones that it has missed. */
   catchUpFirst: {
     edits: [['if (subscription.isBehind) continue', '']],
-    caughtBy: ['swarm', 58],
+    caughtBy: ['swarm', 58, 'C4'],
   },
 
   // Dead origins
@@ -279,7 +281,7 @@ export const mutants = {
   /** R8: the messages of a forgotten origin leave the rings. */
   evictForgotten: {
     edits: [['this.forgetting.set(origin, seq)', '']],
-    caughtBy: ['retention', 42],
+    caughtBy: ['retention', 42, 'I9'],
   },
   /** R8: a joining node learns where dead origins end, or it would report false gaps. */
   learnEnds: {
@@ -292,12 +294,12 @@ export const mutants = {
   /** No view has fewer members than `minMembers`. */
   majorityViews: {
     edits: [['members.length < mesh.options.minMembers', 'false']],
-    caughtBy: ['majority', 11],
+    caughtBy: ['majority', 11, 'majority'],
   },
   /** R11: a restarted node has no vote until a quorum has admitted it. */
   recovery: {
     edits: [['const isSafe = remembers || isHandedOver', 'const isSafe = true']],
-    caughtBy: ['majorityrestarts', 7],
+    caughtBy: ['majorityrestarts', 7, 'deaf'],
   },
   /** R11: a view waits for absent nodes that may hold acknowledged messages. */
   awaitAbsent: {
@@ -382,7 +384,7 @@ export const mutants = {
   /** R11: a cursor that has visited a separately founded cluster gets a gap when it returns. */
   gapAfterVisit: {
     edits: [['isRelated ||= mark !== gapReported', 'isRelated = true']],
-    caughtBy: ['majorityrestarts', 2439],
+    caughtBy: ['majorityrestarts', 2439, 'majority'],
   },
   /** A joining node forgets what the members have forgotten before it gives messages their ids. */
   forgetBeforeJoining: {
@@ -402,7 +404,7 @@ export const mutants = {
   /** R10: the holes of a closed log are passed after all messages of the view change, so these have one id. */
   holesComeLast: {
     edits: [['merge(mesh, open)', 'merge(mesh, decisions)']],
-    caughtBy: ['majority', 27],
+    caughtBy: ['majority', 27, 'ids'],
   },
   /** Records that the previous view has committed get their ids without the holes that another view has left. */
   holesOfMembersOnly: {
@@ -453,7 +455,7 @@ export const mutants = {
   /** The holder of a request covers all of its messages. */
   wholeRequest: {
     edits: [['entry.since = previous.since\n', '\n']],
-    caughtBy: ['producers', 1],
+    caughtBy: ['producers', 1, 'key'],
   },
   /** Settled numbers stay covered, for an old attempt that wakes up in a paused node. */
   settledStayCovered: {
@@ -466,12 +468,12 @@ export const mutants = {
   /** A node that joins learns the range of a holder. */
   rangesTravel: {
     edits: [['if (claim && since < number) Object.assign(copy, { since, run })', '']],
-    caughtBy: ['producers', 1],
+    caughtBy: ['producers', 1, 'key'],
   },
   /** A request waits for the previous one of its producer. */
   producerOrder: {
     edits: [['else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)', '']],
-    caughtBy: ['producers', 1],
+    caughtBy: ['producers', 1, 'C9'],
   },
 
   // Observers
@@ -479,12 +481,12 @@ export const mutants = {
   /** An observer delivers copied records only when all of them have arrived. */
   wholeAnswers: {
     edits: [['const isCommitting = !this.serves && !this.draining', 'const isCommitting = true']],
-    caughtBy: ['observers', 4],
+    caughtBy: ['observers', 4, 'C2'],
   },
   /** An observer answers a publish once it has committed the message itself. */
   showBeforeAck: {
     edits: [['this.#hasCommitted(outcome.ids)', 'true']],
-    caughtBy: ['observers', 1],
+    caughtBy: ['observers', 1, 'own'],
   },
   /** An observer sends a publish to a second node only if the first has refused it. */
   forwardOnce: {
@@ -529,7 +531,7 @@ export const mutants = {
   /** R10: a node that has lost the majority is ready again only in a new view. */
   readyInNewView: {
     edits: [['this.pausedTooLong || this.tooFew !== undefined', 'this.pausedTooLong || (this.tooFew = undefined)']],
-    caughtBy: ['majority', 2845],
+    caughtBy: ['majority', 2845, 'deaf'],
   },
   /** R10: a node without a majority excludes nobody for being stalled, and takes back those that it has excluded. */
   noExclusionWithoutMajority: {
@@ -538,7 +540,7 @@ export const mutants = {
       ['excludedUntilMs && this.tooFew === undefined', 'excludedUntilMs'],
       ['wasAway && !differs ? 0 : ', ''],
     ],
-    caughtBy: ['majority', 10754],
+    caughtBy: ['majority', 10754, 'C7'],
   },
 
   // Patterns, retention rules and messages on several channels
@@ -546,22 +548,22 @@ export const mutants = {
   /** A new pattern takes the floors of its channels. */
   patternTakesFloors: {
     edits: [['pattern.cover(channel)\n    this.addHeap', 'this.addHeap']],
-    caughtBy: ['features', 2],
+    caughtBy: ['features', 2, 'pattern'],
   },
   /** Each later eviction raises the floors of a pattern. */
   patternFollowsFloors: {
     edits: [['if (hasLost) for (const pattern of channel.patterns) pattern.cover(channel)', '']],
-    caughtBy: ['features', 2],
+    caughtBy: ['features', 2, 'pattern'],
   },
   /** A pattern learns of new channels. */
   patternLearns: {
     edits: [['for (const pattern of patterns) this.#link(pattern, channel)', '']],
-    caughtBy: ['features', 1],
+    caughtBy: ['features', 1, 'C4'],
   },
   /** A message wakes the subscribers of its patterns. */
   patternWakes: {
     edits: [['for (const pattern of channel.patterns) this.#touch(pattern)', '']],
-    caughtBy: ['features', 1],
+    caughtBy: ['features', 1, 'C2'],
   },
   /** A poll whose search stops answers at once. */
   searchAnswers: {
@@ -571,7 +573,7 @@ export const mutants = {
   /** A message in several rings comes once. */
   mergeOnce: {
     edits: [['if (previous?.is(first.entry)) pass', 'if (false) pass']],
-    caughtBy: ['features', 1],
+    caughtBy: ['features', 1, 'shared'],
   },
   /** A full ring removes a message from itself only. */
   ownRing: {
@@ -581,7 +583,7 @@ export const mutants = {
   /** A subscriber learns only of the channels that it follows. */
   ownChannels: {
     edits: [['all.filter(isSelected)', 'all']],
-    caughtBy: ['features', 1],
+    caughtBy: ['features', 1, 'shared'],
   },
   /** An expired message is skipped. */
   skipExpired: {
@@ -606,7 +608,7 @@ export const mutants = {
   /** A copy is no new message. */
   lastingOnce: {
     edits: [['return this.#isBefore(lasting.original)', 'return true']],
-    caughtBy: ['lasting', 5],
+    caughtBy: ['lasting', 5, 'lasting'],
   },
   /** A cursor between two values of the same Lamport time knows which of them it has passed. */
   lastingTie: {
@@ -616,7 +618,7 @@ export const mutants = {
   /** The direct push leaves out a subscriber with several changed channels, which need one order. */
   directOrder: {
     edits: [['each.changedIn !== channel.changedIn', 'true']],
-    caughtBy: ['swarm', 1],
+    caughtBy: ['swarm', 1, 'direct'],
   },
   /** The direct push leaves out a channel that has evicted a new message in the same step. */
   directGap: {
@@ -687,7 +689,7 @@ export const mutants = {
   /** A node renews the leases of its subscribers. */
   renewLeases: {
     edits: [['if (seat.dueMs <= nowMs) write', "if (news === 'asked') write"]],
-    caughtBy: ['presence', 43],
+    caughtBy: ['presence', 43, 'presence'],
   },
   /** An announcer that was paused removes nobody at first. */
   cautiousAnnouncer: {
@@ -705,7 +707,7 @@ export const mutants = {
   /** The same as the simulator sees it. */
   outagesDoNotAddUpInClusters: {
     edits: [['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs + this.options.presenceGraceMs']],
-    caughtBy: ['ghosts', 4],
+    caughtBy: ['ghosts', 4, 'ghost'],
   },
   /** Requests that have waited through a long pause make nobody present. */
   oldRequests: {
@@ -779,6 +781,6 @@ export const mutants = {
   /** A late list is not delivered. */
   skipLateLists: {
     edits: [['entry.time >= this.time || !isPresenceName(entry.channel)', 'true']],
-    caughtBy: ['presencesplits', 4],
+    caughtBy: ['presencesplits', 4, 'presence'],
   },
 } as const satisfies Record<string, Mutant>

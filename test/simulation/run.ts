@@ -220,8 +220,10 @@ export class Run {
           const error = String(effect.report.detail?.error)
           throw new Violation(error.includes(differs) ? 'direct' : 'throw', `${life.host.name}: ${error}`)
         }
-        if (effect.report.event === 'invariant_broken')
-          throw new Violation('I', `${life.host.name}: ${JSON.stringify(effect.report.detail)}`)
+        if (effect.report.event === 'invariant_broken') {
+          const [rule = '', detail] = String(effect.report.detail?.invariant).split(': ')
+          throw new Violation(rule, `${life.host.name}: ${detail}`)
+        }
         break
     }
   }

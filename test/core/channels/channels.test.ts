@@ -1,6 +1,7 @@
 import t from 'tap'
 import { Channels } from '../../../src/core/channels/channels.js'
 import { joinNames } from '../../../src/core/channels/names.js'
+import { formatId } from '../../../src/core/log/cursor.js'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
 import { storeRecord } from '../../../src/core/log/record-store.js'
 import { coreDefaults } from '../../../src/core/options.js'
@@ -59,5 +60,22 @@ t.test('a step evicts beyond its work limit rather than let the retained message
   const { excess } = channels.usage.eviction
   t.ok(excess > 0, 'the step leaves some evictions for later')
   t.ok(excess <= limits.unacknowledgedBytes, `the excess of ${excess} bytes is within its limit`)
+  t.end()
+})
+
+t.test('a repeat gets its own id although the clock has jumped between two messages with one claim', (t) => {
+  const orderedLog = new OrderedLog()
+  const origin = orderedLog.add(nodeId(1))
+  const channels = new Channels(orderedLog, coreDefaults)
+  const claim = { subject: '', key: 'producer', settled: 0 }
+  const [id] = [10, 5000].map((time, number) => {
+    const entry = storeRecord(origin, number + 1, time, message('a', number, { claim, number }), 0)
+    origin.append(entry)
+    orderedLog.advance(entry)
+    entry.positionSource = orderedLog.positionSourceOf(entry)
+    channels.keep(entry, 0)
+    return formatId(entry)
+  })
+  t.equal(channels.claims.find(message('a', 0, { claim, number: 0 }), 0)?.id, id)
   t.end()
 })

@@ -188,3 +188,17 @@ for (const bytes of [1, 1000, 99_700])
     t.equal(second()?.ok, true)
     t.end()
   })
+
+test('a number is refused with the same message on another channel', (t) => {
+  const { publish } = start()
+  publish(numbered(0, 1))
+  t.match(publish(retried(0).map((each) => ({ ...each, channel: 'b' }))), { code: 'key_conflict' })
+  t.end()
+})
+
+test('a request that overtakes the previous one is refused if it is too large to wait', (t) => {
+  const { send } = start({ unacknowledgedBytes: 10_000 / earlyLimits.bytesShare })
+  t.equal(send(numbered(5, 10, 0))(), undefined, 'a small request waits')
+  t.equal(send(numbered(15, 100, 0))()?.ok, false)
+  t.end()
+})

@@ -62,15 +62,15 @@ test('a subscriber gets the same answers as one that has too many channels for t
   })
   const wanted = fc.record({
     channels: fc.subarray([...names, patternName('b*')], { minLength: 1, maxLength: 2 }),
-    isStream: fc.boolean(),
+    kind: fc.constantFrom({}, { isStream: true as const }),
     limit: fc.constantFrom(1, 100),
   })
   const channelRetention = ['state=newest', 'value=newest:30d']
   const batches = fc.array(fc.array(published, { minLength: 1, maxLength: 12 }), { minLength: 1, maxLength: 3 })
-  const property = fc.property(wanted, batches, ({ channels, ...poll }, all) => {
+  const property = fc.property(wanted, batches, ({ channels, kind, limit }, all) => {
     const [direct, general] = [[], upTo(directMax.channels).map(String)].map((unused) => {
       const node = new SingleNode({ retentionCount: 3, streamBatchMax: 2, answerBytes: 300, channelRetention })
-      const { subscriber } = node.poll('now', [...channels, ...unused], poll)
+      const { subscriber } = node.poll('now', [...channels, ...unused], { ...kind, limit })
       for (const batch of all)
         node.publish(batch.map((each) => message(each.channel, 'x'.repeat(each.size), each.more)))
       // The two nodes differ in their ids, and hence in the checksums of their cursors.

@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { standingLimits } from '../../../src/core/channels/channels.js'
 import { listBytesMax } from '../../../src/core/presence/rooms.js'
 import { play } from '../../support/play.js'
 import { SingleNode } from '../../support/single-node.js'
@@ -111,5 +112,25 @@ test('a paused node refuses a forwarded batch of states as a whole or not at all
     )
     t.strictSame(answers, [isStored])
   }
+  t.end()
+})
+
+test('a busy room publishes one list a second', (t) => {
+  const node = new SingleNode()
+  const counts = new Set<number | undefined>()
+  for (let i = 0; i < 40; i++) {
+    enter(node, `user${i}`)
+    node.pass(250)
+    counts.add(listOf(node)?.count)
+  }
+  t.ok(counts.size <= 11, `${counts.size} lists in ten seconds`)
+  t.end()
+})
+
+test("a state counts twice towards its user's limit, because the cluster keeps a copy of it", (t) => {
+  const node = new SingleNode()
+  const states = Array.from({ length: standingLimits.withStates / 2 }, (_, i) => stateOf('ann', {}, `${room}${i}`))
+  t.equal(node.publish(states, { payer: 'ann' })?.ok, true)
+  t.match(node.publish(stateOf('ann', {}), { payer: 'ann' }), { limit: 'budget' })
   t.end()
 })

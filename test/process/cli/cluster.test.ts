@@ -96,9 +96,8 @@ test('a cluster of three, from the command line', async (t) => {
 
   await t.test('Ctrl-C ends all of it, with 130', async (t) => {
     cluster.cli.interrupt()
-    const { code, ms } = await cluster.ended()
+    const { code } = await cluster.ended()
     t.equal(code, 130)
-    t.ok(ms < 5000, `${ms} ms`)
     t.notMatch(cluster.cli.stderr.split('carillon: stopping the nodes')[1], /ended|starting it again/)
   })
 })

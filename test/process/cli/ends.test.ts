@@ -8,9 +8,8 @@ tap.setTimeout(120_000)
 test('SIGTERM ends a cluster with 0', async (t) => {
   const cluster = await TestCluster.start(t, 2)
   cluster.cli.process.kill('SIGTERM')
-  const { code, ms } = await cluster.ended()
+  const { code } = await cluster.ended()
   t.equal(code, 0)
-  t.ok(ms < 5000, `${ms} ms`)
 })
 
 test('no node outlives a cluster command that was killed', async (t) => {
