@@ -3,8 +3,10 @@ import fc from 'fast-check'
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { directMax } from '../../../src/core/delivery/direct-push.js'
+import { formatPosition } from '../../../src/core/log/cursor.js'
 import type { Answer, Subscriber } from '../../../src/core/step.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
+import { LastingCluster } from '../channels/lasting-cluster.js'
 
 const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i)
 
@@ -50,6 +52,53 @@ test('beyond each limit of the direct push, the work of the step is counted', (t
   }
   t.equal(deferredWith(directMax), 0)
   for (const [name, max] of Object.entries(directMax)) t.not(deferredWith({ ...directMax, [name]: max + 1 }), 0, name)
+  t.end()
+})
+
+test('a stream that is still reading old messages is not pushed a new one', (t) => {
+  const node = new SingleNode()
+  node.publish([message('a', 1), message('a', 2)])
+  const { subscriber } = node.poll('earliest', ['a'], { isStream: true, limit: 1 })
+  node.publish(message('a', 3))
+  t.strictSame(answersFor(node, subscriber).map(textsOf), [[1]])
+  t.end()
+})
+
+test('large messages are pushed in several batches', (t) => {
+  const node = new SingleNode({ answerBytes: 300 })
+  const subscriber = follow(node, ['a'])
+  node.publish(upTo(2).map(() => message('a', 'x'.repeat(200))))
+  t.equal(answersFor(node, subscriber).length, 2)
+  t.end()
+})
+
+test('a Tryton client receives its saved gap with the next message', (t) => {
+  const node = new SingleNode({ retentionMs: 1000 })
+  const { cursor } = node.poll('now', ['a'], { waitMs: 0 })
+  node.publish(message('a', 1))
+  node.pass(1500)
+  const waiting = node.poll({ cursor }, ['a'], { lenientMs: 1000 })
+  node.publish(message('a', 2))
+  t.equal(waiting.answer?.gap?.reason, 'evicted')
+  t.end()
+})
+
+test('a poll whose cursor is ahead of the node does not receive a message twice', (t) => {
+  const node = new SingleNode()
+  const cursor = formatPosition({ time: 1, origins: [node.engine.id], seqs: [1] })
+  const waiting = node.poll({ cursor }, ['a'])
+  node.publish([message('a', 1), message('a', 2)])
+  t.strictSame(waiting.texts, [2])
+  t.end()
+})
+
+test('the copy of a lasting value is not pushed to a subscriber that has the original', (t) => {
+  const cluster = new LastingCluster('ab')
+  cluster.publish('a', message('v:1', 1))
+  const old = cluster.restart('a', 'b')
+  const waiting = cluster.node('b').poll('now', ['v:1'], { waitMs: 600_000 })
+  cluster.forget('b', old)
+  t.equal(cluster.node('b').answers.get(waiting), undefined)
   t.end()
 })
 

@@ -59,6 +59,19 @@ test('a merged floor is excused only while it cannot hide an eviction', (t) => {
   t.end()
 })
 
+test('the loss of a forgotten origin is reported on the first page only', (t) => {
+  const node = new SingleNode()
+  let { cursor } = node.poll('now', ['a'], { waitMs: 0 })
+  node.publish([1, 2, 3].map((text) => message('a', text)))
+  for (const { orderedLog } of node.engine.channels) orderedLog.raiseHorizon(orderedLog.lastTime + 1)
+  for (const reason of ['evicted', undefined, undefined]) {
+    const page = node.poll({ cursor }, ['a'], { limit: 1 })
+    t.equal(page.answer?.gap?.reason, reason)
+    cursor = page.cursor
+  }
+  t.end()
+})
+
 test('a pattern with too many channels to hash gets a gap', (t) => {
   const node = prepare({ retentionBytes: 2 ** 28 })
   const channels = selections['a pattern']
