@@ -1,0 +1,70 @@
+// A room member's new state, and its notice that it leaves the room. Both arrive as publishes, and so share the rights,
+// budgets and retries of messages. They are stored in the hidden database that records who is present.
+import { isPresenceName, joinPresenceName, leaseDatabaseOf } from '../../core/channels/names.js'
+import { parseCursor } from '../../core/log/cursor.js'
+import type { NewMessage } from '../../core/log/record.js'
+import { computeVersion } from '../../core/presence/states.js'
+import type { PublishFormat } from '../../http/bus-request.js'
+import { readInteger, refuse } from '../../json/fields.js'
+import { toByteString } from '../../json/latin1.js'
+import type { JsonReader } from '../../json/reader.js'
+import { type ClaimSource, type Defaults, type PublishItem, toNewMessage } from '../publishing.js'
+import { checkMember, interestReaders, readObjectText } from '../subscribing.js'
+
+/** The parsers for the fields that a member sends instead of `message`. */
+export const memberReaders = {
+  member: interestReaders.member,
+  session: interestReaders.session,
+  state: (reader: JsonReader) => readObjectText(reader, 'state'),
+  state_version: (reader: JsonReader) => readInteger(reader, 'state_version', { min: 0, max: Number.MAX_SAFE_INTEGER }),
+  leave: (reader: JsonReader): true => {
+    const { at } = reader
+    reader.skip()
+    return reader.own(at, reader.at).trim() === 'true' || refuse('leave must be true')
+  },
+}
+
+export type MemberFields = {
+  [Name in keyof typeof memberReaders]?: ReturnType<(typeof memberReaders)[Name]> | undefined
+}
+
+/** Converts an item with `state` or `leave` to a message for the hidden database. Throws BusError if it is invalid. */
+export const toMemberUpdate = (
+  item: PublishItem & MemberFields,
+  source: ClaimSource,
+  defaults: Defaults,
+): NewMessage => {
+  const { channel: room = '', member, session, state, state_version: version, leave, key } = item
+  const { options, subject } = source
+  if (member === undefined || !isPresenceName(room))
+    return refuse('state and leave need member, and a channel that begins with presence:')
+  if (item.message || item.channels || item.ttl || (state && leave))
+    refuse('give one of state, leave and message; state and leave take neither channels nor ttl')
+  if (leave && session === undefined) refuse('leave needs the session with which the member has subscribed')
+  checkMember(member, session, options)
+  // Normalize the JSON of the member's state. Member lists are later parsed and serialized again, and must then come
+  // out unchanged.
+  const tail = state === undefined ? 'left' : toByteString(JSON.stringify(JSON.parse(state)))
+  if (tail.length > options.infoBytes) refuse(`state must be a JSON object of at most ${options.infoBytes} bytes`)
+  // If the request has a `state_version`, the client is resending an earlier state. Store it as kind `copy`, which
+  // cannot overwrite a newer state.
+  const [kind, prefix] = version === undefined ? (['update', ''] as const) : (['copy', `${version} `] as const)
+  const channel = joinPresenceName(room, member, leave ? (session ?? '') : '', leave ? 'left' : kind)
+  const ttl = (2 * options.presenceTimeoutMs) / 1000
+  const record = { channel, key, message: { head: '', tail: prefix + tail, ownId: undefined }, ttl }
+  return toNewMessage(record, { options, subject, database: leaseDatabaseOf(source.database) }, defaults)
+}
+
+/**
+ * Wraps a response format for requests with `state` or `leave`, so that it returns version numbers, as shown in member
+ * lists, instead of message ids. A message id would be useless, because nobody can subscribe to these updates.
+ */
+export const withVersions =
+  (format: PublishFormat): PublishFormat =>
+  (outcome) => {
+    const cursors = outcome.ids.map((id) => parseCursor(id, Number.POSITIVE_INFINITY))
+    return format({
+      ...outcome,
+      ids: cursors.map((cursor) => `${computeVersion(cursor?.origins[0], cursor?.time ?? 0)}`),
+    })
+  }
