@@ -8,6 +8,7 @@ import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
 import { type Cursor, formatId, parseCursor, withReported } from '../log/cursor.js'
 import { byPlace, placeOf, ticksPerMs } from '../log/lamport-order.js'
+import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
@@ -15,6 +16,7 @@ import type { Entry } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import type { Answer, DeliveredMessage, GapReason, Poll } from '../step.js'
+import { excusedLosses, findGap, hashFloors, hasLossesAhead } from './gaps.js'
 import { ReadPosition, type UnknownOrigins } from './read-position.js'
 import { bytesOf, countMatches, listed, newest, type PageBudget, recent, selecting, unread } from './unread.js'
 
@@ -51,7 +53,7 @@ const freshStartWork = 6
  * The estimated cost of putting a message into a response, in units of the per-step work budget: per message, per byte,
  * and per entry in its id for a node that is unknown here.
  */
-const answerWork = { message: 8, byte: 1 / 128, origin: 3 }
+export const answerWork = { message: 8, byte: 1 / 128, origin: 3 }
 
 /** Resolves a subscriber's position, finds the messages that it has not received, and turns them into answers. */
 export class AnswerBuilder {
@@ -66,7 +68,7 @@ export class AnswerBuilder {
     return new ReadPosition(orderedLog, orderedLog.lastTime, orderedLog.committed.slice())
   }
 
-  #at(position: Position | Cursor): ReadPosition {
+  at(position: Position | Cursor): ReadPosition {
     return ReadPosition.at(this.context.orderedLog, position, this.context.unknownOrigins)
   }
 
@@ -80,7 +82,7 @@ export class AnswerBuilder {
   #resolve({ from, lenientMs }: Poll): ReadPosition | undefined {
     if (typeof from === 'object' && 'cursor' in from) {
       const cursor = this.#parse(from.cursor)
-      if (cursor) return this.#at(cursor)
+      if (cursor) return this.at(cursor)
       if (lenientMs === undefined) return undefined
     }
     const start = from === 'now' ? this.tip : new ReadPosition(this.context.orderedLog)
@@ -105,12 +107,12 @@ export class AnswerBuilder {
    * subscriber came from another node.
    */
   ofSubscription({ ahead }: WaitingSubscription, before?: Position): ReadPosition {
-    if (!ahead) return before ? this.#at(before) : this.tip
-    const reading = before ? this.#at(this.#without(before, ahead)) : this.tip
-    const further = this.#at(ahead)
+    if (!ahead) return before ? this.at(before) : this.tip
+    const reading = before ? this.at(this.#without(before, ahead)) : this.tip
+    const further = this.at(ahead)
     reading.missed ??= further.missed
     further.seqs.forEach((seq, slot) => {
-      reading.seqs[slot] = Math.max(reading.seqs[slot] ?? 0, seq)
+      reading.seqs[slot] = Math.max(reading.seqs[slot] ?? missing(), seq)
     })
     reading.unknownOrigins.push(...further.unknownOrigins)
     reading.time = Math.max(reading.time, further.time)
@@ -123,9 +125,9 @@ export class AnswerBuilder {
    */
   #without(before: Position, ahead: Cursor): Position {
     const { orderedLog } = this.context
-    const reached = new Map(ahead.origins.map((id, i) => [id, ahead.seqs[i] ?? 0]))
+    const reached = new Map(ahead.origins.map((id, i) => [id, ahead.seqs[i] ?? missing()]))
     const isBehind = (id: NodeId, i: number): boolean =>
-      !orderedLog.has(id) && (reached.get(id) ?? 0) >= (before.seqs[i] ?? 0)
+      !orderedLog.has(id) && (reached.get(id) ?? 0) >= (before.seqs[i] ?? missing())
     if (!before.origins.some(isBehind)) return before
     return {
       time: before.time,
@@ -191,7 +193,7 @@ export class AnswerBuilder {
   /** Yields all messages since `before` as answers for streams, split into batches of limited size. */
   *pages(channels: readonly Channel[], before: Position): Generator<Answer> {
     const page = this.#page(this.context.options.streamBatchMax)
-    const at = this.#at(before)
+    const at = this.at(before)
     for (let isFirst = true; ; isFirst = false) {
       const found = unread(channels, at, page)
       const gap = findGap(channels, at)
@@ -215,7 +217,10 @@ export class AnswerBuilder {
     // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
     const hasValues = this.context.channels.lasting.count > 0
-    if (hasValues && (gap || reading.isFresh)) reading.reported = excusedLosses(channels, reading)
+    const needsHash = !gap && (reading.isFresh || reading.floorsHash > 0)
+    if ((gap || reading.isFresh) && (hasValues || reading.hasMore))
+      reading.reported = excusedLosses(channels, reading, { hasGap: gap !== undefined, hasValues })
+    const floorsHash = needsHash && hasValues ? hashFloors(channels, reading) : 0
     let last = ''
     // Fill the array in a loop instead of using `map`. In V8, `map` would give the array a different element kind,
     // which makes the code that reads answers polymorphic.
@@ -229,7 +234,7 @@ export class AnswerBuilder {
       last = reading.take(entry)
       const message = toDelivered(
         entry,
-        entry.lasting ? withReported(last, reading.reported, reading.lastOrigin) : last,
+        entry.lasting ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last,
         late,
       )
       results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
@@ -256,11 +261,10 @@ export class AnswerBuilder {
     const oldestId = gap && this.#findOldestId(channels, entries)
     const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, oldestId)
     if (!reading.hasMore) return answer
-    // Note in the cursor which evictions the subscriber has been told about, so that the next pages do not report the
-    // same gap again. The cursor itself may still be before those evictions, because a quiet channel can have messages
-    // older than those that a busy channel has evicted.
-    if (!hasValues && (gap || reading.reported || reading.isFresh)) reading.reported = lossesAhead(channels, reading)
-    const cursor = withReported(answer.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined)
+    // The cursor becomes short again once the subscriber has passed all losses.
+    if (!hasValues && reading.reported && !hasLossesAhead(channels, reading)) reading.reported = undefined
+    const nextHash = needsHash ? hashFloors(channels, reading) : 0
+    const cursor = withReported(answer.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined, nextHash)
     // Avoid the object spread in the common case, because it would add a fifth to the cost of a short page.
     return gap ? { ...answer, cursor, more: true } : { messages, cursor, more: true }
   }
@@ -286,54 +290,6 @@ export const onChannels = (message: DeliveredMessage, channels: readonly string[
   return channels.length > 1 ? { ...message, channel, channels } : { ...message, channel }
 }
 
-/**
- * Returns the reason for a gap if the subscriber has missed messages on these channels, or undefined if it has missed
- * none.
- */
-export const findGap = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
-  const { orderedLog } = reading
-  if (reading.isFresh)
-    return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : reading.missed
-  if (reading.hasNewGap) return 'unknown_origin'
-  if (reading.missed) return reading.missed
-  if (Math.max(reading.time, reading.reported?.time ?? 0) < orderedLog.horizon) return 'evicted'
-  for (const origin of orderedLog.origins) if (reading.lacks(origin, reading.mergedFloor(origin))) return 'evicted'
-  for (const { losses } of channels) {
-    // Most channels have lost no messages, and checking the size is faster than creating an iterator.
-    if (losses.size === 0) continue
-    for (const [origin, floor] of losses) if (reading.lacks(origin, floor.seq)) return 'evicted'
-  }
-  return undefined
-}
-
-/**
- * Returns the position up to which these channels have evicted messages, or undefined if the subscriber is already past
- * all of those evictions.
- */
-const lossesAhead = (channels: readonly Channel[], reading: ReadPosition): Position | undefined => {
-  const { origins, ids, horizon } = reading.orderedLog
-  const seqs = origins.map((origin) => {
-    const merged = reading.mergedFloor(origin)
-    const lost = channels.reduce((seq, { losses }) => Math.max(seq, losses.get(origin)?.seq ?? 0), merged)
-    return lost > (reading.seqs[origin.slot] ?? 0) ? lost : 0
-  })
-  return reading.time < horizon || seqs.some((seq) => seq > 0) ? { time: horizon, origins: ids, seqs } : undefined
-}
-
-/**
- * Returns the position up to which evictions cause no further gap for this subscriber. Unlike `lossesAhead`, it covers
- * everything before the oldest ordinary message of each log. A subscriber that reads old lasting values stays before
- * that message for many pages, while the node merges eviction marks and forgets origins. Those changes would cause
- * gaps, although they remove no message that the subscriber could still have received.
- */
-const excusedLosses = (channels: readonly Channel[], reading: ReadPosition): Position => {
-  const { origins, ids, horizon, lastTime } = reading.orderedLog
-  const lost = lossesAhead(channels, reading)?.seqs ?? []
-  const firsts = origins.map((origin) => origin.oldest() ?? { seq: origin.committed + 1, time: lastTime + 1 })
-  const time = Math.max(horizon, Math.min(...firsts.map((first) => first.time - 1)))
-  return { time, origins: ids, seqs: firsts.map(({ seq }, slot) => Math.max(seq - 1, lost[slot] ?? 0)) }
-}
-
 const oldest = (channels: readonly Channel[]): Entry | undefined =>
   channels
     .map(({ ring }) => ring.at(0))
@@ -344,13 +300,17 @@ const oldest = (channels: readonly Channel[]): Entry | undefined =>
  * True if this message's id equals the end of the log, so that the answer can use the id as its cursor instead of
  * formatting another.
  */
-const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {
+export const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {
   if (entry?.time !== orderedLog.lastTime || formatId(entry) !== id) return false
   const { position } = entry
   return position?.origins === orderedLog.ids && orderedLog.committed.every((seq, slot) => position.seqs[slot] === seq)
 }
 
-const toDelivered = ({ channel, head, tail, attributes }: Entry, id: string, late: boolean): DeliveredMessage => ({
+export const toDelivered = (
+  { channel, head, tail, attributes }: Entry,
+  id: string,
+  late: boolean,
+): DeliveredMessage => ({
   channel,
   head,
   tail,

@@ -2,6 +2,8 @@
 // for each origin (one run of one node), it holds how many of that origin's records the subscriber has passed. Any node
 // can therefore tell exactly what a subscriber still lacks. Parsing accepts only text that formatting could have
 // produced.
+
+import { missing } from './missing.js'
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
 import type { Position } from './record.js'
 import { type Entry, isRun } from './record-store.js'
@@ -25,6 +27,11 @@ export interface Cursor extends Position {
    * text, it follows `reported` as a third position with this one origin.
    */
   readonly lastOrigin?: NodeId
+  /**
+   * A hash of the floors that lay ahead of a subscriber when it started without a cursor. They cause no gap as long as
+   * they stay the same. In the text, it is the time of the third position. See `delivery/gaps.ts`.
+   */
+  readonly floorsHash?: number
 }
 
 /**
@@ -63,7 +70,7 @@ const writeNumber = (number: number, from: number): number => {
 const countDigits = (bits: number): number => Math.ceil((32 - Math.clz32(bits | 1)) / 6)
 
 const writeDigits = (bits: number, from: number, count: number): number => {
-  for (let i = 0; i < count; i++) scratch[from + i] = digits[(bits >> (6 * (count - 1 - i))) & 63] ?? 0
+  for (let i = 0; i < count; i++) scratch[from + i] = digits[(bits >> (6 * (count - 1 - i))) & 63] ?? missing()
   return from + count
 }
 
@@ -94,7 +101,7 @@ const format = (
     at = writeNumber(number, at)
   }
   let hash = emptyHash
-  for (let i = 0; i < at; i++) hash = Math.imul(hash ^ (scratch[i] ?? 0), prime)
+  for (let i = 0; i < at; i++) hash = Math.imul(hash ^ (scratch[i] ?? missing()), prime)
   scratch[at] = point
   return scratch.toString('latin1', 0, writeDigits(fold(hash), at + 1, checksumLength - 1))
 }
@@ -176,10 +183,12 @@ const originAt = (text: string, from: number, expected: NodeId | undefined): Nod
 
 const reportedMark = '..'
 
-export const withReported = (cursor: string, reported: Position | undefined, lastOrigin?: NodeId): string => {
+/** Appends the optional parts of a `Cursor` to its text. Without `reported`, the other two parts are left out. */
+export const withReported = (cursor: string, reported?: Position, lastOrigin?: NodeId, floorsHash = 0): string => {
   if (!reported) return cursor
   const text = cursor + reportedMark + formatPosition(reported)
-  return lastOrigin ? withReported(text, { time: 0, origins: [lastOrigin], seqs: [1] }) : text
+  if (!lastOrigin && floorsHash === 0) return text
+  return withReported(text, { time: floorsHash, origins: lastOrigin ? [lastOrigin] : none, seqs: [1] })
 }
 
 /**
@@ -190,8 +199,9 @@ export const parseCursor = (text: string, originsMax: number, known: readonly No
   if (!text.includes(reportedMark)) return parsePosition(text, originsMax, known)
   const [cursor, reported, ...rest] = text.split(reportedMark, 4).map((part) => parsePosition(part, originsMax, known))
   const lastOrigin = rest[0]?.origins[0]
-  if (!cursor || !reported || rest.length > (lastOrigin ? 1 : 0)) return undefined
-  return { ...cursor, reported, ...(lastOrigin && { lastOrigin }) }
+  const floorsHash = rest[0]?.time
+  if (!cursor || !reported || rest.length > (lastOrigin || floorsHash ? 1 : 0)) return undefined
+  return { ...cursor, reported, ...(lastOrigin && { lastOrigin }), ...(floorsHash && { floorsHash }) }
 }
 
 const parsePosition = (text: string, originsMax: number, known: readonly NodeId[]): Cursor | undefined => {
