@@ -48,6 +48,22 @@ export interface LinkEvents {
 const headerBytes = (bytes: number, isMasked: boolean): number =>
   (bytes < 126 ? 2 : bytes < 65_536 ? 4 : 10) + (isMasked ? 4 : 0)
 
+/** Up to this size, copying a payload behind its header is cheaper than the two corked writes of `ws`. */
+export const shortFrameBytes = 4000
+
+/** Wraps a short payload in a binary frame (RFC 6455, section 5.2). The mask is zero, which leaves the payload as it is. */
+const createFrame = (payload: Uint8Array, isMasked: boolean): Buffer => {
+  const { length } = payload
+  const start = headerBytes(length, isMasked)
+  const frame = Buffer.allocUnsafe(start + length)
+  frame[0] = 0x82
+  frame[1] = (isMasked ? 0x80 : 0) | Math.min(length, 126)
+  if (length >= 126) frame.writeUInt16BE(length, 2)
+  if (isMasked) frame.writeUInt32BE(0, start - 4)
+  frame.set(payload, start)
+  return frame
+}
+
 /**
  * A link is dropped after this many periodic checks without received bytes. The checks are spread over `silentMs`,
  * which gives one every 250 ms by default.
@@ -75,6 +91,7 @@ export const readFrame = (data: RawData, isBinary: boolean): Uint8Array | PeerEr
 export class Link {
   readonly peer: PeerInfo
   readonly #socket: WebSocket
+  readonly #raw: Duplex
   readonly #options: PeerOptions
   readonly #on: LinkEvents
   #ignoresMessages = false
@@ -89,6 +106,7 @@ export class Link {
 
   constructor({ socket, raw, peer, options, on }: LinkDependencies) {
     this.#socket = socket
+    this.#raw = raw
     this.peer = peer
     this.#options = options
     this.#on = on
@@ -136,7 +154,9 @@ export class Link {
   send(bytes: Uint8Array): number {
     if (!this.open) return 0
     if (this.queued + bytes.length <= this.#options.queueBytes) {
-      this.#socket.send(bytes)
+      // Without compression, `ws` queues nothing itself, so its frames stay in order with those written here.
+      if (bytes.length <= shortFrameBytes) this.#raw.write(createFrame(bytes, this.peer.dialled))
+      else this.#socket.send(bytes)
       return bytes.length + headerBytes(bytes.length, this.peer.dialled)
     }
     this.close(closeCodes.tryLater, 'queue full')

@@ -1,7 +1,8 @@
-// Writes and reads the two values of which the layout in `records.ts` is made: integers and strings.
+// Writes and reads the values of which records and batches are made: integers, strings and blocks of bytes.
 //
 // An integer from 0 to 2^53 - 1 takes seven bits in each byte, lowest first, and the top bit says that another byte
-// follows (unsigned LEB128, as in Protocol Buffers). A string is its length in bytes, followed by UTF-8.
+// follows (unsigned LEB128, as in Protocol Buffers). A block is its length followed by its bytes, and a string is a block
+// of UTF-8.
 import { isUtf8 } from 'node:buffer'
 import { badFrame } from './peer-error.js'
 
@@ -42,6 +43,12 @@ export class BinaryWriter {
     const length = Buffer.byteLength(value)
     this.integer(length)
     this.#at += this.#reserve(length).write(value, this.#at)
+  }
+
+  block(value: Uint8Array): void {
+    this.integer(value.length)
+    this.#reserve(value.length).set(value, this.#at)
+    this.#at += value.length
   }
 
   /** Writes the string and returns true if it is ASCII. For a short string, this loop is faster than `Buffer.write`. */
@@ -94,6 +101,14 @@ export class BinaryReader {
     this.#at += length
     if (length < minBytes || this.#at > this.#bytes.length) throw badFrame('a string that is empty or cut off')
     return length <= shortBytes ? this.#recall(from) : this.#decode(from)
+  }
+
+  /** Returns a block without copying it. */
+  block(): Buffer {
+    const length = this.integer()
+    this.#at += length
+    if (this.#at > this.#bytes.length) throw badFrame('cut off')
+    return this.#bytes.subarray(this.#at - length, this.#at)
   }
 
   #recall(from: number): string {

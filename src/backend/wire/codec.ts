@@ -1,6 +1,7 @@
-// Encodes and decodes the messages of `core/peer-messages.ts` as MessagePack frames.
+// Encodes and decodes the messages of `core/peer-messages.ts` as frames.
 //
-// A frame is an array: a numeric tag for the message's type, followed by its fields in the order of the tables below.
+// A frame is a MessagePack array: a numeric tag for the message's type, followed by its fields in the order of the
+// tables below. Only `batch`, which every publish causes on every link, has a binary layout instead: see `encodeBatch`.
 // `Links` calls `encode` and `Link` calls `decode`. Decoding validates the type and size of every field and never
 // throws, so the core only has to check what depends on the state of the cluster.
 import { Packr, Unpackr } from 'msgpackr'
@@ -29,6 +30,7 @@ import {
   type ViewId,
 } from '../../core/peer-messages.js'
 import type { Outcome } from '../../core/step.js'
+import { BinaryReader, BinaryWriter } from './binary.js'
 import {
   array,
   ascends,
@@ -48,12 +50,8 @@ import {
   wholeMs,
 } from './fields.js'
 import { badFrame, PeerError } from './peer-error.js'
-import { messageList, name, packRecords, parseConsecutive, parseRecords } from './records.js'
+import { messageList, name, packRecords, parseBlock, parseConsecutive, parseRecords } from './records.js'
 import { scan } from './scan.js'
-
-// On the wire, a peer message is a MessagePack array: a numeric tag for its type, followed by its fields in the order
-// of the tables below. This folder validates the structure of messages, and the core validates whatever depends on the
-// state of the cluster.
 
 /** The maximum lengths of the lists in a message, which bound the memory that a peer can make this node allocate. */
 const nodesMax = 4096
@@ -63,7 +61,8 @@ const messagesMax = 65_536
 const settingsMax = 64
 const idBytes = 6144
 
-type FrameBody<M> = Omit<M, 'type'>
+/** The messages that are sent as MessagePack. */
+type PackedMessage = Exclude<LinkMessage, RecordBatch>
 
 const pulse = struct<Pulse>({ member: nodeId, counter: count })
 const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, latestMs: clock })
@@ -163,22 +162,41 @@ const memberState = struct<MemberState>({
   clocks: clockTimes,
 })
 
+/** The first byte of a batch. No MessagePack array begins with it. */
+const batchTag = 2
+/** The expected size of a batch without its records, in bytes. */
+const batchHeadBytes = 96
+
 /**
- * Encodes and parses a batch of log records. The field `first` is parsed before the records, because their sequence
- * numbers count up from it.
+ * Encodes a batch with the values of `binary.ts`. A batch that carries only its sender's row has no blocks.
+ *
+ *   tag | ballot | proposer | length of the row | row | first | number of blocks | the blocks of `packRecords`
  */
-const batch: Field<FrameBody<RecordBatch>> = {
-  pack: ({ view, row, first, records }) => [viewId.pack(view), row, first, packRecords(records, first - 1)],
-  parse: (raw) => {
-    const [view, row, number, records] = array(raw, 4, 4)
-    const first = count.parse(number)
-    return {
-      view: viewId.parse(view),
-      row: list(count, nodesMax).parse(row),
-      first,
-      records: parseConsecutive(records, first),
-    }
-  },
+const encodeBatch = ({ view, row, first, records }: RecordBatch): Uint8Array => {
+  const blocks = packRecords(records, first - 1)
+  const writer = new BinaryWriter(blocks.reduce((sum, { length }) => sum + length, batchHeadBytes))
+  writer.integer(batchTag)
+  writer.integer(view.ballot)
+  writer.text(view.proposer)
+  writer.integer(row.length)
+  for (const seq of row) writer.integer(seq)
+  writer.integer(first)
+  writer.integer(blocks.length)
+  for (const block of blocks) writer.block(block)
+  return writer.bytes
+}
+
+const parseBatch = (bytes: Uint8Array): RecordBatch => {
+  const reader = new BinaryReader(parseBlock(bytes))
+  if (reader.integer() !== batchTag) throw badFrame('expected a batch')
+  const view = { ballot: reader.integer(), proposer: nodeId.parse(reader.text(64)) }
+  const row: number[] = []
+  for (let left = reader.integer(nodesMax); left > 0; left--) row.push(reader.integer())
+  const first = reader.integer()
+  const blocks: Buffer[] = []
+  for (let left = reader.integer(2); left > 0; left--) blocks.push(reader.block())
+  if (!reader.isAtEnd) throw badFrame('bytes after the end')
+  return { type: 'batch', view, row, first, records: parseConsecutive(blocks, first) }
 }
 
 const purpose: Field<Fetch['purpose']> = oneOf('join', 'sync', 'follow')
@@ -210,22 +228,21 @@ const pagePart: Field<PagePart> = {
  * relays are refused, so that a message is forwarded at most once.
  */
 const direct: Field<Direct> = {
-  pack: (message) => pack(message),
+  pack: (message) => (message.type === 'batch' ? encodeBatch(message) : pack(message)),
   parse: (raw) => {
-    const message = parse(raw)
+    const message = raw instanceof Uint8Array ? parseBatch(raw) : parse(raw)
     if (message.type === 'relay' || message.type === 'survey' || isOfObserver(message))
       throw badFrame(`a message ${message.type} in a relay`)
     return message
   },
 }
 
-type Of<Type extends LinkMessage['type']> = FrameBody<Extract<LinkMessage, { type: Type }>>
+type Of<Type extends PackedMessage['type']> = Omit<Extract<LinkMessage, { type: Type }>, 'type'>
 
-const shape = <Type extends LinkMessage['type']>(fields: FieldCodecs<Of<Type>>): Field<Of<Type>> => struct(fields)
+const shape = <Type extends PackedMessage['type']>(fields: FieldCodecs<Of<Type>>): Field<Of<Type>> => struct(fields)
 
-const shapes: { readonly [Type in LinkMessage['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
+const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
   heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, nodesMax) })],
-  batch: [2, batch],
   propose: [3, shape<'propose'>({ id: viewId, members: ascending })],
   nack: [4, shape<'nack'>({ id: viewId, ballot: count })],
   state: [
@@ -334,15 +351,15 @@ const shapes: { readonly [Type in LinkMessage['type']]: readonly [tag: number, b
   survey: [24, shape<'survey'>({ asker: nodeId, number: count, isReply: flag, text: text(2 ** 20) })],
 }
 
-const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as LinkMessage['type']]))
+const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as PackedMessage['type']]))
 
 /**
  * Returns the codec for the fields of a message type. The cast is safe, because the table pairs each type with its own
  * fields.
  */
-const findBodyCodec = (type: LinkMessage['type']): Field<object> => shapes[type][1] as Field<object>
+const findBodyCodec = (type: PackedMessage['type']): Field<object> => shapes[type][1] as Field<object>
 
-const pack = (message: LinkMessage): unknown[] => [
+const pack = (message: PackedMessage): unknown[] => [
   shapes[message.type][0],
   ...(findBodyCodec(message.type).pack(message) as unknown[]),
 ]
@@ -369,7 +386,8 @@ export const unpack = (bytes: Uint8Array): unknown => {
 
 export const packValue = (value: unknown): Uint8Array => packr.pack(value)
 
-export const encode = (message: LinkMessage): Uint8Array => packValue(pack(message))
+export const encode = (message: LinkMessage): Uint8Array =>
+  message.type === 'batch' ? encodeBatch(message) : packValue(pack(message))
 
 /**
  * Calls `read` and returns its result. If `read` throws a `PeerError`, that error is returned instead. Other errors are
@@ -385,4 +403,5 @@ export const attempt = <T>(read: () => T): T | PeerError => {
 }
 
 /** Decodes a frame into a peer message. For invalid bytes it returns an error instead of throwing. */
-export const decode = (bytes: Uint8Array): LinkMessage | PeerError => attempt(() => parse(unpack(bytes)))
+export const decode = (bytes: Uint8Array): LinkMessage | PeerError =>
+  attempt(() => (bytes[0] === batchTag ? parseBatch(bytes) : parse(unpack(bytes))))

@@ -239,7 +239,7 @@ class RowReader extends BinaryReader {
 }
 
 /** Encodes records of one origin, which must ascend in time, and in sequence number from above `after`. */
-export const packRecords = (records: readonly ReplicatedRecord[], after: number): unknown[] => {
+export const packRecords = (records: readonly ReplicatedRecord[], after: number): Buffer[] => {
   if (records.length === 0) return []
   const rows = new RowWriter(rowBytes * (records.length + 4))
   let before = startAfter(after)
@@ -267,7 +267,8 @@ const joinContent = (records: readonly ReplicatedRecord[]): Buffer => {
   return content
 }
 
-const parseBlock = (raw: unknown): Buffer => {
+export const parseBlock = (raw: unknown): Buffer => {
+  if (raw instanceof Buffer) return raw
   const { buffer, byteOffset, length } = block.parse(raw)
   return Buffer.from(buffer, byteOffset, length)
 }

@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { test } from 'tap'
+import { shortFrameBytes } from '../../../src/backend/mesh/link.js'
 import { encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes } from '../../../src/backend/wire/peer-error.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
@@ -30,6 +31,25 @@ test('one dials, both are linked, and messages pass both ways', async (t) => {
   await Promise.all([a.had('message', b.id), b.had('message', a.id)])
   t.same(b.all('message')[0]?.message, heartbeat)
   t.same(a.all('message')[0]?.message, leave)
+})
+
+test('frames of every kind of header arrive in order, from both ends', async (t) => {
+  const { a, b } = await pairOf(t)
+  b.links.seeds([a.address])
+  await Promise.all([a.linkedTo(b), b.linkedTo(a)])
+  const sizes = Array.from({ length: 60 }, (_, i) => [126 - i, 65_536 - i, shortFrameBytes - i]).flat()
+  for (const [from, to] of [
+    [a, b],
+    [b, a],
+  ] as const) {
+    for (const size of sizes) from.links.send([to.id], large(size))
+    await to.had('message', from.id, sizes.length)
+    const payloads = to.all('message').map(({ message }) => message?.type === 'batch' && message.records[0]?.tail)
+    t.strictSame(
+      payloads.map((each) => /^x*/.exec(`${each}`)?.[0].length),
+      sizes,
+    )
+  }
 })
 
 test('of two links dialled at once, the one of the lower id remains', async (t) => {

@@ -144,17 +144,6 @@ test('fields are held to their types and ranges', (t) => {
     ['a holder missing', [6, view, [a], [[a, 1]], [], 1, true, []]],
     ['a flag as number', [5, view, [], 1, 1, []]],
     ['too many members', [3, view, Array.from({ length: 4097 }, () => a)]],
-    ['a name too long', [2, view, [1], 1, [[5, null, Buffer.from('{}'), 'a', 'x'.repeat(258)]]]],
-    ['a name too long in UTF-8', [2, view, [1], 1, [[5, null, Buffer.from('{}'), 'a', 'é'.repeat(129)]]]],
-    ['too many channels', [2, view, [1], 1, [[5, null, Buffer.from('{}'), 'x'.repeat(257_001), 'main']]]],
-    ['an empty name', [2, view, [1], 1, [[5, null, Buffer.from('{}'), '', 'main']]]],
-    ['a first record without names', [2, view, [1], 1, [[5, null, Buffer.from('{}')]]]],
-    ['content as text', [2, view, [1], 1, [[5, null, '{}', 'channel', 'main']]]],
-    ['a head that is a number', [2, view, [1], 1, [[5, 3, Buffer.from('{}'), 'channel', 'main']]]],
-    ['times that stand still', [2, view, [1], 1, [record, [0, null, Buffer.from('{}')]]]],
-    ['times that fall', [2, view, [1], 1, [record, [-1, null, Buffer.from('{}')]]]],
-    ['times beyond exact', [2, view, [1], 1, [record, [Number.MAX_SAFE_INTEGER, null, Buffer.from('{}')]]]],
-    ['sequence numbers beyond exact', [2, view, [1], Number.MAX_SAFE_INTEGER, [record, [1, null, Buffer.from('{}')]]]],
     [
       'a copy twice',
       [
@@ -198,5 +187,38 @@ test('a batch costs at most 1.3 times its messages and 60 bytes', (t) => {
       t.ok(length <= 1.3 * payload + 60, `${count} of ${dataBytes}: ${length} for ${payload}`)
     }
   }
+  t.end()
+})
+
+test('a batch is held to its layout and ranges, also inside a relay', (t) => {
+  const good = batchOf(2, 2)
+  const row = encode(batchOf(0, 0))
+  const withRecords = (change: object, first = good.first): Uint8Array =>
+    encode({ ...good, first, records: good.records.map((each, i) => ({ ...each, seq: first + i, ...change })) })
+  const invalid = 'a record with an invalid time, number or database'
+  const cases: readonly (readonly [what: string, bytes: Uint8Array, reason: string])[] = [
+    ['a byte too many', Buffer.concat([row, hex('00')]), 'bytes after the end'],
+    ['a byte too few', encode(good).subarray(0, -1), 'cut off'],
+    ['one block', Buffer.concat([row.subarray(0, -1), hex('01 00')]), 'expected a list of 2 to 2 items'],
+    ['three blocks', Buffer.concat([row.subarray(0, -1), hex('03 00 00 00')]), 'expected an integer up to 2'],
+    ['a bad proposer', hex('02 01 01 61 00 01 00'), 'expected a node id'],
+    ['a row too long', encode({ ...good, row: new Array(4097).fill(1) }), 'expected an integer up to 4096'],
+    ['a row beyond exact', encode({ ...good, row: [2 ** 53] }), `expected an integer up to ${2 ** 53 - 1}`],
+    ['a hole', encode({ ...good, first: 1 }), 'records with a hole'],
+    ['a name too long', withRecords({ database: 'x'.repeat(258) }), 'expected an integer up to 257'],
+    ['a name too long in UTF-8', withRecords({ database: 'é'.repeat(129) }), 'expected an integer up to 257'],
+    ['too many channels', withRecords({ channel: 'x'.repeat(257_001) }), 'expected an integer up to 257000'],
+    ['an empty name', withRecords({ channel: '' }), 'a string that is empty or cut off'],
+    ['no database', withRecords({ database: '' }), invalid],
+    ['times that stand still', withRecords({ time: 5 }), invalid],
+    ['times beyond exact', withRecords({ time: 2 ** 53 }), `expected an integer up to ${2 ** 53 - 1}`],
+    ['sequence numbers beyond exact', withRecords({}, Number.MAX_SAFE_INTEGER), invalid],
+  ]
+  const relay = (bytes: Uint8Array): Uint8Array => pack([12, idOf(1), idOf(2), Buffer.from(bytes)])
+  for (const [what, bytes, reason] of cases) {
+    t.equal(refusalOf(bytes).reason, reason, what)
+    t.equal(refusalOf(relay(bytes)).reason, reason, `${what}, relayed`)
+  }
+  t.equal(refusalOf(relay(relay(row))).reason, 'expected a batch')
   t.end()
 })

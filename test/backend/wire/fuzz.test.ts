@@ -3,8 +3,10 @@ import { isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
 import { pack, unpack } from 'msgpackr'
 import { test } from 'tap'
+import { BinaryWriter } from '../../../src/backend/wire/binary.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
+import { packRecords } from '../../../src/backend/wire/records.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import type { Prng } from '../../../src/verify/prng.js'
 import { fuzz, must } from '../../support/fuzz.js'
@@ -18,11 +20,12 @@ import { anyMessage } from './messages.js'
 
 const hex = (text: string): Uint8Array => Buffer.from(text, 'hex')
 
-/** Markers of MessagePack, wrong lengths and edge values. */
+/** Markers of MessagePack, integers of the binary layout, wrong lengths and edge values. */
 const words = [
   ...['c0', 'c1', 'c4ff', 'c6ffffffff', 'd9ff', 'dbffffffff', 'dcffff', 'ddffffffff', 'dfffffffff', 'c7ff01'].map(hex),
   ...['cb7ff8000000000000', 'cb7fefffffffffffff', 'cfffffffffffffffff', 'd38000000000000000', 'ceffffffff'].map(hex),
   ...['a2c0af', 'a3edb080', '90', '91', '9f', '80', '81a15f00', 'd600ffffffff'].map(hex),
+  ...['02', '8000', 'ffffffffffffff0f', 'ffffffffffffff7f', 'ffffffffffffffffff'].map(hex),
   '__proto__',
   idOf(1),
 ]
@@ -73,10 +76,28 @@ const bent = (value: unknown, prng: Prng): unknown => {
   return list
 }
 
+/** Writes a tree as the values of the binary layout. A list is preceded by its length. */
+const writeTree = (writer: BinaryWriter, value: unknown): void => {
+  if (Array.isArray(value)) for (const each of [value.length, ...value]) writeTree(writer, each)
+  else if (value instanceof Uint8Array) writer.block(value)
+  else if (typeof value === 'string') writer.text(value)
+  else writer.integer(Math.min(2 ** 55, Number(value)))
+}
+
+/** Returns the frame of a message with some bytes changed, or with one value changed. */
+const spoil = (message: PeerMessage, prng: Prng): Uint8Array => {
+  if (prng.chance(0.5)) return mutated(encode(message), prng, words)
+  if (message.type !== 'batch') return pack(bent(unpack(encode(message)), prng))
+  const { view, row, first, records } = message
+  const fields = bent([view.ballot, view.proposer, row, first, packRecords(records, first - 1)], prng)
+  const writer = new BinaryWriter(64)
+  for (const field of [2, fields].flat()) writeTree(writer, field)
+  return writer.bytes
+}
+
 const frameOf = (prng: Prng, n: number): Uint8Array => {
-  const bytes = encode(sampleOf(prng, n))
   if (prng.chance(0.05)) return Buffer.from(Array.from({ length: prng.below(60) }, () => prng.below(256)))
-  return prng.chance(0.5) ? mutated(bytes, prng, words) : pack(bent(unpack(bytes), prng))
+  return spoil(sampleOf(prng, n), prng)
 }
 
 test('any bytes are a valid message or are refused', async (t) => {
@@ -102,9 +123,7 @@ test('any bytes are a valid message or are refused', async (t) => {
 const disturb = (net: SimulatedNetwork, prng: Prng, rate: number): void => {
   net.lose = (from, to, message) => {
     if (!prng.chance(rate)) return false
-    const bytes = encode(message)
-    const spoilt = prng.chance(0.5) ? mutated(bytes, prng, words) : pack(bent(unpack(bytes), prng))
-    const read = decode(spoilt)
+    const read = decode(spoil(message, prng))
     // The receiver cuts a link after a malformed frame.
     if (!(read instanceof PeerError) && read.type !== 'survey')
       net.step(to, { type: 'received', from: from.id, message: read })
