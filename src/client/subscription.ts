@@ -89,8 +89,9 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   #isCaughtUp = false
   /** True during the synchronous part of the handler, so that `close` can tell that it was called from there. */
   #isInHandler = false
-  /** Settles when the application has finished with the current event. Undefined while no event is being processed. */
-  #processing: ReturnType<typeof deferred> | undefined
+  /** True while the application has an event that it has not finished with. */
+  #isProcessing = false
+  #onProcessed = (): void => {}
   #wake = (): void => {}
   #saved: string | undefined
   #saving: Promise<void> | undefined
@@ -151,26 +152,36 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     if (this.#isRead) throw new ClosedError('this subscription is being read already')
     this.#isRead = true
     try {
-      while (this.#state !== 'closed') {
-        const event = this.#backlog.next
-        if (!this.#isCaughtUp && this.#backlog.isCaughtUp) {
-          this.#isCaughtUp = true
-          this.#notify('onCaughtUp', () => this.#options.onCaughtUp?.())
-        } else if (event) {
-          this.#processing = deferred()
-          yield event as Events
+      do {
+        for (let event = this.#take(); event; event = this.#take()) {
+          yield event
           this.#processed()
-        } else if (this.#state === 'failed') break
-        else
-          await new Promise<void>((resolve) => {
-            this.#wake = resolve
-          })
-      }
+        }
+      } while (await this.#waitForMore())
       if (this.#error) throw this.#error
     } finally {
       this.#endProcessing()
       await this.close()
     }
+  }
+
+  /** Begins the processing of the next event and returns it, unless there is none or the subscription is closed. */
+  #take(): Events | undefined {
+    if (this.#state !== 'closed' && !this.#isCaughtUp && this.#backlog.isCaughtUp) {
+      this.#isCaughtUp = true
+      this.#notify('onCaughtUp', () => this.#options.onCaughtUp?.())
+    }
+    const event = this.#state === 'closed' ? undefined : this.#backlog.next
+    this.#isProcessing = event !== undefined
+    return event as Events | undefined
+  }
+
+  /** Resolves with true when the backlog or the state has changed, and with false if no further event can arrive. */
+  #waitForMore(): Promise<boolean> {
+    return new Promise((resolve) => {
+      if (this.#state === 'open') this.#wake = () => resolve(true)
+      else resolve(false)
+    })
   }
 
   #backlogFrom(cursor: string): Backlog {
@@ -200,22 +211,22 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#owner.step({ type: 'subscribe', subscriber: this.#subscriber })
   }
 
+  /** Passes each event to the handler. It bypasses the iterator, which costs several promises for each event. */
   async #handle(handler: Handler<Events>): Promise<void> {
     this.#hasHandler = true
-    try {
-      for await (const event of this) {
-        // Check again whether the subscription is closed: an event takes a few microtasks to get here, during which
-        // another handler may have called `close`.
-        if (this.#state === 'closed') break
+    this.#isRead = true
+    while (await this.#waitForMore()) {
+      for (let event = this.#take(); event; event = this.#take()) {
         try {
-          await this.#call(handler, event)
+          const result = this.#call(handler, event)
+          if (result !== undefined) await result
         } catch (cause) {
           this.#report('handler_failed', 'the handler failed, and the subscription goes on', cause)
         }
+        this.#processed()
       }
-    } catch {
-      // Nothing to do here: the error that ended the subscription was already reported to `onError` when it happened.
     }
+    await this.close()
   }
 
   #call(handler: Handler<Events>, event: Events): unknown {
@@ -236,8 +247,8 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
   }
 
   #endProcessing(): void {
-    this.#processing?.settle()
-    this.#processing = undefined
+    this.#isProcessing = false
+    this.#onProcessed()
   }
 
   #changed(status: Status): void {
@@ -298,11 +309,11 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#wake()
     // Wait for the current event only up to a timeout, because the code that processes it may itself be awaiting
     // `close`.
-    const processing = this.#hasHandler || store ? this.#processing?.promise : undefined
     let timer: ReturnType<typeof setTimeout> | undefined
     await new Promise<void>((resolve) => {
-      if (processing) timer = setTimeout(resolve, this.#owner.closeMs)
-      void Promise.resolve(processing).then(resolve)
+      this.#onProcessed = resolve
+      if (this.#isProcessing && (this.#hasHandler || store)) timer = setTimeout(resolve, this.#owner.closeMs)
+      else resolve()
     })
     clearTimeout(timer)
     this.#save()

@@ -144,7 +144,7 @@ const causedByOne = new Set([400, 403, 409, 413])
  */
 export class Outbox {
   /** The messages that have not been resolved or rejected yet, in the order in which they were published. */
-  readonly #items = new Map<PublishCall, QueuedMessage>()
+  #items = new Map<PublishCall, QueuedMessage>()
   /** The requests in flight, oldest first. There are at most two. */
   #requests: PublishRequest[] = []
   /** This client's producer id, and its next sequence number. The id is empty until the first message is sent. */
@@ -380,6 +380,10 @@ export class Outbox {
     // More bad messages may follow a refusal, and a request behind a refused one waits at the node for a second in vain.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
     const open = batch.map(({ publish }, i) => !faults.some(({ index }) => index === i) && this.#items.delete(publish))
+    // In V8, each table that a Map has outgrown points to its successor. Once one of them is in the old generation, all
+    // later messages survive until a full collection, which costs a quarter of a busy publisher's time. A new Map ends
+    // that chain. A long queue is not copied, so that the work for each message stays constant.
+    if (this.#items.size <= 4 * batch.length) this.#items = new Map(this.#items)
     this.#refuseNamed(batch, faults, attempt.server)
     this.network.notify(() =>
       batch.forEach(({ publish }, i) => {
