@@ -3,6 +3,7 @@ import { type AnyChannels, Client } from './client.js'
 import type { ConnectOptions } from './core/options.js'
 import { overNetwork, type Platform, type WebSocketLike } from './io.js'
 import { describeNetworkError } from './node-errors.js'
+import { withOwnConnections } from './node-request.js'
 
 export * from './public.js'
 
@@ -31,4 +32,4 @@ const openSocket: Platform['openSocket'] = async (url, protocols) => {
  * `connect<{ orders: Order }>(…)` sets the type of the messages of each channel.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, overNetwork({ openSocket, failureOf: describeNetworkError }))
+  new Client(options, withOwnConnections(overNetwork({ openSocket, failureOf: describeNetworkError })))

@@ -128,6 +128,8 @@ export const createReply = (response: Response, text: string): HttpReply => ({
 
 /** The maximum size of one server-sent event, in characters. */
 const eventMax = 2 ** 25
+/** The size at which the client stops reading a response. */
+export const responseMax = 4 * eventMax
 
 /**
  * Parses an event stream, and passes on the data of the events in each chunk. Nodes end lines with LF only, so CR is
@@ -164,7 +166,7 @@ const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
     await readParts(response, (part) => {
       if (ok && text !== '') tell({ type: 'progress', io })
       text += part
-      return text.length < 4 * eventMax
+      return text.length < responseMax
     })
     isDone = true
     tell({ type: 'response', io, reply: createReply(response, text) })

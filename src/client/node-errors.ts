@@ -54,7 +54,7 @@ export const wordsFor = (server: string, error: unknown): string => {
   return (notSent.get(codeOf(error)) ?? cause.message) + hint
 }
 
-/** Describes an error of `fetch` or of `ws`. Unlike browsers, Node.js tells why a connection has failed. */
+/** Describes an error of `fetch`, `ws` or a socket. Unlike browsers, Node.js tells why a connection has failed. */
 export const describeNetworkError = (url: string, error: unknown): Failure => ({
   why: wordsFor(url, error),
   inDoubt: !notSent.has(codeOf(error)),

@@ -1,0 +1,86 @@
+// Programs that publish from Node.js: their settings for `fetch` apply, and they exit when they are done.
+
+import assert from 'node:assert'
+import { execFile } from 'node:child_process'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { type AddressInfo, connect } from 'node:net'
+import { pipeline } from 'node:stream'
+import { promisify } from 'node:util'
+import { test } from 'tap'
+import { withOwnConnections } from '../../src/client/node-request.js'
+import { signToken } from '../../src/index.js'
+import { Authority } from '../support/certificates.js'
+import { startNode } from '../support/test-nodes.js'
+
+const jwtSecret = 'k'.repeat(32)
+
+/**
+ * Runs a program that publishes, executes `setUp`, and publishes twice more, without closing its client. Returns how
+ * many publishes went through `fetch`.
+ */
+const run = async (server: string, setUp = '', env = {}): Promise<string> => {
+  const token = await signToken({ sub: 'ann', publish: 'a' }, jwtSecret)
+  const program = `
+    import { subscribe } from 'node:diagnostics_channel'
+    import { connect } from '${new URL('../../src/client/index.js', import.meta.url)}'
+    let fetched = 0
+    subscribe('undici:request:create', ({ request }) => { if (request.method === 'POST') fetched++ })
+    const bus = connect({ servers: ['${server}'], token: '${token}', discover: false, attemptMs: 30000 })
+    await bus.publish('a', { text: 'é' })
+    new Response()
+    const key = [2, 1].map((n) => Symbol.for('undici.globalDispatcher.' + n)).find((each) => globalThis[each])
+    const Agent = globalThis[key].constructor
+    ${setUp}
+    await bus.publish('a', {})
+    await bus.publish('a', {})
+    process.stdout.write(String(fetched))`
+  const options = { env, timeout: 40_000 }
+  return (await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], options)).stdout
+}
+
+test('publishes use fetch from the moment that a program configures it', async (t) => {
+  const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
+  t.equal(await run(url), '0')
+  for (const setUp of [
+    'const own = fetch; globalThis.fetch = (...all) => own(...all)',
+    'globalThis[key] = new Agent({ connect: { rejectUnauthorized: false } })',
+    'globalThis[key] = new Agent({ factory: () => new Agent() })',
+    'globalThis[key] = new (class Own extends Agent {})()',
+    'globalThis[key] = new Agent().compose((dispatch) => (options, handler) => dispatch(options, handler))',
+    'delete process.getBuiltinModule; globalThis[key] = new Agent()',
+  ])
+    t.equal(await run(url, setUp), '2', setUp)
+})
+
+test('publishes follow NODE_USE_ENV_PROXY wherever fetch does', async (t) => {
+  const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
+  const proxy = createServer((_, response) => response.end('{"message_ids":["a"],"copies":1}'))
+  proxy.on('connect', (_, socket) => {
+    socket.write('HTTP/1.1 200 OK\r\n\r\n')
+    pipeline(socket, connect(Number(new URL(url).port), '127.0.0.1'), socket, () => {})
+  })
+  let isUsed = false
+  proxy.on('connection', () => {
+    isUsed = true
+  })
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => void proxy.close())
+  const env = { NODE_USE_ENV_PROXY: '1', HTTP_PROXY: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}` }
+  const isSupported = process.allowedNodeEnvironmentFlags.has('--use-env-proxy')
+  t.equal(await run(url, '', env), isSupported ? '3' : '0')
+  t.equal(isUsed, isSupported)
+})
+
+test('over TLS, a publish is sent only to a node with a trusted certificate', async (t) => {
+  const authority = new Authority(t.testdir(), 'authority')
+  const { cert: tlsCert, key: tlsKey } = authority.issue('node')
+  const [secure, plain] = [await startNode(t, { auth: 'jwt', jwtSecret, tlsCert, tlsKey }), await startNode(t)]
+  t.equal(await run(secure.url, '', { NODE_EXTRA_CA_CERTS: authority.file }), '0')
+  const open = withOwnConnections(() => assert.fail('fetch was used'))
+  const request = { type: 'fetch', io: 1, method: 'POST', headers: {}, body: '{}', isStream: false } as const
+  const ask = (server: string) =>
+    new Promise((resolve) => open({ ...request, url: `${server}/main/bus/publish` }, resolve))
+  t.match(await ask(secure.url), { failure: { why: /NODE_EXTRA_CA_CERTS/, inDoubt: false } })
+  t.match(await ask(plain.url.replace('http', 'https')), { failure: { why: /speaks http,/, inDoubt: false } })
+})
