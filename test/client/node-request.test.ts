@@ -162,3 +162,13 @@ test('an endless response is given up', async (t) => {
   }
   t.equal(await ask(flood), 'in doubt')
 })
+
+test('a response may take longer than its connection may be idle', async (t) => {
+  const { ask } = await serve(t)
+  await ask(ok('Keep-Alive: timeout=2\r\n'))
+  const { now } = Date
+  Date.now = () => 0
+  const asked = ask((socket) => setTimeout(() => socket.write(ok()), 20))
+  Date.now = now
+  t.equal(await asked, '200 "é"')
+})
