@@ -110,6 +110,7 @@ const checkPublishes = (world: World, sent: readonly Sent[]): void => {
       )
     must(error?.code !== 'key_conflict', 'a settled number is repeated', publish)
     const { key } = (error ?? {}) as UnknownOutcomeError
+    must(error?.code !== 'outcome_unknown' || key !== undefined, 'the error has no key for a retry', publish)
     must(key === undefined || (world.log[indexOf(publish)]?.key ?? key) === key, 'the error has another key', publish)
     must(error?.code !== 'forbidden' || channel === 'secret', 'refused for another message', publish)
   }
