@@ -174,6 +174,7 @@ export interface TokenOptions {
 
 /** What one token permits, and until when. */
 export class TokenPermissions extends Permissions {
+  readonly isSelfContained = true
   readonly expires: number
   readonly untilMs: number
   readonly source: TokenSource

@@ -6,6 +6,7 @@ import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'
 import type { Report } from '../core/report.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
+import { hasExpired } from '../http/errors.js'
 import {
   foreignCookie,
   insufficient,
@@ -71,10 +72,12 @@ export class TokenAuthenticator implements Authenticator {
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     const { query, known } = caller
-    if (known instanceof TokenPermissions && known.untilMs > performance.now())
+    if (known instanceof TokenPermissions) {
+      if (known.untilMs <= performance.now()) throw invalidToken(hasExpired)
       return this.#isCurrent(known)
         ? this.#allow(known, caller)
         : this.confirm(known).then(() => this.#allow(known, caller))
+    }
     const headers = withOwnCookies(caller, this.#isTls)
     const bearer = readBearer(headers)
     const ticket = bearer === undefined ? readTicket(query) : undefined

@@ -73,7 +73,7 @@ export abstract class BusRequest implements ResultHandler {
   constructor(
     readonly context: BusContext,
     readonly connection: Connection,
-    readonly headers: IncomingHttpHeaders,
+    public headers: IncomingHttpHeaders,
     public database = '',
   ) {}
 
@@ -169,7 +169,7 @@ export abstract class BusRequest implements ResultHandler {
         throw new BusError('forbidden', 'this token has another claim info: open a new connection with it')
       checkAccess(identity, wanted)
       this.identity = identity
-      Object.assign(this.headers, headers)
+      if (!identity.isSelfContained) this.headers = headers
       this.reportAccess(right)
     } catch (error) {
       this.deny(right, error)

@@ -63,7 +63,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     const { request } = this
     const { connections, workQueue } = request.context
     request.stream = this
-    request.session.hasPolled = true
+    if (request.session) request.session.hasPolled = true
     if (workQueue.isBusy && connections.isBacklogged(request.client)) request.refuse(backlogged)
     else this.#send(this.terms.waitMs)
     // Let the connection check its input. If the client has already closed its sending side, that check ends the poll.

@@ -5,6 +5,7 @@
 // answered at most once, and releases its memory whether it is answered, refused or abandoned.
 import { performance } from 'node:perf_hooks'
 import { BusError } from '../core/errors.js'
+import { detachString } from '../core/log/record-store.js'
 import type { Answer } from '../core/step.js'
 import { JsonReader } from '../json/reader.js'
 import { type Output, plain } from '../runtime/rope.js'
@@ -55,6 +56,7 @@ const freeHeadBytes = 2048
 const allMethods = 'GET, HEAD, POST, OPTIONS'
 
 const noBody = Buffer.alloc(0)
+const noHeaders = Object.freeze({})
 
 /**
  * A stream or a long poll that waits for messages on behalf of a request. Only a long poll has the optional properties.
@@ -93,6 +95,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   reply: Output | undefined
   /** The stream or long poll that waits for messages on behalf of this request. */
   stream: WaitingRequest | undefined
+  /** Undefined once a stream has taken over the connection. */
+  session: RequestReader | undefined
   #target: RouteMatch<Route> | undefined
   #body: RequestBody | undefined
   #isAuthenticating = false
@@ -103,10 +107,11 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   constructor(
     context: RequestContext,
-    readonly session: RequestReader,
-    readonly head: RequestHead,
+    session: RequestReader,
+    public head: RequestHead,
   ) {
     super(context, session.connection, head.headers)
+    this.session = session
     this.missingBytes = head.length
   }
 
@@ -220,6 +225,21 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   authenticateAgain(): Promise<void> | undefined {
     const right = this.#target?.route.right
     return right && this.authenticate(right, { known: this.identity })
+  }
+
+  /**
+   * Frees the URL, the headers and the HTTP session of a request whose stream has begun, and may stay open for days.
+   * The headers stay if the client's credentials have to be read from them again. Otherwise only `X-Forwarded-For`
+   * stays, as a copy, because a substring would keep the text of the whole head in memory.
+   */
+  dropHead(): void {
+    const forwarded = this.headers['x-forwarded-for']
+    if (this.identity.isSelfContained)
+      this.headers = forwarded === undefined ? noHeaders : { 'x-forwarded-for': detachString(String(forwarded)) }
+    const { method, isHttp10, isLast, length, size } = this.head
+    this.head = { method, url: '', headers: this.headers, isHttp10, isLast, length, size }
+    this.#target &&= { route: this.#target.route, database: this.database, query: '' }
+    this.session = undefined
   }
 
   /** Takes the next part of the request's body: the bytes from index `from` up to `end`. */
@@ -395,7 +415,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   }
 
   #finishIfDue(nowMs: number): void {
-    if (this.#isSent && this.missingBytes === 0) this.session.finished(nowMs)
+    if (this.#isSent && this.missingBytes === 0) this.session?.finished(nowMs)
   }
 }
 

@@ -70,6 +70,7 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
 
   started(cursor: string): void {
     this.begin(this.format.started(cursor, this.request.context.options))
+    this.request.dropHead()
   }
 
   caughtUp(cursor: string): void {

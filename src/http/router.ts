@@ -1,4 +1,5 @@
 // Maps the URL of a request to a route and a database.
+import { detachString } from '../core/log/record-store.js'
 import { refuse } from '../json/fields.js'
 import type { HttpOptions } from './limits.js'
 import { checkDatabase } from './names.js'
@@ -21,12 +22,12 @@ export interface RouteMatch<Route> {
 
 /**
  * Decodes a percent-encoded part of a URL. Throws BusError for raw characters outside of ASCII, because their encoding
- * is unknown.
+ * is unknown. The result is a copy, so that a name does not keep the whole head of its request in memory.
  */
 export const decoded = (part: string): string => {
   if (/[^!-~]/.test(part)) return refuse('the target is not percent-encoded UTF-8')
   try {
-    return part.includes('%') ? decodeURIComponent(part) : part
+    return part.includes('%') ? decodeURIComponent(part) : detachString(part)
   } catch {
     return refuse('the target is not percent-encoded UTF-8')
   }

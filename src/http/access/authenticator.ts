@@ -77,6 +77,8 @@ export interface Identity {
    * ticket.
    */
   readonly ticketKey?: string | undefined
+  /** True if `admit` needs no headers when it gets this identity as `known`, so that a stream need not keep them. */
+  readonly isSelfContained?: boolean
   /** True if the client may read the whole state of the node. */
   readonly isAdmin?: boolean
   /** True for a trusted backend with an API key, to which `--publish-rate` does not apply. */
@@ -122,4 +124,4 @@ export interface Authenticator {
   counters(): { readonly [name: string]: number }
 }
 
-export const anonymous: Identity = { reads: (channels) => channels, readsPatterns: true }
+export const anonymous: Identity = { reads: (channels) => channels, readsPatterns: true, isSelfContained: true }

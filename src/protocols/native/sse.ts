@@ -161,6 +161,7 @@ export const eventsRoute = (streams: Streams, directory: Directory): Route => {
       response.resumes = promisesToResume(request)
       response.begin('')
       response.stream.watchNodes(directory, format.frames)
+      request.dropHead()
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
       // Start the subscriptions through the work queue, one at a time, because each may have many retained messages to
       // read.

@@ -155,6 +155,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
   #publishing = 0
   /** False if nothing has arrived since the last ping. */
   #isResponsive = true
+  readonly #promisesToResume: boolean
   /**
    * The socket's `bytesRead` when the client's login session was last checked. Frames that had arrived by then need no
    * further check.
@@ -171,6 +172,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
     readonly counts: TransportCounts,
   ) {
     this.#stream = new Stream(streams, request, this)
+    this.#promisesToResume = promisesToResume(request)
     // Stop the stream on an error, because the `ws` library has then already sent a close frame, and no frame may
     // follow that.
     ws.on('error', () => this.#stream.close())
@@ -184,7 +186,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
    * may be pending, because its response would be lost.
    */
   get resumes(): boolean {
-    return promisesToResume(this.request) && this.#publishing === 0
+    return this.#promisesToResume && this.#publishing === 0
   }
 
   get #isOpen(): boolean {
@@ -450,6 +452,7 @@ export const socketRoute = (streams: Streams, directory: Directory): Route => {
         const session = new WebSocketSession(request, ws, streams, counts)
         request.connection.protocol = new FrameReader(request, link, ws, session)
         session.begin(query, directory)
+        request.dropHead()
         request.connection.proceed()
       })
     } finally {
