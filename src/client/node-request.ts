@@ -60,8 +60,7 @@ class PublishConnection {
 
   constructor(url: URL) {
     this.#origin = url.origin
-    // While a publish is pending, the client's timer keeps the process alive.
-    this.#socket = openSocket(url).setNoDelay().unref()
+    this.#socket = openSocket(url).setNoDelay()
     this.#socket.on('data', (bytes) => this.#read(bytes)).on('end', () => this.#read(null))
     this.#socket.on('error', (error) => this.#fail(error)).on('timeout', () => this.#listener ?? this.#close())
   }
@@ -75,6 +74,8 @@ class PublishConnection {
   send({ host, pathname, search }: URL, { method, headers, body = '' }: Fetch, listener: ReplyListener): Io {
     // Some firewalls refuse a request without Accept or User-Agent, which `fetch` also sends.
     let head = `${method} ${pathname}${search} HTTP/1.1\r\nhost: ${host}\r\naccept: */*\r\nuser-agent: node\r\n`
+    // Without this header, a proxy may compress the response (RFC 9110, section 12.5.3).
+    head += 'accept-encoding: identity\r\n'
     for (const name in headers) head += `${name}: ${headers[name]}\r\n`
     this.#socket.write(`${head}content-length: ${Buffer.byteLength(body)}\r\n\r\n${body}`)
     this.#assign(listener)
@@ -143,6 +144,9 @@ class PublishConnection {
   #assign(listener: ReplyListener | undefined): void {
     if (idle.includes(this)) idle.splice(idle.indexOf(this), 1)
     this.#listener = listener
+    // Only a pending request keeps the process alive. A client without time limits has no timer that would.
+    if (listener) this.#socket.ref()
+    else this.#socket.unref()
     this.#parser?.destroy()
     this.#parser = undefined
   }

@@ -26,7 +26,8 @@ const run = async (server: string, setUp = '', env = {}): Promise<string> => {
     import { connect } from '${new URL('../../src/client/index.js', import.meta.url)}'
     let fetched = 0
     subscribe('undici:request:create', ({ request }) => { if (request.method === 'POST') fetched++ })
-    const bus = connect({ servers: ['${server}'], token: '${token}', discover: false, attemptMs: 30000 })
+    const noTimers = { discover: false, attemptMs: Infinity, publishMs: Infinity }
+    const bus = connect({ servers: ['${server}'], token: '${token}', ...noTimers })
     await bus.publish('a', { text: 'é' })
     new Response()
     const key = [2, 1].map((n) => Symbol.for('undici.globalDispatcher.' + n)).find((each) => globalThis[each])
@@ -70,6 +71,18 @@ test('publishes follow NODE_USE_ENV_PROXY wherever fetch does', async (t) => {
   const isSupported = process.allowedNodeEnvironmentFlags.has('--use-env-proxy')
   t.equal(await run(url, '', env), isSupported ? '3' : '0')
   t.equal(isUsed, isSupported)
+})
+
+test('a proxy is told not to compress its response', async (t) => {
+  const encodings = new Set<unknown>()
+  const proxy = createServer(({ headers }, response) => {
+    encodings.add(headers['accept-encoding'])
+    response.end('{"message_ids":["a"],"copies":1}')
+  })
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => void proxy.close())
+  await run(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`)
+  t.strictSame([...encodings], ['identity'])
 })
 
 test('over TLS, a publish is sent only to a node with a trusted certificate', async (t) => {
