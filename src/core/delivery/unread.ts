@@ -247,8 +247,14 @@ function* merged(
 const isPattern = (channel: Channel): boolean => channel instanceof Pattern
 
 /** Returns these channels with each pattern replaced by the channels that it matches. */
-export const listed = (channels: readonly Channel[]): readonly Channel[] =>
-  channels.flatMap((channel) => (channel instanceof Pattern ? [...channel.channels] : channel))
+export const listed = (channels: readonly Channel[]): readonly Channel[] => {
+  // `flatMap` is several times slower, and each page of a read from `last` may list tens of thousands of channels.
+  const all: Channel[] = []
+  for (const channel of channels)
+    if (channel instanceof Pattern) for (const match of channel.channels) all.push(match)
+    else all.push(channel)
+  return all
+}
 
 /** Returns how many channels the patterns in this list match in total. */
 export const countMatches = (channels: readonly Channel[]): number =>
