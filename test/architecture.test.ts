@@ -64,8 +64,8 @@ test('imports point one way', (t) => {
       .filter((target) => layerOf(placeOf(target)) <= layerOf(placeOf(file)))
       .map((target) => `${file} imports ${target}`),
   )
-  t.same(upward, [])
-  t.same(
+  t.strictSame(upward, [])
+  t.strictSame(
     sources.filter(({ file }) => placeOf(file) === undefined).map(({ file }) => file),
     [],
     'every file has a layer',
@@ -83,7 +83,7 @@ test('no files import each other in a circle', (t) => {
     done.add(file)
   }
   for (const { file } of sources) visit(file, [])
-  t.same(circles, [])
+  t.strictSame(circles, [])
   t.end()
 })
 
@@ -108,7 +108,7 @@ test('pure folders have no random numbers, no waiting, and no imports from outsi
     }
     visit(ts.createSourceFile(file, text, ts.ScriptTarget.ES2023, true))
   }
-  t.same(offences, [])
+  t.strictSame(offences, [])
   t.end()
 })
 
@@ -116,7 +116,7 @@ test('a file of more than 800 lines gives a reason, and none is unfinished', (t)
   const offending = sources.filter(
     ({ text }) => /\b(TODO|FIXME)\b/.test(text) || (text.split('\n').length > 800 && !text.includes('is long because')),
   )
-  t.same(
+  t.strictSame(
     offending.map(({ file }) => file),
     [],
   )
@@ -126,7 +126,7 @@ test('a file of more than 800 lines gives a reason, and none is unfinished', (t)
 test('ARCHITECTURE.md names only files and folders that exist', (t) => {
   const named = [...readText('ARCHITECTURE.md').matchAll(/`([\w-]+\/[\w/.-]*)`/g)].map(([, path = '']) => path)
   t.ok(named.length > 0)
-  t.same(
+  t.strictSame(
     named.filter((path) => !existsSync(fromRoot(path)) && !existsSync(fromRoot('src', path))),
     [],
   )

@@ -9,7 +9,7 @@ test('three node processes keep the promises while one is killed under load', as
   const { code, stdout, stderr } = await run(['verify', ...flags.split(' ')])
   t.equal(code, 0, 'the command succeeds', { stderr })
   const verdict: Verdict = JSON.parse(stdout)
-  t.same(foundIn(verdict), {}, 'no promise is broken')
+  t.strictSame(foundIn(verdict), {}, 'no promise is broken')
   t.equal(verdict.complete, true)
   t.ok((verdict.faults['kill'] ?? 0) > 0, 'a node was killed')
   t.ok((verdict.counts['acknowledged'] ?? 0) > 0, 'messages were published')

@@ -43,10 +43,16 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
 test('a node counts its messages once, and the clients of all its workers', (t) => {
   const total = [snapshotOf('x', 2), snapshotOf('y', 2)].reduce(plusWorker, snapshotOf('node', 1))
   t.equal(total.status.name, 'node')
-  t.same(total.status.counters, { published: 1, committed: 1, delivered: 5, http_requests: 5, peer_frames_sent: 1 })
-  t.same(total.status.gauges, { subscribers: 5, retained_messages: 1 })
-  t.same(total.status.times, { publish: histogramOf(1), delivery: histogramOf(1, 2, 2) })
-  t.same(total.traffic, {
+  t.strictSame(total.status.counters, {
+    published: 1,
+    committed: 1,
+    delivered: 5,
+    http_requests: 5,
+    peer_frames_sent: 1,
+  })
+  t.strictSame(total.status.gauges, { subscribers: 5, retained_messages: 1 })
+  t.strictSame(total.status.times, { publish: histogramOf(1), delivery: histogramOf(1, 2, 2) })
+  t.strictSame(total.traffic, {
     requests: 5,
     refusals: new Map([['bad_json', 5]]),
     cuts: new Map([

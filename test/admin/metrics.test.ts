@@ -184,7 +184,7 @@ test('they are well-formed', (t) => {
     t.match(annotations, { summary: String, description: String }, alert)
   }
   const guide = readText('docs/operate.md')
-  t.same(
+  t.strictSame(
     [...guide.matchAll(/^\| `(Carillon\w+)` \|/gm)].map((match) => match[1]),
     groups[0].rules.map(({ alert }: { alert: string }) => alert),
     'the guide explains each alert',

@@ -133,7 +133,7 @@ test('pages of some origins may use the node', async (t) => {
     await server.ask('GET', '/main/bus', undefined, from),
     await server.ask('GET', '/x', undefined, [...from, 'Connection: Upgrade', 'Upgrade: websocket']),
   ]
-  t.same(
+  t.strictSame(
     replies.map(({ status }) => status),
     [200, 400, 413, 404, 405, 404],
   )

@@ -28,7 +28,7 @@ test('only pages of the node itself can stop nodes, and only in a trial cluster'
   }
   for (const [name, headers] of Object.entries(strangers)) t.equal(await ask(...headers), 403, name)
   t.equal((await server.ask('GET', target, undefined)).status, 405, 'a link or an image')
-  t.same(stopped, [])
+  t.strictSame(stopped, [])
   t.equal(await ask(...own), 200)
-  t.same(stopped, ['node-2'])
+  t.strictSame(stopped, ['node-2'])
 })

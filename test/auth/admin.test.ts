@@ -29,7 +29,7 @@ test('with access control, the state of the node is for admins only, also on its
     t.match([refused.status, codeOf(refused)], [403, 'forbidden'], view)
   }
   const some = jsonOf(await server.ask('GET', '/cluster', undefined, [proxied, bearer(user)]))
-  t.same(Object.keys(some), ['ready', 'observers', 'members', 'isAlone'], 'where the nodes are, and no more')
+  t.strictSame(Object.keys(some), ['ready', 'observers', 'members', 'isAlone'], 'where the nodes are, and no more')
   for (const view of ['/livez', '/readyz']) {
     t.equal((await server.ask('GET', view, undefined, [proxied])).status, 200, `${view} is for everyone`)
   }
@@ -40,7 +40,7 @@ test('with access control, the state of the node is for admins only, also on its
 test('where nobody asks for tokens, others see where the nodes are', async (t) => {
   const server = await TestServer.set(t)
   t.equal((await server.ask('GET', '/', undefined, [proxied])).status, 403)
-  t.same(Object.keys(jsonOf(await server.ask('GET', '/cluster', undefined, [proxied]))), [
+  t.strictSame(Object.keys(jsonOf(await server.ask('GET', '/cluster', undefined, [proxied]))), [
     'ready',
     'observers',
     'members',

@@ -27,7 +27,7 @@ test('settings after an API key limit its rights', async (t) => {
   for (const [i, [settings, statuses, admin]] of cases.entries()) {
     const headers = [bearer(`${key}-${i}`), 'X-Forwarded-For: 10.0.0.1']
     const replies = Object.values(asked).map(([path, body]) => server.post(path, body, headers))
-    t.same(
+    t.strictSame(
       (await Promise.all(replies)).map(({ status }) => status),
       statuses,
       `"${settings}"`,

@@ -51,19 +51,19 @@ test('without --auth, a site that lets its name point to the node gets nothing',
   const server = await StreamingNode.set(t, { listen: `127.0.0.1:${port}`, url, allowHost: ['push.site.example'] })
   const hosts = ['127.0.0.1', '[::1]:7400', 'localhost', 'a.localhost', 'node-1', 'carillon.default.svc.cluster.local']
   for (const host of [...hosts, 'push.site.example:7400', 'PUSH.site.example', 'public.site.example'])
-    t.same(await statusesFor(server, [`Host: ${host}`]), served, host)
+    t.strictSame(await statusesFor(server, [`Host: ${host}`]), served, host)
   for (const host of ['evil.example', 'site.example', '127.0.0.1.evil.example', 'localhost.evil.example:7400', 'evil.'])
-    t.same(await statusesFor(server, [`Host: ${host}`, `Origin: http://${host}`]), all(421), host)
+    t.strictSame(await statusesFor(server, [`Host: ${host}`, `Origin: http://${host}`]), all(421), host)
   t.equal(await statusOf(server, 'GET /readyz HTTP/1.1', ['Host: evil.example']), 200, 'health checks may use any name')
 })
 
 test('with --auth, every name will do, and pages that may use the node may do so under their own name', async (t) => {
   const guarded = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
   const token = bearer(await mint({ publish: ['a'], subscribe: ['a'] }))
-  t.same(await statusesFor(guarded, ['Host: any.example', token]), served)
+  t.strictSame(await statusesFor(guarded, ['Host: any.example', token]), served)
   const open = await StreamingNode.set(t, { corsOrigin: ['https://app.example'] })
-  t.same(await statusesFor(open, ['Host: app.example']), served)
-  t.same(await statusesFor(open, ['Host: other.example']), all(421))
+  t.strictSame(await statusesFor(open, ['Host: app.example']), served)
+  t.strictSame(await statusesFor(open, ['Host: other.example']), all(421))
 })
 
 test('a cookie counts for pages of the same origin only, scheme included', async (t) => {
@@ -87,7 +87,7 @@ test('a cookie counts for pages of the same origin only, scheme included', async
     ],
     ['Origin: https://proxy.example', 'Sec-Fetch-Site: same-origin'],
   ]
-  for (const headers of own) t.same(await statusesFor(server, [host, cookie, ...headers]), served, headers.join())
+  for (const headers of own) t.strictSame(await statusesFor(server, [host, cookie, ...headers]), served, headers.join())
   const foreign = [
     ['Origin: https://partner.example'],
     ['Origin: http://site.example'],
@@ -97,7 +97,8 @@ test('a cookie counts for pages of the same origin only, scheme included', async
     ['Sec-Fetch-Site: cross-site'],
     ['Sec-Fetch-Site: same-site'],
   ]
-  for (const headers of foreign) t.same(await statusesFor(server, [host, cookie, ...headers]), all(401), headers.join())
+  for (const headers of foreign)
+    t.strictSame(await statusesFor(server, [host, cookie, ...headers]), all(401), headers.join())
 })
 
 test('the settings of an API key count on all transports', async (t) => {
@@ -106,9 +107,9 @@ test('the settings of an API key count on all transports', async (t) => {
   const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, tokenFile })
   const statuses = (i: number): Promise<readonly number[]> =>
     statusesFor(server, ['Host: h', bearer(`a-key-of-server-${i}`)])
-  t.same(await statuses(0), served)
-  t.same(await statuses(1), all(403))
-  t.same(await statuses(2), [...all(403).slice(1), 101], 'a WebSocket checks its channels when it is open')
+  t.strictSame(await statuses(0), served)
+  t.strictSame(await statuses(1), all(403))
+  t.strictSame(await statuses(2), [...all(403).slice(1), 101], 'a WebSocket checks its channels when it is open')
   const socket = server.socket('?channel=a', { headers: { Authorization: 'Bearer a-key-of-server-2' } })
   t.equal((await socket.closed).code, 4403)
 })
@@ -117,6 +118,6 @@ test('over TLS, a cookie counts for pages of the https:// origin only', async (t
   const server = await StreamingNode.setTls(t, { auth: 'jwt', jwtSecret: secret })
   const cookie = `Cookie: carillon=${await mint({ publish: ['a'], subscribe: ['a'] })}`
   const headers = ['Host: site.example:7400', cookie]
-  t.same(await statusesFor(server, [...headers, 'Origin: https://site.example:7400']), served)
-  t.same(await statusesFor(server, [...headers, 'Origin: http://site.example:7400']), all(401))
+  t.strictSame(await statusesFor(server, [...headers, 'Origin: https://site.example:7400']), served)
+  t.strictSame(await statusesFor(server, [...headers, 'Origin: http://site.example:7400']), all(401))
 })

@@ -26,7 +26,7 @@ test('no pattern takes long to match', (t) => {
 
 test('one of several', (t) => {
   const patterns = new Patterns(['a', 'b.*'])
-  t.same(
+  t.strictSame(
     ['a', 'b.', 'b.c', 'ab', 'b', '*'].map((text) => patterns.allow(text)),
     [true, true, true, false, false, false],
   )

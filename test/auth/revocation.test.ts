@@ -93,7 +93,7 @@ bothWays('with another secret, streams, sockets and waiting polls of the old one
   writeFileSync(file, young)
   await reload(server.node, options)
   t.equal(await server.socket(`?ticket=${unused}`).refused, 401, 'a ticket ends with the key of its token')
-  t.same(await before.refused(), ended)
+  t.strictSame(await before.refused(), ended)
   t.equal((await post(server, 'publish', old, { channel: 'a', message: {} })).status, 401)
   for (const text of await after.received()) t.match(text, /"n":7|published/, 'clients of the other secret stay')
 })
@@ -109,7 +109,7 @@ bothWays('a removed API key ends its streams, sockets and polls', async (t, star
   await Clients.open(server, [first, second])
   writeFileSync(file, 'the-second-key-of-a-server')
   await reload(server.node, options)
-  t.same(await first.refused(), ended)
+  t.strictSame(await first.refused(), ended)
   for (const text of await second.received()) t.match(text, /"n":7|published/, 'those of the other key stay')
 })
 
@@ -138,7 +138,7 @@ bothWays('tokens are revoked by id, by subject and by time of issue, on all tran
   writeFileSync(file, `jti 2\njti 6\nsub 42\nsub ben\n\nbefore ${iso(now - 50)}\nsub eve before ${iso(now - 20)}\n`)
   await reload(server.node, options)
   for (const [i, [by, token]] of Object.entries(revoked).entries()) {
-    t.same(await before[i]?.refused(), ended, `by ${by}`)
+    t.strictSame(await before[i]?.refused(), ended, `by ${by}`)
     t.equal((await post(server, 'publish', token, { channel: 'a', message: {} })).status, 401)
   }
   t.equal(await server.socket(`?ticket=${lateTicket}`).refused, 401, 'nor does a ticket for it count')
@@ -166,7 +166,7 @@ bothWays('a key that has left the set at --jwks-url stops counting within --jwks
   ]
   await Clients.open(testServer, [before, after])
   keys = [jwk(kept, '2')]
-  t.same(await before.refused(), ended)
+  t.strictSame(await before.refused(), ended)
   t.equal((await post(testServer, 'publish', old, { channel: 'a', message: {} })).status, 401)
   for (const text of await after.received()) t.match(text, /"n":7|published/)
 })
@@ -222,8 +222,11 @@ test('a connection that repeats its request loses its rights like any other', as
     const statusOf = async (channel: string, by = token): Promise<number> =>
       (await connection.send('POST', '/main/bus/poll', `{"channels":["${channel}"],"timeout":0}`, [bearer(by)]).reply())
         .status
-    t.same([await statusOf('a'), await statusOf('a'), await statusOf('b')], [200, 200, token === apiKey ? 200 : 403])
-    t.same([await statusOf('a', 'x'.repeat(token.length)), await statusOf('a')], [401, 200], 'as behind a proxy')
+    t.strictSame(
+      [await statusOf('a'), await statusOf('a'), await statusOf('b')],
+      [200, 200, token === apiKey ? 200 : 403],
+    )
+    t.strictSame([await statusOf('a', 'x'.repeat(token.length)), await statusOf('a')], [401, 200], 'as behind a proxy')
     writeFileSync(file, text)
     await reload(server.node, options)
     t.equal(await statusOf('a'), 401, text)

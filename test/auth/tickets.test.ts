@@ -12,7 +12,7 @@ test('a ticket names the subject of its token, if there is one', (t) => {
     const read = tickets.read(ticket)
     t.equal(read.subject, claims.sub)
     t.equal(read.isSender, claims.sender === true)
-    t.same(read.source, source, 'so that it can be revoked')
+    t.strictSame(read.source, source, 'so that it can be revoked')
   }
   t.end()
 })

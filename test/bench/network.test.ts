@@ -66,7 +66,7 @@ test('all transports read messages of all sizes, however the bytes are split', a
   const { faults, troubles, received } = await subscribeAll(t, [await startSplitter(t, url)])
   for (const [i, size] of [80, 200, 70_000].entries()) await publish(url, i + 1, size)
   await received(3)
-  t.same({ faults, troubles }, { faults: noFaults(), troubles: [] })
+  t.strictSame({ faults, troubles }, { faults: noFaults(), troubles: [] })
 })
 
 test('all transports continue at another node, without a loss', async (t) => {
@@ -77,5 +77,5 @@ test('all transports continue at another node, without a loss', async (t) => {
   await first.close()
   await publish(second.url, 2)
   await received(2)
-  t.same(faults, noFaults())
+  t.strictSame(faults, noFaults())
 })

@@ -37,9 +37,9 @@ test('a backlog is latency that keeps rising, not latency that is high', (t) => 
   const grows = (latency: (slice: number) => number, seconds = 3): boolean =>
     hasGrowingBacklog(upTo(50).map(latency), seconds)
   const [rising, steady, pause] = [(i: number) => 5 + i, () => 300, (i: number) => (i > 20 && i < 45 ? 1000 : 5)]
-  t.same([grows(rising), grows(steady), grows(pause)], [true, false, false])
+  t.strictSame([grows(rising), grows(steady), grows(pause)], [true, false, false])
   t.notOk(grows(rising, 60), 'in a long step, the same rise is insignificant')
-  t.same(
+  t.strictSame(
     [grows((i) => 5 + i / 4, 0.5), grows((i) => (i % 10 === 0 ? 5 + i * 2 : 0)), grows(() => 0)],
     [false, true, false],
   )
@@ -70,7 +70,7 @@ test('the bottleneck is the processor that had no time left', (t) => {
   const find = (...figures: Parameters<typeof judge>): string | undefined => judge(...figures).bottleneck
   t.equal(find(2, 1.9, 0.95, 0.95), "this machine's 2 cores")
   t.equal(find(2, 1.4, 0.95, 0.45), "this machine's 2 cores", 'a further generator would find no free core')
-  t.same(
+  t.strictSame(
     [judge(2, 2, 0.5, 0.5), judge(2, 2, 0.9, 1), judge(8, 4, 0.5, 0.5)].map(({ otherCores }) => otherCores),
     [1, 0, 0],
   )
@@ -86,8 +86,8 @@ test('the check tells lost messages from evicted, repeated and reordered ones', 
   const faults = noFaults()
   const check = new SequenceCheck([0, 1], faults)
   for (const n of [1, 2, 2, 1, 4]) check.take([0, n, 0])
-  t.same(faults, { lost: 1, repeated: 1, reordered: 1, evicted: 0 })
-  t.same([check.isComplete([4, 0]), check.isComplete([4, 2])], [true, false])
+  t.strictSame(faults, { lost: 1, repeated: 1, reordered: 1, evicted: 0 })
+  t.strictSame([check.isComplete([4, 0]), check.isComplete([4, 2])], [true, false])
   check.hasGap = true
   check.take([0, 10, 0])
   check.settle([10, 2])
@@ -102,6 +102,6 @@ test('a message has the size that was asked for, and its mark is found', (t) => 
   const marks: Mark[] = []
   scanMarks(`[${json},${json}]`, (mark) => marks.push(mark))
   t.equal(json.length, 200)
-  t.same(marks, Array(2).fill([3, 17, 123_456_789]))
+  t.strictSame(marks, Array(2).fill([3, 17, 123_456_789]))
   t.end()
 })

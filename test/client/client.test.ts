@@ -71,8 +71,8 @@ for (const transport of ['ws', 'sse', 'poll'] as const) {
       await brief.close()
     }
     await until('all messages', () => all.every((got) => got.length >= count))
-    for (const got of all) t.same(got, numbers(count))
-    t.same(statuses, Array(all.length).fill({ type: 'connected', server: node.url, transport }))
+    for (const got of all) t.strictSame(got, numbers(count))
+    t.strictSame(statuses, Array(all.length).fill({ type: 'connected', server: node.url, transport }))
   })
 }
 
@@ -87,7 +87,7 @@ for (const way of ways) {
       await brief.close()
     }
     await until('all messages', () => all.every((got) => got.length >= all.length))
-    for (const got of all) t.same(got, numbers(all.length))
+    for (const got of all) t.strictSame(got, numbers(all.length))
   })
 
   test(`${way}: history, patterns, several channels and presence`, async (t) => {
@@ -98,7 +98,7 @@ for (const way of ways) {
     t.match(messages, { length: 2, 0: { channel: 'a:1', message: { n: 2 } }, 1: { channel: 'a:2', message: { n: 3 } } })
     const room = bus.presence('room', { member: 'ann', info: { name: 'Ann' } })
     await until('the member', () => room.count === 1)
-    t.same(room.members, [{ id: 'ann', info: { name: 'Ann' } }])
+    t.strictSame(room.members, [{ id: 'ann', info: { name: 'Ann' } }])
   })
 
   test(`${way}: keys, refusals and large messages`, async (t) => {
@@ -126,7 +126,7 @@ for (const way of ways) {
       t.match(event.text, /"n":12345678901234567890,\n"é":1/)
       break
     }
-    t.same(got.slice(0, -1), ['evicted', ...numbers(599, 101)])
+    t.strictSame(got.slice(0, -1), ['evicted', ...numbers(599, 101)])
   })
 }
 
@@ -144,7 +144,7 @@ for (const way of ['ws', 'embedded'] as const) {
     }
     await bus.subscribe('a', handler, { onStatus: fail }).ready
     await publishAll(bus, 'a', numbers(3))
-    t.same(await got.first(3), [0, 1, 2])
+    t.strictSame(await got.first(3), [0, 1, 2])
     t.match(await errors.first(4), Array(4).fill({ code: 'handler_failed', cause: { message: 'typo' } }))
   })
 
@@ -171,7 +171,7 @@ test('the end of a subscription is told to onStatus, onError, its loop, or else 
   await t.rejects(bus.subscribe('b', () => {}, { onStatus: hear, onError: hear }).done, error)
   t.match(told, [{ type: 'ended', error }, error])
   await t.rejects(bus.subscribe('b')[Symbol.asyncIterator]().next(), error)
-  t.same(logged(), [])
+  t.strictSame(logged(), [])
   bus.subscribe('b', () => {}, { onStatus: () => {} })
   t.match(await until('a line in the console', () => logged()[0]), { args: ['carillon:', error] })
 })
@@ -197,7 +197,7 @@ test('wherever close comes, the saved cursor is where the work ended', async (t)
     if (round % 5 > 0) await subscription.ready
     for (let turns = round % 7; turns > 0; turns--) await nextTurn()
     await bus.close()
-    t.same(got, numbers(got.length))
+    t.strictSame(got, numbers(got.length))
   }
 })
 
@@ -210,7 +210,7 @@ test('a handler is not called after close, even if its event was on the way', as
   const { cursor } = second
   await bus.publish('a', {})
   await second.done
-  t.same([got, second.cursor], [[], cursor])
+  t.strictSame([got, second.cursor], [[], cursor])
 })
 
 test('signals and `await using` close what they belong to', async (t) => {

@@ -21,7 +21,7 @@ const addBystander = async (t: Test, bus: Client): Promise<() => Promise<void>> 
   return async () => {
     const { message_id: id } = await bus.publish('news', {})
     t.equal(await news.find((each) => each === id), id)
-    t.same(new Set(statuses), new Set(['connected']))
+    t.strictSame(new Set(statuses), new Set(['connected']))
   }
 }
 
@@ -103,7 +103,7 @@ test('a field of the wrong type refuses only its own subscription', async (t) =>
   })
   const { frames } = (await response.json()) as { frames: { type: string; subscription: number }[] }
   const types = frames.toSorted((a, b) => a.subscription - b.subscription).map(({ type }) => type)
-  t.same(types, [...wrong.map(() => 'error'), 'heartbeat'])
+  t.strictSame(types, [...wrong.map(() => 'error'), 'heartbeat'])
 })
 
 test('an unknown option is an error that names the known ones', async (t) => {

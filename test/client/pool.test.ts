@@ -65,23 +65,23 @@ test('the longer it fails the longer it is passed over', (t) => {
     [3, 2000],
     [30, poolSettings.avoid.maxMs / 2],
   ]
-  for (const [failures, ms] of spans) t.same([isBack(failures, ms - 1), isBack(failures, ms)], [false, true])
+  for (const [failures, ms] of spans) t.strictSame([isBack(failures, ms - 1), isBack(failures, ms)], [false, true])
   t.end()
 })
 
 test('a discovered server is used after its first answer', (t) => {
   const pool = new Pool([a], prng())
   const told = [...members(5, 0), { url: c, state: 'down', ready: false, subscribers: 0 }]
-  t.same(pool.learn(told), [b], 'who is down need not be asked')
-  t.same(pool.urls, [a])
+  t.strictSame(pool.learn(told), [b], 'who is down need not be asked')
+  t.strictSame(pool.urls, [a])
   t.equal(pool.pick(0), a)
   pool.worked(b)
-  t.same(pool.urls, [a, b])
-  t.same(pool.learn(told), [])
-  t.same(pool.learn(members(5)), [])
-  t.same(pool.urls, [a], 'who is gone from the cluster is forgotten')
-  t.same(pool.learn([]), [])
-  t.same(pool.urls, [a], 'but for those that were given')
+  t.strictSame(pool.urls, [a, b])
+  t.strictSame(pool.learn(told), [])
+  t.strictSame(pool.learn(members(5)), [])
+  t.strictSame(pool.urls, [a], 'who is gone from the cluster is forgotten')
+  t.strictSame(pool.learn([]), [])
+  t.strictSame(pool.urls, [a], 'but for those that were given')
   t.end()
 })
 
@@ -89,9 +89,11 @@ test('discovery never leads to the client’s own machine, from TLS to plain tex
   const strange = ['http://127.0.0.1:9', 'http://localhost:9', 'http://[::1]:9', 'ftp://x', 'http://', '', 'x']
   const learn = (given: string, ...told: readonly string[]): readonly string[] =>
     new Pool([given], prng()).learn(told.map((url) => ({ url })))
-  t.same(learn('http://bus.example', ...strange), [])
-  t.same(learn('https://bus.example', 'http://node.example', 'https://node.example/x/'), ['https://node.example/x'])
-  t.same(learn('http://localhost:1', 'http://127.0.0.1:9'), ['http://127.0.0.1:9'])
+  t.strictSame(learn('http://bus.example', ...strange), [])
+  t.strictSame(learn('https://bus.example', 'http://node.example', 'https://node.example/x/'), [
+    'https://node.example/x',
+  ])
+  t.strictSame(learn('http://localhost:1', 'http://127.0.0.1:9'), ['http://127.0.0.1:9'])
   t.throws(() => new Pool(['nonsense'], prng()), /"nonsense" is not a URL/)
   t.throws(() => new Pool([], prng()), /at least one URL/)
   const many = Array.from({ length: 1000 }, (_, i) => `http://node-${i}.example`)
@@ -148,7 +150,7 @@ test('subscribers leave members for observers, and spread over these', (t) => {
     return pool
   }
   const pool = knowingObservers(() => 0)
-  t.same(
+  t.strictSame(
     [a, b, c].map((url) => pool.hasObserverFor(url, 0)),
     [true, false, false],
   )

@@ -11,8 +11,8 @@ test('publishes of one moment share a request, within its limits and terms', (t)
   for (const n of numbers(outboxLimits.batchCount + 2)) world.publish('a', n)
   world.publish('a', -1, { ack: 'local' })
   world.run(1000)
-  t.same(sizes(world), [582, 420, 1], 'the first request holds what a slow line carries in a second')
-  t.same(
+  t.strictSame(sizes(world), [582, 420, 1], 'the first request holds what a slow line carries in a second')
+  t.strictSame(
     world.log.map(({ n }) => n),
     [...numbers(outboxLimits.batchCount + 2), -1],
   )
@@ -25,8 +25,8 @@ test('publishes of one moment share a request, within its limits and terms', (t)
 
   for (const n of numbers(3)) world.publish('a', n, { traceparent: 'x'.repeat(outboxLimits.batchSize / 2) })
   world.run(1000)
-  t.same([...new Set(sizes(world).slice(before))], [1], 'each large message has a request of its own')
-  t.same(
+  t.strictSame([...new Set(sizes(world).slice(before))], [1], 'each large message has a request of its own')
+  t.strictSame(
     world.log.slice(-3).map(({ n }) => n),
     numbers(3),
   )
@@ -37,7 +37,7 @@ test('the queue has a limit', (t) => {
   const world = new World()
   const sent = numbers(outboxLimits.queueCount + 1).map((n) => world.publish('a', n))
   world.run(0)
-  t.same(
+  t.strictSame(
     sent.flatMap(({ error }) => error?.code ?? []),
     ['queue_full'],
   )
@@ -48,11 +48,11 @@ test('only the messages at fault are refused', (t) => {
   const world = Object.assign(new World(), { forbidden: ['secret'] })
   const sent = numbers(20).map((n) => world.publish(n % 9 === 4 ? 'secret' : 'a', n))
   world.run(5000)
-  t.same(
+  t.strictSame(
     sent.flatMap(({ error }, n) => (error ? [[n, error.name, error.code]] : [])),
     [4, 13].map((n) => [n, 'RefusedError', 'forbidden']),
   )
-  t.same(
+  t.strictSame(
     world.log.map(({ n }) => n),
     numbers(20).filter((n) => n % 9 !== 4),
   )
@@ -140,7 +140,7 @@ test('no answer of a proxy counts as that of a node', (t) => {
     const consumer = world.subscribe(['a'], { from: 'earliest' })
     world.publish('a', 1)
     world.run(30_000)
-    t.same(consumer.numbers, [1], 'one server that works is enough')
+    t.strictSame(consumer.numbers, [1], 'one server that works is enough')
   }
   t.end()
 })

@@ -51,6 +51,6 @@ test('messages, comments and documents name only flags and variables that exist'
       .filter((name) => !known.has(name))
       .map((name) => `${file}: ${name}`),
   )
-  t.same([...new Set(unknown)], [])
+  t.strictSame([...new Set(unknown)], [])
   t.end()
 })

@@ -100,13 +100,13 @@ test('help shows each option once, under a heading', (t) => {
   const shown = wholeProgram.commands.find((command) => command.name() === 'start')?.helpInformation() ?? ''
   // A group of advanced options has no heading here.
   const headings = optionGroups.map(({ title }) => shown.indexOf(`\n${title}:\n`)).filter((at) => at >= 0)
-  t.same(
+  t.strictSame(
     [...headings].sort((a, b) => a - b),
     headings,
     'in their order',
   )
   t.ok((headings[0] ?? -1) > 0)
-  t.same(
+  t.strictSame(
     optionGroups.flatMap(({ names }) => names),
     optionNames,
   )
@@ -126,7 +126,7 @@ test('given options are kept, and a missing one is not an error', (t) => {
   }
   t.match(resolveOptions(given), given)
   t.equal(refusal({ corsOrigin: ['https://a:8443', 'capacitor://localhost'] }), 'taken')
-  t.same(resolveOptions({ name: undefined } as unknown as Partial<Options>), defaults)
+  t.strictSame(resolveOptions({ name: undefined } as unknown as Partial<Options>), defaults)
   t.end()
 })
 
@@ -221,7 +221,7 @@ test('addresses go both ways', (t) => {
 test('every option but the secret is a flag, and flags go before variables', (t) => {
   const command = addNodeFlags(new Command())
   const flags = command.options.map((option) => option.attributeName())
-  t.same(flags, [...optionNames.filter((name) => !specOf(name).secret), 'helpAll'])
+  t.strictSame(flags, [...optionNames.filter((name) => !specOf(name).secret), 'helpAll'])
   t.equal(toVariableName('retentionCount'), 'CARILLON_RETENTION_COUNT')
   command.parse(
     [
@@ -241,7 +241,7 @@ test('every option but the secret is a flag, and flags go before variables', (t)
   )
   const environment = { CARILLON_RETENTION_COUNT: '8', CARILLON_NAME: 'one', CARILLON_RETENTION_SECONDS: '60' }
   const given = givenOptions(command.opts(), environment)
-  t.same(given, {
+  t.strictSame(given, {
     retentionCount: 7,
     join: ['a:1', 'b:2'],
     insecure: true,
@@ -251,7 +251,7 @@ test('every option but the secret is a flag, and flags go before variables', (t)
     retentionSeconds: 60,
   })
   const again = addNodeFlags(new Command()).parse([...asArguments(given)], { from: 'user' })
-  t.same(givenOptions(again.opts(), {}), given, 'as arguments they mean the same')
+  t.strictSame(givenOptions(again.opts(), {}), given, 'as arguments they mean the same')
   t.end()
 })
 
@@ -259,16 +259,16 @@ test('a list may be given piece by piece', (t) => {
   const [one, two, three] = ['postgresql://h/one', 'postgres://h/two', 'postgresql://u:p@h/three?sslmode=require']
   const command = addNodeFlags(new Command())
   command.parse(['--tryton-listen', `${one},${two}`, '--tryton-listen', `${three}`], { from: 'user' })
-  t.same(givenOptions(command.opts(), {}), { trytonListen: [one, two, three] })
+  t.strictSame(givenOptions(command.opts(), {}), { trytonListen: [one, two, three] })
   t.end()
 })
 
 test('secrets are passed to other processes by variables', (t) => {
   const given = { trytonListen: ['postgresql://u:p@h/one', 'postgresql://h/two'], token: 'a token of ours!', name: 'n' }
-  t.same(asArguments(given), ['--name', 'n'])
+  t.strictSame(asArguments(given), ['--name', 'n'])
   const variables = asVariables(given)
-  t.same(givenOptions({ name: 'n' }, variables), given)
-  t.same(Object.keys(variables), ['CARILLON_TRYTON_LISTEN', 'CARILLON_TOKEN'])
+  t.strictSame(givenOptions({ name: 'n' }, variables), given)
+  t.strictSame(Object.keys(variables), ['CARILLON_TRYTON_LISTEN', 'CARILLON_TOKEN'])
   t.end()
 })
 
@@ -289,6 +289,10 @@ test('variables are checked like flags', (t) => {
     else t.doesNotThrow(read, `${variable}=${text}`)
   }
   const secret = { CARILLON_SECRET: 'a secret that is long enough for it' }
-  t.same(givenOptions({ secretFile: 'f' }, secret), { secretFile: 'f' }, 'a flag takes the place of the other way too')
+  t.strictSame(
+    givenOptions({ secretFile: 'f' }, secret),
+    { secretFile: 'f' },
+    'a flag takes the place of the other way too',
+  )
   t.end()
 })

@@ -26,6 +26,6 @@ test('simulated clusters keep every promise', (t) => {
 
 test('the same seed gives the same run', (t) => {
   const options = { profile: 'keys', seed: 1 }
-  t.same(simulate(options), simulate(options))
+  t.strictSame(simulate(options), simulate(options))
   t.end()
 })

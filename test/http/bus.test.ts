@@ -154,7 +154,7 @@ test('a request that is cut at any byte is the same as one in a piece', async (t
   const [first, ...others] = server.bus.publishes.map(({ messages }) => messages[0])
   t.equal(others.length, bytes.length - 2)
   t.match(first, { channel: 'a', claim: { key: String } })
-  for (const other of others) t.same(other, first)
+  for (const other of others) t.strictSame(other, first)
 })
 
 test('errors of the core have a status and a Retry-After', async (t) => {
@@ -175,7 +175,7 @@ test('errors of the core have a status and a Retry-After', async (t) => {
   server.bus.outcome = () => ({ ok: false, code: 'outcome_unknown', reason: 'late', unknown: true })
   const unknown = await server.post('/main/bus/publish', '{"channel":"a","message":{}}')
   t.equal(unknown.status, 503)
-  t.same(jsonOf(unknown), { error: { code: 'outcome_unknown', message: 'late' }, outcome: 'unknown' })
+  t.strictSame(jsonOf(unknown), { error: { code: 'outcome_unknown', message: 'late' }, outcome: 'unknown' })
   server.bus.onStep = (input) => {
     if (input.type === 'poll') server.bus.refuse('bad_cursor')
   }

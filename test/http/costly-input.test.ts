@@ -47,13 +47,13 @@ test('escaped keys are compared without decoding them', (t) => {
     reader.open()
     return reader.nextMember() && reader.keyIs('on')
   }
-  t.same(['\\u006fn', '\\u006F\\u006e', 'o\\n', '\\u006f', '\\u006fnn', '\\u016fn'].filter(keyIs).length, 2)
+  t.strictSame(['\\u006fn', '\\u006F\\u006e', 'o\\n', '\\u006f', '\\u006fnn', '\\u016fn'].filter(keyIs).length, 2)
   t.end()
 })
 
 test('only the first cookies of one name are tried', (t) => {
   const cookie = Array.from({ length: 1000 }, (_, i) => `a=${i}`).join('; ')
-  t.same(readCookies({ cookie }, 'a'), [...'01234567'])
+  t.strictSame(readCookies({ cookie }, 'a'), [...'01234567'])
   t.end()
 })
 
@@ -76,7 +76,7 @@ test('a database and a subject leave inbound bytes to others, but the largest re
     )
     return bytes
   }
-  t.same([take('one', 'alice'), take('one', 'bob')], [810, 810], 'the larger body gives way')
+  t.strictSame([take('one', 'alice'), take('one', 'bob')], [810, 810], 'the larger body gives way')
   t.ok(take('two', 'alice') > 0)
   t.doesNotThrow(() =>
     new Inbound({ ...options, batchBytes: 1000 }).openAccount(sender('one', 'alice'), () => {})(1000),
@@ -113,7 +113,7 @@ for (const fastPath of [true, false])
     const { server, seen } = await recordPublishes(t, fastPath)
     const connection = await server.open()
     for (const body of [large, small]) connection.send('POST', '/main/bus/publish', JSON.stringify(body))
-    t.same([(await connection.reply()).status, (await connection.reply()).status], [200, 200])
+    t.strictSame([(await connection.reply()).status, (await connection.reply()).status], [200, 200])
     t.match(seen, ['large waited', /^small/])
   })
 

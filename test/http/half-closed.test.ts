@@ -107,7 +107,7 @@ for (const way of ways) {
       const scene = await Scene.set(t, way)
       const told = scene.send(text)
       await scene.confirm(publishes)
-      t.same(await told, answers, name)
+      t.strictSame(await told, answers, name)
       await until('nobody waits', () => scene.bus.waiting.size === 0)
       await until('the connection is gone', () => scene.connections === 0)
     }
@@ -139,7 +139,7 @@ for (const way of ways) {
     for (const let_in of admitted) let_in()
     await scene.confirm(1)
     const [, published] = await Promise.all(clients)
-    t.same(published, ['200'])
+    t.strictSame(published, ['200'])
     await until('the connections are gone', () => scene.connections === 0)
     t.equal(scene.bus.waiting.size, 0)
   })

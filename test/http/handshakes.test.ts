@@ -30,18 +30,18 @@ test('one handshake begins in each turn, and addresses take turns', async (t) =>
     await nextTurn()
     t.ok(started.length <= count + 1)
   }
-  t.same(started, [many, one, many, many])
+  t.strictSame(started, [many, one, many, many])
 })
 
 test('a silent connection is closed after the time limit', async (t) => {
   const { started, timedOut, connect } = setUp(t, 1)
   const socket = connect('127.0.0.2')
   await until('it is closed', () => socket.destroyed)
-  t.same([started, timedOut], [[], ['127.0.0.2']])
+  t.strictSame([started, timedOut], [[], ['127.0.0.2']])
 })
 
 test('a connection that ends without a byte is closed at once', async (t) => {
   const { started, timedOut, connect } = setUp(t)
   await once(connect('127.0.0.2').end(), 'close')
-  t.same([started, timedOut], [[], []])
+  t.strictSame([started, timedOut], [[], []])
 })

@@ -269,7 +269,7 @@ test('only an accepted request gets 100-continue', async (t) => {
 test('errors of a client are logged once in a while with its address', async (t) => {
   const server = await TestServer.set(t)
   for (let i = 0; i < 3; i++) await server.ask('GET', '/nowhere')
-  t.same(server.bus.reports, [
+  t.strictSame(server.bus.reports, [
     { event: 'http_client_error', detail: { address: '127.0.0.1', what: 'not_found', unreported: 0 } },
   ])
   t.match(server.server.counters(), { http_requests: 3, http_refused: 3 })
@@ -309,7 +309,7 @@ test('whatever bytes come, none is a mistake of ours', async (t) => {
     { numRuns: 300 },
   )
   await until('nobody waits', () => server.bus.waiting.size === 0)
-  t.same(
+  t.strictSame(
     server.bus.reports.filter(({ event }) => event === 'http_internal_error'),
     [],
   )

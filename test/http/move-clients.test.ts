@@ -17,7 +17,7 @@ test('a poll that is moved gets an early response, and its connection closes', a
   server.bus.waiting.delete([...server.bus.waiting][1] ?? {})
   server.server.server.move({ polls: 1 })
   const { status, headers } = await older.reply()
-  t.same([status, headers.get('connection')], [200, 'close'])
+  t.strictSame([status, headers.get('connection')], [200, 'close'])
   await older.closed
 })
 
@@ -67,8 +67,8 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
       await testServer.publish('a', { n })
       await until('it has the message', () => seen.length === n)
     }
-    t.same(seen, [1, 2, 3])
-    t.same(statuses, ['connected'])
+    t.strictSame(seen, [1, 2, 3])
+    t.strictSame(statuses, ['connected'])
   })
 
 test('a moved member stays in its room, although it takes longer than the grace to return', async (t) => {

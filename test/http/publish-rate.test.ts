@@ -150,8 +150,8 @@ test('a subject has one bucket, wherever it publishes from; the operator has non
     bearer(await mint({ sub, publish: ['*'], ...more })),
   ]
   const [ann, again, bob] = [await of('ann'), await of('ann', { jti: '2' }), await of('bob')]
-  t.same([await publishes(ann), await publishes(again), await publishes(ann)], [200, 200, 429])
-  t.same([await publishes(bob), await publishes(bob), await publishes(bob)], [200, 200, 429])
+  t.strictSame([await publishes(ann), await publishes(again), await publishes(ann)], [200, 200, 429])
+  t.strictSame([await publishes(bob), await publishes(bob), await publishes(bob)], [200, 200, 429])
   for (let n = 0; n < 5; n++) t.equal(await publishes(['Authorization: Bearer the-token-of-a-server']), 200)
 })
 
@@ -160,7 +160,7 @@ test('behind a proxy that is trusted everyone has a bucket; a header of one’s 
   const server = await TestServer.set(t, options)
   const by = async (forwarded: string): Promise<number> =>
     (await server.post('/main/bus/publish', one, [`X-Forwarded-For: ${forwarded}`])).status
-  t.same([await by('192.0.2.1'), await by('192.0.2.1'), await by('192.0.2.1')], [200, 200, 429])
+  t.strictSame([await by('192.0.2.1'), await by('192.0.2.1'), await by('192.0.2.1')], [200, 200, 429])
   t.equal(await by('192.0.2.2'), 200)
   t.equal(await by('198.51.100.7, 192.0.2.1'), 429, 'made up by the client')
   const open = await TestServer.set(t, tight)
@@ -193,7 +193,7 @@ test('a refused client that goes on is not read for a while, and others are serv
   })
   const connection = await proxied.open()
   for (let n = 0; n < 3; n++) connection.send('POST', '/main/bus/publish', one)
-  t.same(
+  t.strictSame(
     [(await connection.reply()).status, (await connection.reply()).status, (await connection.reply()).status],
     [200, 429, 429],
   )
@@ -211,7 +211,7 @@ test('a socket is not read for a while after a refusal', async (t) => {
   for (let id = 1; id <= 8; id++) await socket.send({ type: 'publish', id, channel: 'a', message: {} })
   await socket.frames.first(2)
   t.equal(await server.count('limit_publish_rate'), 1)
-  t.same(
+  t.strictSame(
     socket.frames.items.map(({ type, id }) => `${type} ${id}`),
     ['published 0', 'error 1'],
   )

@@ -33,9 +33,9 @@ const readOn = async (count: number, eachMs: number, turns: number): Promise<num
 }
 
 test('streams that catch up read until the time budget is used', async (t) => {
-  t.same(await readOn(5, 5, 4), [2, 4, 5, 5])
+  t.strictSame(await readOn(5, 5, 4), [2, 4, 5, 5])
 })
 
 test('at least one does, and then others have their turn', async (t) => {
-  t.same(await readOn(3, 1000, 3), [1, 2, 3])
+  t.strictSame(await readOn(3, 1000, 3), [1, 2, 3])
 })

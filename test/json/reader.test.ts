@@ -190,7 +190,7 @@ test('every byte, at every place of a long string, counts as it does for JSON.pa
       }
     }
   }
-  t.same(wrong, [])
+  t.strictSame(wrong, [])
   t.end()
 })
 
@@ -225,7 +225,7 @@ test('escapes and broken characters anywhere in a long string, and its end anywh
         }
         if (complaint(bytes, begin) !== complaint(bytes, beginShared)) wrong.push(`${piece} ${before} ${length}`)
       }
-  t.same(wrong, [])
+  t.strictSame(wrong, [])
   t.end()
 })
 

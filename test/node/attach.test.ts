@@ -73,7 +73,7 @@ test('a server on a Unix socket serves requests and WebSockets', async (t) => {
     (await send({ socketPath, method: 'POST', path: '/push/main/bus/publish', headers }, message)).statusCode,
     200,
   )
-  t.same([...addresses], ['127.0.0.1', '192.0.2.7'])
+  t.strictSame([...addresses], ['127.0.0.1', '192.0.2.7'])
 })
 
 test('a server of node:http2 is refused by name', async (t) => {
@@ -129,7 +129,7 @@ test('pipelined requests are answered in order, and a large response arrives who
     post('poll', '{"channels":["large"],"cursor":"earliest"}') + post('publish', message) + post('nothing', '{}'),
   )
   await until('three responses', () => received.includes('not_found'))
-  t.same(received.match(/HTTP\/1.1 \d+/g), ['HTTP/1.1 200', 'HTTP/1.1 200', 'HTTP/1.1 404'])
+  t.strictSame(received.match(/HTTP\/1.1 \d+/g), ['HTTP/1.1 200', 'HTTP/1.1 200', 'HTTP/1.1 404'])
   t.ok(received.includes(text))
 })
 
@@ -139,7 +139,7 @@ test('an event stream has no chunks for a client that wants its connection close
   const [closing, lasting] = await Promise.all(
     ['close', 'keep-alive'].map((connection) => send({ port, path, headers: { connection } })),
   )
-  t.same([closing?.headers['transfer-encoding'], lasting?.headers['transfer-encoding']], [undefined, 'chunked'])
+  t.strictSame([closing?.headers['transfer-encoding'], lasting?.headers['transfer-encoding']], [undefined, 'chunked'])
   lasting?.destroy()
   t.match((await Promise.all([textOf(closing as IncomingMessage), node.close()]))[0], /event: end/)
 })
@@ -166,7 +166,7 @@ test('a new subscription on a WebSocket gets the current claims of its session',
   await bus.subscribe('news').ready
   claims.info = { name: 'Dr. Ann' }
   const room = bus.presence('office', { member: 'ann' })
-  t.same((await until('the member', () => room.members[0])).info, claims.info)
+  t.strictSame((await until('the member', () => room.members[0])).info, claims.info)
   claims.subscribe = ['news', 'presence:*']
   await t.rejects(bus.subscribe('document').ready, { code: 'forbidden' })
 })
@@ -197,7 +197,7 @@ test('publishes on a WebSocket follow the session, keep their order, and share i
   await frames.find(({ id }) => id === ids.at(-1))
   t.match(await frames.find(({ id }) => id === 'withdrawn'), { error: { code: 'forbidden' } })
   t.match(await frames.find((frame) => frame.type === 'error' && 'subscription' in frame), { subscription: 0 })
-  t.same(
+  t.strictSame(
     (await node.history('new')).messages.map(({ message }) => message['id']),
     ids,
   )
@@ -226,7 +226,7 @@ test('a page that logs in without a reload gets the channels of its user', async
   await t.rejects(bus.subscribe('user:ann').ready, { code: 'forbidden' })
   cookie = 'ann'
   await bus.subscribe('user:ann').ready
-  t.same(statuses, ['connected'])
+  t.strictSame(statuses, ['connected'])
 })
 
 test('a session whose user has changed makes the client connect again', async (t) => {
@@ -264,7 +264,7 @@ test('authenticate gets all headers with a new token on a WebSocket', async (t) 
   const socket = new WebSocket(`ws://${host}/push/main/bus/socket`, { headers: { 'x-tenant': 'shop' } })
   await once(socket, 'open')
   socket.send('{"type":"authenticate","id":1,"token":"second"}')
-  t.same(await seen.nth(1), ['Bearer second', 'shop'])
+  t.strictSame(await seen.nth(1), ['Bearer second', 'shop'])
 })
 
 test('the result of authenticate is read like the claims of a token, and a mistake in it is logged', async (t) => {

@@ -39,7 +39,7 @@ test('a lone node has no port, and logs to the logger of the program', async (t)
   await node.publish('a', {})
   await node.close()
   t.match(lines[0], ['info', 'started', { at: node.name }])
-  t.same(new Set(lines.map(([level]) => level)), new Set(['info']))
+  t.strictSame(new Set(lines.map(([level]) => level)), new Set(['info']))
   await t.rejects(node.publish('a', {}), { name: 'ClosedError' })
   await t.rejects(node.whenReady(), { name: 'ClosedError' })
 })
@@ -74,9 +74,9 @@ test('events tell of readiness and members, and calls wait until the node is rea
   const second = await embed(t, { name: 'second', peerListen, join: [first.address], minMembers: 2 })
   await ready
   t.match(await published, { copies: 2 })
-  t.same((await events.first(2)).toSorted(), ['memberJoined second', 'ready'])
+  t.strictSame((await events.first(2)).toSorted(), ['memberJoined second', 'ready'])
   await second.close()
-  t.same((await events.first(4)).slice(2).toSorted(), ['memberLeft second', 'unready'])
+  t.strictSame((await events.first(4)).slice(2).toSorted(), ['memberLeft second', 'unready'])
 })
 
 test('an observer needs no port, and knows the members', async (t) => {
@@ -141,7 +141,7 @@ test('an attached node shares connections and upgrades with the program', async 
     for (const path of ['/live/livez', '/lively', '/live/livez'])
       t.equal(await get(path, headers), path === '/lively' ? 'the program' : '{"status":"ok"}')
   t.equal(sockets.size, 1)
-  t.same(JSON.parse(await get('/live/cluster')).members, [], 'clients learn nothing about the nodes')
+  t.strictSame(JSON.parse(await get('/live/cluster')).members, [], 'clients learn nothing about the nodes')
 
   new WebSocketServer({ server, path: '/own' }).on('connection', (socket) => socket.close(4000))
   t.equal((await once(new WebSocket(`ws://${host}/own`), 'close'))[0], 4000)
@@ -200,7 +200,7 @@ test('authenticate decides by the sessions of the program', async (t) => {
   const chat = new Inbox<unknown>()
   await node.subscribe('chat', ({ message }) => chat.put(message?.['n'])).ready
   for (const n of [1, 2, 3]) socket.send(JSON.stringify({ type: 'publish', id: n, channel: 'chat', message: { n } }))
-  t.same(await chat.first(3), [1, 2, 3])
+  t.strictSame(await chat.first(3), [1, 2, 3])
 
   const ended = ['ws', 'sse'].map((transport) => {
     const bus = open(t, { servers: [`http://${host}/push`], token: cookie, transport: transport as 'ws' })

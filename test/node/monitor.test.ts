@@ -66,7 +66,7 @@ test('with --balance off nobody is moved, and a skew that lasts is shown', async
   for (let i = 0; i < 10; i++) crowded.events('channel=a', ['Accept: text/event-stream'])
   await until('the other node shows it', () => empty.status().skew?.includes('(a 10, b 0)'))
   t.match((await ask(empty.url, 'GET', '/metrics')).text, /^carillon_subscriber_skew 1$/m)
-  t.same(moves.args(), [])
+  t.strictSame(moves.args(), [])
 })
 
 test('nodes that have left do not count towards the majority', async (t) => {
@@ -82,7 +82,7 @@ test('only an admin may remove a node, and never a running one', async (t) => {
   const node = await startNode(t, { name: 'a' })
   const remove = async (name: string, headers = {}): Promise<number> =>
     (await fetch(`${node.url}/cluster/members?name=${name}`, { method: 'DELETE', headers })).status
-  t.same([await remove('a'), await remove('b')], [409, 404])
+  t.strictSame([await remove('a'), await remove('b')], [409, 404])
   t.equal(await remove('b', { 'x-forwarded-for': '192.0.2.1' }), 403)
   t.equal(await remove('b', { origin: 'http://localhost:3000' }), 403, 'a page on this machine is no admin')
 })

@@ -42,12 +42,12 @@ test('three nodes find each other, and each returns the messages of the others',
   t.match(JSON.parse(reply.text), { copies: 3, message_id: /./ })
   const batch = await waiting
   t.match(batch.messages, [{ channel: 'a', message: { text: 'hi' } }])
-  t.same(
+  t.strictSame(
     (await poll(three, { channels: ['a'], cursor })).messages,
     batch.messages,
     'the cursor of one is good at another',
   )
-  t.same((await poll(one, { channels: ['a'], cursor: batch.cursor, timeout: 0 })).messages, [])
+  t.strictSame((await poll(one, { channels: ['a'], cursor: batch.cursor, timeout: 0 })).messages, [])
 })
 
 test('close() answers waiting polls, finishes publishes and tells the other nodes', async (t) => {
@@ -64,7 +64,7 @@ test('close() answers waiting polls, finishes publishes and tells the other node
   await until('it is busy', () => answered > 0)
   const closed = one.close()
   t.match({ ready: one.ready, draining: one.draining }, { ready: false, draining: true })
-  for (const batch of await Promise.all(waiting)) t.match(batch, { messages: [], cursor: /./ })
+  for (const batch of await Promise.all(waiting)) t.match(batch, { messages: { length: 0 }, cursor: /./ })
   const replies = await Promise.all(publishes)
   await closed
   const taken = replies.flatMap((reply, n) => (reply?.status === 200 ? [n] : []))
@@ -76,7 +76,7 @@ test('close() answers waiting polls, finishes publishes and tells the other node
   )
   await agreed(others)
   const { messages } = await poll(others[0] as NodeRuntime, { channels: ['busy'], cursor: 'earliest', limit: 1000 })
-  t.same(messages.map(({ message }) => message.n).sort(), [...taken].sort(), 'as many as were acknowledged')
+  t.strictSame(messages.map(({ message }) => message.n).sort(), [...taken].sort(), 'as many as were acknowledged')
   await t.rejects(ask(one.url, 'GET', '/livez'), 'nobody listens any more')
 })
 
@@ -116,7 +116,7 @@ test('a publish that was taken before close() is finished by it', async (t) => {
   const publisher = { settle: (effect: unknown) => outcomes.push(effect) }
   const message = { database: 'main', channel: 'a', head: '', tail: '"n":1}' }
   one.step({ type: 'publish', publisher, messages: [message], ack: 'all', minCopies: 1 })
-  t.same(outcomes, [], 'the other one has not confirmed it yet')
+  t.strictSame(outcomes, [], 'the other one has not confirmed it yet')
   await one.close()
   t.match(outcomes, [{ type: 'published', outcome: { ok: true, copies: 2 } }])
   t.match((await poll(two, { channels: ['a'], cursor: 'earliest' })).messages, [{ message: { n: 1 } }])
@@ -167,10 +167,10 @@ test('another secret, or the name of another cluster, never gets in', async (t) 
   for (const stranger of strangers) {
     await until('it knows why', () => stranger.status().refusals?.length === join.length)
     t.notOk(stranger.ready, `${stranger.name}: it founds no cluster beside the first`)
-    t.same(namesInView(stranger), [stranger.name], 'alone')
+    t.strictSame(namesInView(stranger), [stranger.name], 'alone')
   }
   for (const node of [one, two]) {
-    t.same(namesInView(node), ['node-1', 'node-2'])
+    t.strictSame(namesInView(node), ['node-1', 'node-2'])
     t.equal(node.status().members.length, 2, 'they are not even known')
   }
 })
@@ -202,7 +202,7 @@ test('two secrets are good at once while nodes change from one to the other, and
       await turn(node, secrets)
       t.match(JSON.parse((await publish(node, 'a', { secrets })).text), { copies: 2 }, 'also between the two')
     }
-    t.same(one.status().view, view)
+    t.strictSame(one.status().view, view)
     const by = secrets.split('\n')[0] ?? ''
     const guest = await startNode(t, { name: `with ${by} of ${secrets.length}`, secret: by, join: [two.address] })
     await agreed([one, two, guest])
@@ -216,8 +216,8 @@ test('two secrets are good at once while nodes change from one to the other, and
     limits: { core: { bootstrapMs: 300 } },
   })
   await until('it knows why', () => late.status().refusals?.length === 1)
-  t.same(namesInView(late), ['late'])
-  t.same(namesInView(one), ['node-1', 'node-2'])
+  t.strictSame(namesInView(late), ['late'])
+  t.strictSame(namesInView(one), ['node-1', 'node-2'])
   t.equal((await poll(one, { channels: ['a'], cursor: 'earliest' })).messages.length, 2 * steps.length)
 })
 

@@ -149,7 +149,7 @@ test('bad input on any port does not disturb good clients', async (t) => {
     await Promise.all(nodes.map((node) => attackCursors(t, node)))
     await Promise.all(nodes.map(abandonPolls))
   })
-  t.same(
+  t.strictSame(
     pair.read,
     Array.from({ length: pair.published }, (_, n) => n),
     `all ${pair.published}, in their order`,
@@ -159,5 +159,5 @@ test('bad input on any port does not disturb good clients', async (t) => {
   const isAsBefore = async (): Promise<boolean> =>
     JSON.stringify(await Promise.all(nodes.map(heldBy))) === JSON.stringify(before)
   await until('all is given back', isAsBefore).catch(() => {})
-  t.same(await Promise.all(nodes.map(heldBy)), before, 'nothing of it is kept, and the view has not changed')
+  t.strictSame(await Promise.all(nodes.map(heldBy)), before, 'nothing of it is kept, and the view has not changed')
 })

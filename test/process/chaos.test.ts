@@ -31,13 +31,13 @@ test(`real processes killed, paused and cut off: every promise is kept (seed ${s
     onProgress: (each) => progress.push(each),
   })
   const told = verdictLines(verdict).join('\n')
-  t.same(foundIn(verdict), {}, told)
+  t.strictSame(foundIn(verdict), {}, told)
   t.ok(Object.keys(verdict.faults).length > 0, 'there were faults')
   t.ok(
     ['byPattern', 'shared', 'leaves'].every((name) => verdict.counts[name]),
     'and all features were used',
   )
-  t.same(judge(readHistory(await readFile(history, 'utf8'))), verdict, 'its history says the same')
+  t.strictSame(judge(readHistory(await readFile(history, 'utf8'))), verdict, 'its history says the same')
   t.match(progress.at(-1), { phase: 'reading to the end', share: 1 })
   t.comment(told)
 })
@@ -58,5 +58,5 @@ test('a node that drops members during a reload is found', async (t) => {
     },
     signal: new AbortController().signal,
   })
-  t.same(Object.keys(foundIn(verdict)), ['false leave'])
+  t.strictSame(Object.keys(foundIn(verdict)), ['false leave'])
 })

@@ -39,7 +39,7 @@ everywhere('a pattern gives the past, one mark, and then future channels', async
   await until('the mark', () => got.includes('caught up'), 60_000)
   await bus.publish(at('orders.new'), { n: 1100 })
   await until('the new channel', () => got.includes(1100))
-  t.same(got, [...numbers(1100), 'caught up', 1100])
+  t.strictSame(got, [...numbers(1100), 'caught up', 1100])
 })
 
 everywhere('without a past, the mark comes at once', async (t, { bus, at }) => {
@@ -53,22 +53,26 @@ everywhere('without a past, the mark comes at once', async (t, { bus, at }) => {
 everywhere('history ends at the present, and tells what is gone', async (t, { bus, at }) => {
   const ids = await Promise.all(numbers(kept + 50).map((n) => bus.publish(at('a'), { n })))
   const all = await bus.history(at('a'))
-  t.same([numbersIn(all), all.gap?.reason], [numbers(kept, 50), 'evicted'])
+  t.strictSame([numbersIn(all), all.gap?.reason], [numbers(kept, 50), 'evicted'])
   const rest = await bus.history({ patterns: at('*') }, { from: ids.at(-3)?.message_id })
-  t.same([numbersIn(rest), rest.gap], [numbers(2, kept + 48), undefined])
+  t.strictSame([numbersIn(rest), rest.gap], [numbers(2, kept + 48), undefined])
   await bus.publish(at('a'), { n: -1 })
-  t.same(numbersIn(await bus.history(at('a'), { from: all.cursor })), [-1])
+  t.strictSame(numbersIn(await bus.history(at('a'), { from: all.cursor })), [-1])
   const none = await bus.history(at('b'), { from: 'last' })
   await Promise.all(numbers(2).map((n) => bus.publish(at('b'), { n })))
-  t.same(numbersIn(await bus.history(at('b'), { from: none.cursor })), [0, 1], 'the cursor of nothing is a position')
+  t.strictSame(
+    numbersIn(await bus.history(at('b'), { from: none.cursor })),
+    [0, 1],
+    'the cursor of nothing is a position',
+  )
 })
 
 everywhere('last starts with the newest of each channel', async (t, { bus, at }) => {
   await Promise.all(numbers(9).map((n) => bus.publish(at(['a', 'b', 'state'][n % 3] ?? ''), { n })))
-  t.same(numbersIn(await bus.history({ patterns: at('*') }, { from: 'last' })), [6, 7, 8])
-  t.same(numbersIn(await bus.history([at('a'), at('b')], { from: 'last:2' })), [3, 4, 6, 7])
+  t.strictSame(numbersIn(await bus.history({ patterns: at('*') }, { from: 'last' })), [6, 7, 8])
+  t.strictSame(numbersIn(await bus.history([at('a'), at('b')], { from: 'last:2' })), [3, 4, 6, 7])
   const state = await bus.history(at('state'))
-  t.same([numbersIn(state), state.gap], [[8], undefined], 'a replaced state is no gap')
+  t.strictSame([numbersIn(state), state.gap], [[8], undefined], 'a replaced state is no gap')
 })
 
 everywhere('a message on several channels comes once', async (t, { bus, at }) => {
@@ -79,7 +83,7 @@ everywhere('a message on several channels comes once', async (t, { bus, at }) =>
   await until('both', () => events.length >= 2)
   t.match(events, [{ id, channel: at('b'), channels: [at('b'), at('c')] }, { channels: undefined }])
   const { messages } = await bus.history(at('a'))
-  t.same(messages, [{ type: 'message', id, channel: at('a'), message: { message_id: id, n: 0 }, late: false }])
+  t.strictSame(messages, [{ type: 'message', id, channel: at('a'), message: { message_id: id, n: 0 }, late: false }])
   await t.rejects(bus.publish([at('a'), 'foreign'], {}), { code: 'forbidden' })
 })
 
@@ -89,7 +93,7 @@ everywhere('a signal is not replayed after its time', async (t, { bus, at }) => 
   await bus.publish(at('a'), { n: 1 }, { ttlMs: 200_000 })
   await sleep(200)
   const history = await bus.history(at('a'), { from: cursor })
-  t.same([numbersIn(history), history.gap], [[1], undefined])
+  t.strictSame([numbersIn(history), history.gap], [[1], undefined])
 })
 
 everywhere('a pattern needs its claim, and a right that covers it', async (t, { bus, at }, way) => {
@@ -101,5 +105,5 @@ everywhere('a pattern needs its claim, and a right that covers it', async (t, { 
   })
   await t.rejects(bus.history({ patterns: '*' }), { code: 'forbidden' })
   await bus.publish(at('a'), { n: 0 })
-  t.same(numbersIn(await plain.history(at('*'))), [], 'a name is literal')
+  t.strictSame(numbersIn(await plain.history(at('*'))), [], 'a name is literal')
 })

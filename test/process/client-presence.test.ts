@@ -51,13 +51,13 @@ test('members come and go, with tokens', async (t) => {
       const elsewhere = ways[(i + 4) % ways.length] ?? way
       const watcher = watch(clientAt(t, way, { subscribe: 'presence:*' }), room)
       await watcher.presence.ready
-      t.same([watcher.presence.count, watcher.presence.members], [0, []])
+      t.strictSame([watcher.presence.count, watcher.presence.members], [0, []])
 
       const ann = { ...rights, sub: 'ann', info: { name: 'Ann' } }
       const bus = clientAt(t, way, ann)
       const first = bus.presence(room, { member: 'ann' })
       await watcher.sees('+ann')
-      t.same(watcher.presence.members, [{ id: 'ann', info: { name: 'Ann' } }])
+      t.strictSame(watcher.presence.members, [{ id: 'ann', info: { name: 'Ann' } }])
       const second = clientAt(t, elsewhere, ann).presence(room, { member: 'ann' })
       await second.ready
       await until('the second tab has the list', () => second.count === 1)
@@ -68,13 +68,13 @@ test('members come and go, with tokens', async (t) => {
       // An event stream and a poll are replaced for each of these.
       for (const _ of [1, 2, 3]) await bus.history('news')
       await sleep((grace + 2) * 1000)
-      t.same(watcher.events, ['+ann', 'ann=here', 'ann=busy'], 'it stays while one tab is open')
+      t.strictSame(watcher.events, ['+ann', 'ann=here', 'ann=busy'], 'it stays while one tab is open')
 
       clientAt(t, elsewhere, { ...rights, sub: 'bo' }).presence(room, { member: 'bo' })
       await watcher.sees('+bo')
       await first.close({ grace: true })
       await watcher.sees('-ann')
-      t.same([watcher.events.slice(3), watcher.presence.count], [['+bo', '-ann'], 1])
+      t.strictSame([watcher.events.slice(3), watcher.presence.count], [['+bo', '-ann'], 1])
 
       await t.rejects(bus.presence(room, { member: 'bo' }).done, { code: 'forbidden' }, 'nobody poses as another')
       await t.rejects(bus.presence(room, { member: 'bo' }).update({}), { code: 'forbidden' })
@@ -128,10 +128,10 @@ test('close() leaves without any grace, also behind a proxy, and a room that is 
       await t.rejects(again.update({}), { name: 'ClosedError' })
       enter()
       await until('the next stay', () => watcher.presence.count === 1, patienceMs)
-      t.same(watcher.presence.members, [{ id: 'ann' }], 'it begins without a state')
+      t.strictSame(watcher.presence.members, [{ id: 'ann' }], 'it begins without a state')
       await bus.close()
       await until('closing the client leaves, too', () => watcher.presence.count === 0, patienceMs)
-      t.same(watcher.events, ['+ann', 'ann=back', '-ann', '+ann', '-ann'])
+      t.strictSame(watcher.events, ['+ann', 'ann=back', '-ann', '+ann', '-ann'])
     })
 })
 
@@ -155,7 +155,7 @@ test('a state outlasts a rolling restart, and returns after a restart of all nod
     await cluster.joined()
   }
   await sleep(17_000)
-  t.same(
+  t.strictSame(
     watcher.presence.members.map(({ state }) => state),
     [{ status: 'busy' }, { status: 'away' }],
   )
@@ -223,7 +223,7 @@ test('an update that has died with a cut-off node is repeated, and a repeat repl
   await send('ann', { state: { status: 'stale' }, state_version: version - 1 })
   open(t, [a.url]).presence('room', { member: 'bo' })
   await watcher.sees('+bo')
-  t.same(watcher.presence.members[0], { id: 'ann', state: { status: 'busy' } })
+  t.strictSame(watcher.presence.members[0], { id: 'ann', state: { status: 'busy' } })
   await send('ann', { state: { status: 'pinned' }, state_version: Number.MAX_SAFE_INTEGER })
   await ann.update({ status: 'back' })
   await watcher.sees('ann=back')
@@ -245,7 +245,7 @@ test('a watcher with polls reads the list afresh, although it never notices that
   const watcher = watch(open(t, [url], { transport: 'poll', discover: false, waitMs: 1000 }), 'room')
   await watcher.sees('-ghost')
   await until('a poll that waits', () => asked.includes('c'), patienceMs)
-  t.same(watcher.events, ['+ghost', '-ghost'])
+  t.strictSame(watcher.events, ['+ghost', '-ghost'])
 })
 
 test('invalid states and leaves are explained, and valid ones count towards the publish rate', async (t) => {
@@ -302,7 +302,7 @@ test('a member stays when its node is killed', async (t) => {
   await watcher.sees('+last')
   await last.close({ grace: true })
   await watcher.sees('-last')
-  t.same(watcher.events.slice(3), ['+last', '-last'])
+  t.strictSame(watcher.events.slice(3), ['+last', '-last'])
 })
 
 test('a member does not notice that its event stream is ended now and then', async (t) => {
@@ -312,7 +312,7 @@ test('a member does not notice that its event stream is ended now and then', asy
   const member = watch(open(t, [node.url], { transport: 'sse' }), 'room', { member: 'ann', onStatus })
   const opened = async () => ((await statusOf(node)).counters['streams_opened'] ?? 0) >= 3
   await until('a third stream', opened, patienceMs)
-  t.same([member.events, statuses], [['+ann'], ['connected']])
+  t.strictSame([member.events, statuses], [['+ann'], ['connected']])
 })
 
 test('a large room has its count only, and its events go on when it is small again', async (t) => {
@@ -323,15 +323,15 @@ test('a large room has its count only, and its events go on when it is small aga
   await watcher.presence.ready
   const ann = bus.presence('room', { member: 'ann', info: { seat: 1 } })
   await watcher.sees('+ann')
-  t.same(watcher.presence.members, [{ id: 'ann', info: { seat: 1 } }])
+  t.strictSame(watcher.presence.members, [{ id: 'ann', info: { seat: 1 } }])
   for (const member of ['bo', 'cy']) bus.presence('room', { member })
   await until('three', () => watcher.presence.count === 3)
-  t.same(watcher.presence.members, [])
+  t.strictSame(watcher.presence.members, [])
   t.notOk(watcher.events.includes('-ann'))
   await ann.close()
   await watcher.sees('-ann')
-  t.same(watcher.events.toSorted(), ['+ann', '+bo', '+cy', '-ann'])
-  t.same([changes[0], changes.at(-1)], [0, 2])
+  t.strictSame(watcher.events.toSorted(), ['+ann', '+bo', '+cy', '-ann'])
+  t.strictSame([changes[0], changes.at(-1)], [0, 2])
 })
 
 test('after a gap, a watcher starts again with the newest list', async (t) => {
@@ -351,7 +351,7 @@ test('after a gap, a watcher starts again with the newest list', async (t) => {
   t.notOk(statuses.includes('ended'))
   await watcher.presence.close()
   await watcher.presence.done
-  t.same([watcher.events, statuses.at(-1)], [['+ann', '-ann', '+bo'], 'ended'])
+  t.strictSame([watcher.events, statuses.at(-1)], [['+ann', '-ann', '+bo'], 'ended'])
 })
 
 test('a listener that throws stops no other, and invalid arguments are explained', async (t) => {

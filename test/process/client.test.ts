@@ -56,5 +56,5 @@ test('one client can have many subscriptions and requests, without a warning of 
     await client.close()
   }
   process.off('warning', listen)
-  t.same(warnings, [])
+  t.strictSame(warnings, [])
 })

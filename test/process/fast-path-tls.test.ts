@@ -77,7 +77,7 @@ test('node:http gets pipelined requests in several turns, and answers all', asyn
   t.ok(handled() < 400, 'one TLS record holds 512 of them')
   const statuses = new Set<number>()
   for (let i = 0; i < 1000; i++) statuses.add((await connection.reply()).status)
-  t.same([...statuses], [200])
+  t.strictSame([...statuses], [200])
 })
 
 test('a server that stops does not wait for handshakes', async (t) => {

@@ -84,7 +84,7 @@ test('observers serve clients, and go on when the member that they follow is kil
   const [expected = []] = await Promise.all(others.map(keptAt))
   t.equal(expected.length, countBefore + countAfter, 'every message came once')
   for (const node of [near, far])
-    t.same(
+    t.strictSame(
       await until('all of it', async () => {
         const kept = await keptAt(node)
         return kept.length >= expected.length && kept
@@ -98,7 +98,7 @@ test('observers serve clients, and go on when the member that they follow is kil
     const observers = (await newSource?.status())?.observers ?? []
     return observers.length === 2 && observers.every(({ ready }) => ready) && observers
   })
-  t.same(
+  t.strictSame(
     known.map(({ name, url, ready }) => [name, url, ready]),
     [near, far].map(({ name, url }) => [name, url, true]),
   )

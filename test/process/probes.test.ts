@@ -42,7 +42,7 @@ test('a worker is not ready as soon as its member is not, and gives its reason',
   proxy.lay(Number(stranger.address.split(':')[1]))
   const { text } = await node.answers('/readyz', 503)
   t.match(text, 'no link with the node at')
-  t.same(await askAnew(node.adminPort, '/readyz'), { status: 503, text })
+  t.strictSame(await askAnew(node.adminPort, '/readyz'), { status: 503, text })
   t.equal((await node.publish()).status, 503)
   t.equal((await askAnew(node.port, '/livez')).status, 200)
 })
@@ -85,7 +85,7 @@ test('a worker that is not ready leaves new connections to the others', async (t
   )
   // The system resets a connection that waits at a socket when that closes.
   statuses.delete(0)
-  t.same([...statuses], [200])
+  t.strictSame([...statuses], [200])
 })
 
 test('SIGTERM drains the first worker while the second one still starts', async (t) => {
@@ -104,7 +104,7 @@ test('SIGTERM drains the first worker while the second one still starts', async 
   node.cli.process.kill('SIGTERM')
   await reader.closed
   t.match(reader.events.items.at(-1), { type: 'end', data: /draining/ })
-  t.same(await exited, [0, null])
+  t.strictSame(await exited, [0, null])
 })
 
 test('of two nodes with workers that start on one port at once, one fails', async (t) => {

@@ -15,9 +15,9 @@ tap.setTimeout(120_000)
 test('reloads what can change at run time, and reports the rest', (t) => {
   const after = { ...defaults, corsOrigin: ['*'], logLevel: 'debug', maxStreams: 7 } as const
   const { options, taken, left } = planReload(defaults, after)
-  t.same(taken, ['logLevel', 'corsOrigin'])
-  t.same(left, ['maxStreams'])
-  t.same(options, { ...after, maxStreams: defaults.maxStreams })
+  t.strictSame(taken, ['logLevel', 'corsOrigin'])
+  t.strictSame(left, ['maxStreams'])
+  t.strictSame(options, { ...after, maxStreams: defaults.maxStreams })
   t.end()
 })
 
@@ -25,10 +25,10 @@ test('another certificate can be taken on, but neither TLS itself nor a CA of pe
   const plain = { ...defaults }
   const secure = { ...defaults, tlsCert: 'a.pem', tlsKey: 'a.key' }
   const mutual = { ...secure, tlsCert: 'b.pem', peerCa: 'ca.pem' }
-  t.match(planReload(secure, { ...secure, tlsCert: 'b.pem' }), { taken: ['tlsCert'], left: [] })
-  t.match(planReload(plain, secure), { taken: [], left: ['tlsCert', 'tlsKey'], options: plain })
-  t.match(planReload(secure, plain), { taken: [], left: ['tlsCert', 'tlsKey'] })
-  t.match(planReload(secure, mutual), { taken: [], left: ['tlsCert', 'peerCa'], options: secure })
+  t.match(planReload(secure, { ...secure, tlsCert: 'b.pem' }), { taken: ['tlsCert'], left: { length: 0 } })
+  t.match(planReload(plain, secure), { taken: { length: 0 }, left: ['tlsCert', 'tlsKey'], options: plain })
+  t.match(planReload(secure, plain), { taken: { length: 0 }, left: ['tlsCert', 'tlsKey'] })
+  t.match(planReload(secure, mutual), { taken: { length: 0 }, left: ['tlsCert', 'peerCa'], options: secure })
   t.end()
 })
 

@@ -107,9 +107,9 @@ test('a worker links again when a secret is removed, and refuses no publish', as
     return reloads().length === 2
   })
   statuses.add(await publish())
-  t.same([...statuses], [200])
+  t.strictSame([...statuses], [200])
   t.match(cli.stderr, '"msg":"unlinked"')
-  t.same(
+  t.strictSame(
     reloads().flatMap((line) => JSON.parse(line).needs_restart),
     [],
     'no option has changed',

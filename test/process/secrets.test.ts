@@ -189,7 +189,7 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
     t.ok(lines.length > 100, 'much has been logged')
     for (const [name, secret] of Object.entries(all)) {
       const parts = partsOf(secret)
-      t.same(
+      t.strictSame(
         lines.filter((line) => parts.some((part) => line.includes(part))),
         [],
         name,

@@ -38,7 +38,7 @@ test('a client that does not read is disconnected, and can resume without loss',
   t.not(rest.length, 0, 'it has not had all')
   const again = server.events('channel=a', [`Last-Event-ID: ${last}`])
   const got = await again.events.first(rest.length + 1)
-  t.same(
+  t.strictSame(
     got.slice(1).map(({ id }) => id),
     rest,
   )
@@ -71,7 +71,7 @@ test('a client that pauses misses nothing, and uses no memory meanwhile', async 
   slow.socket.resume()
   for (let n = 0; n < 3; n++) ids.push(await server.publish('a', { n }))
   const got = await slow.events.first(404)
-  t.same(
+  t.strictSame(
     got.slice(1).map(({ id }) => id),
     ids,
   )

@@ -43,7 +43,7 @@ test('io.close() ends while the bus is unreachable, and accepts no client meanwh
     const client = new Visitor(t, namespace).aim(server.url).connect()
     return new Promise((resolve) => client.on('connect', () => resolve('accepted')).io.on('close', () => resolve('no')))
   })
-  t.same(await Promise.all(outcomes), ['no', 'no'])
+  t.strictSame(await Promise.all(outcomes), ['no', 'no'])
   await closed
   await until('a disconnect', () => visitor.client.disconnected)
   t.notOk(server.io.httpServer.listening)

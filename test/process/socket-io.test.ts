@@ -115,7 +115,7 @@ test('clients recover exactly, or are told that they did not', async (t) => {
     const counts = await askAll('stop')
     const hasAll = ({ last }: (typeof clients)[0]) => servers.every(({ name }, i) => last.get(name) === counts[i])
     await until('the last events', () => clients.every(hasAll), withinMs)
-    t.same(
+    t.strictSame(
       clients.flatMap(({ faults }) => faults),
       [],
     )
@@ -138,7 +138,7 @@ test('clients recover exactly, or are told that they did not', async (t) => {
   await phase('a cut at the client only', async (t) => {
     cutAtClients()
     await allRecover(t, 20)
-    t.same(await askAll('sockets'), [20, 20, 20], 'the old sockets are closed')
+    t.strictSame(await askAll('sockets'), [20, 20, 20], 'the old sockets are closed')
     closeRemains()
   })
 
@@ -182,6 +182,6 @@ test('clients recover exactly, or are told that they did not', async (t) => {
 
   await phase('a cut after the split', async (t) => {
     cutAtClients()
-    t.same(await check(t), Array(20).fill(true))
+    t.strictSame(await check(t), Array(20).fill(true))
   })
 })

@@ -43,7 +43,7 @@ test('SIGTERM: a publish under way gets its answer, readers are told, the exit c
   const publishing = publish(one)
   await until('it is under way', () => isPublishing(one))
   const stopped = one.stop()
-  t.match(JSON.parse((await poll).text), { messages: [], cursor: /./ }, 'who waits is answered')
+  t.match(JSON.parse((await poll).text), { messages: { length: 0 }, cursor: /./ }, 'who waits is answered')
   t.equal((await ask(one.url, 'GET', '/readyz')).status, 503)
   t.match(await ask(one.url, 'POST', '/main/bus/publish', { channel: 'a', message: {} }), {
     status: 503,

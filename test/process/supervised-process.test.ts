@@ -23,7 +23,7 @@ test('a process is restarted after a crash, but not after a kill or a stop', asy
   process.kill(first, 'SIGKILL')
   await again
   t.not(child.pid, first)
-  t.same(told.splice(0), ['by SIGKILL', 500])
+  t.strictSame(told.splice(0), ['by SIGKILL', 500])
 
   await child.kill()
   await child.start()
@@ -31,7 +31,7 @@ test('a process is restarted after a crash, but not after a kill or a stop', asy
   await child.stop()
   await child.start()
   t.throws(() => process.kill(child.pid ?? 0, 0), 'it has ended for good')
-  t.same(told, [], 'there was no crash')
+  t.strictSame(told, [], 'there was no crash')
 })
 
 test('a process that was never ready is not restarted', async (t) => {
@@ -44,7 +44,7 @@ test('a process that was never ready is not restarted', async (t) => {
   await new SupervisedProcess(planFor("console.error('no'); process.exit(3)"), events).start()
   await new SupervisedProcess(planFor('', '/nowhere/program'), events).start()
   t.match(endings, ['with status 3', undefined, /^without starting \(.*ENOENT/, undefined])
-  t.same(lines, ['no'])
+  t.strictSame(lines, ['no'])
 })
 
 test('a process that is killed while it starts is restarted', async (t) => {
@@ -55,6 +55,6 @@ test('a process that is killed while it starts is restarted', async (t) => {
     })
     await child.start()
     await child.stop()
-    t.same(endings, [`by ${signal}`, 500])
+    t.strictSame(endings, [`by ${signal}`, 500])
   }
 })

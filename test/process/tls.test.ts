@@ -105,8 +105,8 @@ test('peers with certificates of one CA need no secret; others are refused', asy
     t.match(node.status().refusals, [{ reason: node === plain ? /--tls-cert/ : /--peer-ca/ }])
     t.notOk(node.ready)
   }
-  for (const node of [forged, trusting, plain]) t.same(namesInView(node), [node.name])
-  t.same(namesInView(one), ['one', 'two'])
+  for (const node of [forged, trusting, plain]) t.strictSame(namesInView(node), [node.name])
+  t.strictSame(namesInView(one), ['one', 'two'])
 })
 
 test('a node with TLS and one without name the remedy and do not serve alone', async (t) => {
@@ -174,7 +174,7 @@ test('peers take on other certificates, of another CA at last, and the view stay
   await renewAll()
   const published = await ask(first, young.pem, 'POST', '/main/bus/publish', '{"channel":"a","message":{}}')
   t.match(JSON.parse(published.text), { copies: 2 })
-  t.same(first.status().view, view)
+  t.strictSame(first.status().view, view)
   const third = young.issue('third')
   const guest = await startNode(t, { name: 'third', ...optionsOf(third), peerCa, join: [second.address] })
   await agreed([...nodes, guest])
@@ -183,8 +183,8 @@ test('peers take on other certificates, of another CA at last, and the view stay
     ...{ name: 'late', ...optionsOf(stale), peerCa, join: [first.address], limits: { core: { bootstrapMs: 300 } } },
   })
   await until('it knows why', () => late.status().refusals?.length === 1)
-  t.same(namesInView(late), ['late'])
-  t.same(namesInView(first), ['first', 'second', 'third'])
+  t.strictSame(namesInView(late), ['late'])
+  t.strictSame(namesInView(first), ['first', 'second', 'third'])
 })
 
 test('peers by certificates that machines trust, and a secret: names are checked', async (t) => {
@@ -220,5 +220,5 @@ test('peers by certificates that machines trust, and a secret: names are checked
   }
   t.equal((await deceived()).view.members.length, 1)
   t.equal(namesInView(doubting).length, 1)
-  t.same(namesInView(elsewhere), ['elsewhere'])
+  t.strictSame(namesInView(elsewhere), ['elsewhere'])
 })

@@ -80,18 +80,18 @@ test('one older node and two newer ones are a cluster', async (t) => {
       }),
     ),
   )
-  for (const other of others) t.same(other, first, 'the same, in the one order')
+  for (const other of others) t.strictSame(other, first, 'the same, in the one order')
   // A new node copies what it missed from nodes of either build.
   const [old, , last] = cluster.nodes
   if (!old || !last) return
   await last.stop()
   last.start()
   await cluster.joined()
-  t.same(await textsAt(last.url), first, 'a new node that joins')
+  t.strictSame(await textsAt(last.url), first, 'a new node that joins')
   await old.stop()
   old.start()
   await cluster.joined()
-  t.same(await textsAt(old.url), first, 'an old node that joins')
+  t.strictSame(await textsAt(old.url), first, 'an old node that joins')
 })
 
 test('upgraded one after the other under load: nothing lost, doubled or out of order, no error', async (t) => {

@@ -27,5 +27,5 @@ test('a node warns of certificates that have expired or expire soon, and measure
   for (const name of ['tls_cert_seconds', 'peer_ca_seconds']) t.ok(Math.round((gauges[name] ?? 0) / 86_400) === 2, name)
   const ends = [{ option: '--tls-cert', endMs: Date.parse('2026-12-01T10:00:00Z') }] as const
   t.match(certificateWarnings(ends, Date.parse('2026-12-02T00:00:00Z')), [/^.*--tls-cert expired on 2026-12-01: renew/])
-  t.same(certificateWarnings(ends, Date.parse('2026-10-02T00:00:00Z')), [])
+  t.strictSame(certificateWarnings(ends, Date.parse('2026-10-02T00:00:00Z')), [])
 })

@@ -84,7 +84,7 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
     if (n === messageCount / 2) process.kill(before[0]?.pid ?? 0, 'SIGKILL')
     await publish(node.url, n)
   }
-  for (const read of await subscribers) t.same(read, numbers, 'each message came once, in order')
+  for (const read of await subscribers) t.strictSame(read, numbers, 'each message came once, in order')
   await until(
     'the dead worker is replaced',
     async () => (await workers()).every(({ pid }) => pid !== before[0]?.pid),

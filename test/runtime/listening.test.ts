@@ -11,10 +11,10 @@ test('a name stands for all its addresses, IPv4 first', async (t) => {
     { address: '127.0.0.1', family: 4 },
     { address: '127.0.0.1', family: 4 },
   ]
-  t.same(await resolveAddresses('localhost', async () => both), ['127.0.0.1', '::1'])
-  t.same(await resolveAddresses('127.0.0.1', async () => both), ['127.0.0.1'])
-  t.same(await resolveAddresses('::1', async () => both), ['::1'])
-  t.same(await resolveAddresses('nowhere', () => Promise.reject(new Error('not found'))), ['nowhere'])
+  t.strictSame(await resolveAddresses('localhost', async () => both), ['127.0.0.1', '::1'])
+  t.strictSame(await resolveAddresses('127.0.0.1', async () => both), ['127.0.0.1'])
+  t.strictSame(await resolveAddresses('::1', async () => both), ['::1'])
+  t.strictSame(await resolveAddresses('nowhere', () => Promise.reject(new Error('not found'))), ['nowhere'])
 })
 
 for (const fastPath of [true, false]) {

@@ -34,7 +34,7 @@ test('runs as many tasks in order as the time budget allows', async (t) => {
     await nextTurn()
     order.push('others')
   }
-  t.same(order, ['a', 'b', 'others', 'c', 'd', 'others', 'e', 'others'])
+  t.strictSame(order, ['a', 'b', 'others', 'c', 'd', 'others', 'e', 'others'])
   t.notOk(turns.isBusy)
 })
 
@@ -54,7 +54,7 @@ test('waiting work gets as much time as other events, up to 20 times its own', a
     await nextTurn()
     counts.push(done - before)
   }
-  t.same(counts, [1, 1, 7, 20])
+  t.strictSame(counts, [1, 1, 7, 20])
 })
 
 test('runs many tasks in order and releases them', async (t) => {
@@ -64,7 +64,7 @@ test('runs many tasks in order and releases them', async (t) => {
   for (let n = 0; n < 600; n++) await nextTurn()
   turns.defer(() => done.push(1000))
   while (turns.isBusy) await nextTurn()
-  t.same(
+  t.strictSame(
     done,
     Array.from({ length: 1001 }, (_, n) => n),
   )
@@ -114,13 +114,13 @@ test('requests run at once until their time in the turn is spent, and never over
   const work = (): void => {
     nowMs += 0.6 * immediateMs
   }
-  t.same(
+  t.strictSame(
     ['a', 'a', 'a', 'b'].map((client) => queue.tryNow(client, work)),
     [true, true, false, false],
   )
   await nextTurn()
   queue.defer(work, 'a')
-  t.same(
+  t.strictSame(
     ['a', 'b'].map((client) => queue.tryNow(client, work)),
     [false, true],
   )
@@ -159,7 +159,7 @@ test('all tasks share one time budget', async (t) => {
     seen.push(turns.untilMs())
   })
   await nextTurn()
-  t.same(seen, [12], 'what has waited has its own')
+  t.strictSame(seen, [12], 'what has waited has its own')
   nowMs = 20
   t.equal(turns.untilMs(), 22, 'which ends with it')
 })
@@ -184,7 +184,7 @@ test('many pipelined requests for node:http are deferred and keep their order', 
   const most = Math.max(...turns.map((each) => turns.filter((other) => other === each).length))
   t.ok(most <= 16, `${most} at a stretch`)
   t.equal(server.server.counters().http_fast_path, 0)
-  t.same(
+  t.strictSame(
     texts.map((text) => /number (\d+)\./.exec(text)?.[1]),
     Array.from({ length: 200 }, (_, n) => String(n)),
   )

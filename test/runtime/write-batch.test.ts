@@ -10,14 +10,14 @@ test('a single write happens at once; many in a row are batched in order', async
   const fired: string[] = []
   const volley = new WriteBatch((error) => t.fail(String(error)))
   volley.add(shot(fired, 'alone'), 10)
-  t.same(fired, ['alone'])
+  t.strictSame(fired, ['alone'])
   volley.add(shot(fired, 'second'), 10.01)
   volley.add(shot(fired, 'third'), 10.02)
-  t.same(fired, ['alone'])
+  t.strictSame(fired, ['alone'])
   await new Promise(setImmediate)
-  t.same(fired, ['alone', 'second', 'third'])
+  t.strictSame(fired, ['alone', 'second', 'third'])
   volley.add(shot(fired, 'later'), 11)
-  t.same(fired.at(-1), 'later')
+  t.strictSame(fired.at(-1), 'later')
 })
 
 test('a failed write does not prevent the others', async (t) => {
@@ -36,7 +36,7 @@ test('a failed write does not prevent the others', async (t) => {
   )
   volley.add(shot(fired, 'behind'), 10)
   await new Promise(setImmediate)
-  t.same(fired, ['alone', 'behind'])
+  t.strictSame(fired, ['alone', 'behind'])
   t.match(mistakes, [{ message: 'it fails' }])
 })
 
@@ -47,7 +47,7 @@ test('of very many, the first are not kept until all of them are ready', async (
   for (const name of names) volley.add(shot(fired, name), 10)
   t.ok(fired.length > 500 && fired.length < 1000)
   await new Promise(setImmediate)
-  t.same(fired, names)
+  t.strictSame(fired, names)
 })
 
 test('very many large ones are written a stretch at a time, and others have their turn in between', async (t) => {
@@ -57,10 +57,10 @@ test('very many large ones are written a stretch at a time, and others have thei
   volley.add(shot(fired, 'alone'), 10)
   for (const name of large) volley.add(shot(fired, name, 2 ** 17), 10)
   await new Promise(setImmediate)
-  t.same(fired, ['alone', 'a', 'b'])
+  t.strictSame(fired, ['alone', 'a', 'b'])
   volley.add(shot(fired, 'small'), 10)
   await new Promise(setImmediate)
-  t.same(fired, ['alone', 'a', 'b', 'c', 'd'])
+  t.strictSame(fired, ['alone', 'a', 'b', 'c', 'd'])
   await new Promise(setImmediate)
-  t.same(fired, ['alone', ...large, 'small'])
+  t.strictSame(fired, ['alone', ...large, 'small'])
 })

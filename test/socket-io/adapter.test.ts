@@ -47,7 +47,7 @@ for (const { name, isEmbedded, options } of setups)
       io.of('/other').emit('e', 'other')
       a.socket.broadcast.emit('e', 'from a')
       io.to(b.socket.id).emit('e', 'for b')
-      t.same(await gotBy([a, b, c, ...others]), [
+      t.strictSame(await gotBy([a, b, c, ...others]), [
         ['outside', 'local'],
         ['in both', 'from a', 'for b'],
         ['in both', 'only in y', 'from a'],
@@ -75,17 +75,17 @@ for (const { name, isEmbedded, options } of setups)
         await new Promise((resolve) => setTimeout(resolve, 1))
       }
       await until('all events', () => all.every(({ got }) => got.length === 90))
-      for (const { got } of all) t.same(got, all[0].got)
+      for (const { got } of all) t.strictSame(got, all[0].got)
     })
 
     await subtest('acknowledgements', async (t, [a, b, c]) => {
       for (const [i, { client }] of [a, b, c].entries()) client.on('ask', (answer) => answer(Buffer.of(i)))
       const all: Buffer[] = await io.timeout(30_000).emitWithAck('ask')
-      t.same(all.toSorted(Buffer.compare), [Buffer.of(0), Buffer.of(1), Buffer.of(2)])
-      t.same(await io.to('nobody').timeout(30_000).emitWithAck('ask'), [])
-      t.same(await a.socket.emitWithAck('ask'), Buffer.of(0))
+      t.strictSame(all.toSorted(Buffer.compare), [Buffer.of(0), Buffer.of(1), Buffer.of(2)])
+      t.strictSame(await io.to('nobody').timeout(30_000).emitWithAck('ask'), [])
+      t.strictSame(await a.socket.emitWithAck('ask'), Buffer.of(0))
       const [remote] = await io.in(c.socket.id).fetchSockets()
-      t.same(
+      t.strictSame(
         await new Promise((done) => remote?.timeout(30_000).emit('ask', (_: unknown, value: unknown) => done(value))),
         Buffer.of(2),
       )
@@ -98,14 +98,14 @@ for (const { name, isEmbedded, options } of setups)
       io.to('x').emit('e', 1)
       io.in(a.socket.id).socketsLeave('x')
       io.to('x').emit('e', 2)
-      t.same(await gotBy([a, b, c]), [[1], [], [1, 2]])
+      t.strictSame(await gotBy([a, b, c]), [[1], [], [1, 2]])
       t.match(await io.in('x').fetchSockets(), { length: 1, 0: { id: c.socket.id, data: { name: 'c' } } })
       t.equal((await io.fetchSockets()).length, 3)
       t.equal((await io.local.fetchSockets()).length, 1)
       io.emit('e', 'bye')
       io.disconnectSockets(true)
       await until('no connection', () => [a, b, c].every(({ client }) => client.disconnected))
-      t.same([a.got, b.got, c.got], [['bye'], ['bye'], ['bye']])
+      t.strictSame([a.got, b.got, c.got], [['bye'], ['bye'], ['bye']])
     })
 
     await subtest('an event goes to the sockets that were its receivers at the call', async (t, [a]) => {
@@ -120,13 +120,13 @@ for (const { name, isEmbedded, options } of setups)
         io.timeout(1).emit('e', 4, () => {})
       })
       a.client.emit('ask', () => a.got.push(3))
-      t.same(await a.upTo(4), [1, 2, 3, 4])
+      t.strictSame(await a.upTo(4), [1, 2, 3, 4])
       io.emit('e', 5)
       a.socket.emit('e', 6)
       a.socket.disconnect()
       t.equal(a.socket.connected, false)
       await until('a disconnect', () => a.client.disconnected)
-      t.same(a.got, [5, 6])
+      t.strictSame(a.got, [5, 6])
     })
 
     await t.test('serverSideEmit', async (t) => {
@@ -134,16 +134,16 @@ for (const { name, isEmbedded, options } of setups)
       for (const [i, server] of servers.entries())
         server.io.on('tell', (value) => heard.put([i, value])).on('ask', (answer) => answer(i))
       io.serverSideEmit('tell', 'hello')
-      t.same((await io.serverSideEmitWithAck('ask')).toSorted(), [1, 2])
-      t.same((await heard.first(2)).toSorted(), [
+      t.strictSame((await io.serverSideEmitWithAck('ask')).toSorted(), [1, 2])
+      t.strictSame((await heard.first(2)).toSorted(), [
         [1, 'hello'],
         [2, 'hello'],
       ])
       await third.io.close()
       await until('two servers', async () => (await io.sockets.adapter.serverCount()) === 2)
-      t.same(await io.serverSideEmitWithAck('ask'), [1])
+      t.strictSame(await io.serverSideEmitWithAck('ask'), [1])
     })
-    t.same([servers[0].errors, second.errors, third.errors], [[], [], []])
+    t.strictSame([servers[0].errors, second.errors, third.errors], [[], [], []])
   })
 
 test('a namespace may come and go at run time', async (t) => {
@@ -153,7 +153,7 @@ test('a namespace may come and go at run time', async (t) => {
   for (const round of [1, 2]) {
     const visitor = await new Visitor(t, '/doc-1').visit(first)
     second.io.of('/doc-1').emit('e', round)
-    t.same(await visitor.upTo(round), [round])
+    t.strictSame(await visitor.upTo(round), [round])
     visitor.client.disconnect()
     await until('no namespace', () => !first.io._nsps.has('/doc-1'))
   }
@@ -177,7 +177,7 @@ test('the first and the last socket of a namespace find those at other servers',
   await bo.visit(servers[1])
   await found.first(4)
   bo.client.disconnect()
-  t.same(await found.first(5), [1, 1, 2, 2, 1])
+  t.strictSame(await found.first(5), [1, 1, 2, 2, 1])
 })
 
 test('the first request of a new server reaches all others', async (t) => {
@@ -187,7 +187,7 @@ test('the first request of a new server reaches all others', async (t) => {
   await new Visitor(t).visit(first)
   const { io } = await startServer(t, node)
   const [sockets, answers] = await Promise.all([io.fetchSockets(), io.serverSideEmitWithAck('ask')])
-  t.same([sockets.length, answers], [1, ['first']])
+  t.strictSame([sockets.length, answers], [1, ['first']])
 })
 
 test('a listener for connect that is older than the adapter reaches its socket', async (t) => {
@@ -199,21 +199,21 @@ test('a listener for connect that is older than the adapter reaches its socket',
     server.io.emit('e', 2)
   })
   server.io.adapter(adapter as never)
-  t.same(await (await new Visitor(t).visit(server)).upTo(2), [1, 2])
+  t.strictSame(await (await new Visitor(t).visit(server)).upTo(2), [1, 2])
 })
 
 test('volatile events of one batch reach an idle client, and none pile up for a busy one', async (t) => {
   const server = await startServer(t, await embed(t))
   const visitor = await new Visitor(t).visit(server)
   for (const n of [1, 2, 3]) server.io.volatile.emit('e', n)
-  t.same(await visitor.upTo(3), [1, 2, 3])
+  t.strictSame(await visitor.upTo(3), [1, 2, 3])
   await server.io.fetchSockets()
   visitor.socket.conn.transport.writable = false
   server.io.volatile.emit('e', 4)
   await server.io.fetchSockets()
   visitor.socket.conn.transport.writable = true
   server.io.emit('e', 5)
-  t.same(await visitor.upTo(5), [5])
+  t.strictSame(await visitor.upTo(5), [5])
 })
 
 test('after attachApp, events arrive, and a private one goes to no other client', async (t) => {
@@ -233,7 +233,7 @@ test('after attachApp, events arrive, and a private one goes to no other client'
   await a.io.fetchSockets()
   b.io.to('user:ann').emit('e', 3)
   b.io.emit('e', 4)
-  t.same([await ann.upTo(4), await bo.upTo(4), a.errors], [[1, 2, 3, 4], [4], []])
+  t.strictSame([await ann.upTo(4), await bo.upTo(4), a.errors], [[1, 2, 3, 4], [4], []])
 })
 
 test('values that are no JSON are reported where they arise', async (t) => {
@@ -254,7 +254,7 @@ test('a listener that throws is reported, and keeps no event from others', async
   })
   first.io.serverSideEmit('tell')
   first.io.emit('e', 1)
-  t.same(await visitor.upTo(1), [1])
+  t.strictSame(await visitor.upTo(1), [1])
   t.match(second.errors, [{ message: 'typo' }])
 })
 

@@ -76,9 +76,9 @@ for (const isSilent of [false, true])
       await settled(b)
       await visitor.visit(servers[where])
       b.io.to('x').emit('e', 5)
-      t.same(await visitor.upTo(5), [2, Buffer.of(3), 4, 5])
+      t.strictSame(await visitor.upTo(5), [2, Buffer.of(3), 4, 5])
       t.match(visitor.socket, { recovered: true, id: old.id, data: { user: 'bo', avatar: Buffer.of(1) } })
-      t.same([visitor.client.recovered, old.connected, (await a.io.fetchSockets()).length], [true, false, 1])
+      t.strictSame([visitor.client.recovered, old.connected, (await a.io.fetchSockets()).length], [true, false, 1])
     })
 
 test('a returning client waits for a slow server, which has the logout', async (t) => {
@@ -151,7 +151,7 @@ for (const skipMiddlewares of [true, false])
     a.io.of('/team-7').emit('e', 1)
     await settled(a)
     b.io.of('/team-7').emit('e', 2)
-    t.same([visitor.client.recovered, await visitor.upTo(2)], [true, [1, 2]])
+    t.strictSame([visitor.client.recovered, await visitor.upTo(2)], [true, [1, 2]])
     visitor.client.disconnect()
     await until('no namespace', () => !a.io._nsps.has('/team-7'))
   })
@@ -169,10 +169,10 @@ test('the last events before a close arrive once, in order with those of other s
   await witness.upTo(1)
   brake.release()
   await Promise.all([closed, until('a disconnect', () => visitor.client.disconnected)])
-  t.same(visitor.got, [1, 2, 3])
+  t.strictSame(visitor.got, [1, 2, 3])
   await visitor.visit(b)
   b.io.emit('e', 4)
-  t.same([visitor.client.recovered, await visitor.upTo(4)], [true, [1, 2, 3, 4]])
+  t.strictSame([visitor.client.recovered, await visitor.upTo(4)], [true, [1, 2, 3, 4]])
 })
 
 test('a socketsLeave that crosses the disconnect of its socket still counts', async (t) => {
@@ -190,7 +190,7 @@ test('a socketsLeave that crosses the disconnect of its socket still counts', as
     .fetchSockets()
     .catch(() => {})
   brake.release()
-  t.same([...(await visitor.visit(b)).socket.rooms], [visitor.socket.id])
+  t.strictSame([...(await visitor.visit(b)).socket.rooms], [visitor.socket.id])
 })
 
 test('a server outlasts a bus that refuses it for a while', async (t) => {
@@ -223,7 +223,7 @@ test('a server outlasts a bus that refuses it for a while', async (t) => {
   a.io.emit('e', 2)
   await until('more refusals', () => a.errors.length > 6)
   isRefusing = false
-  t.same([await visitor.upTo(2), visitor.client.connected], [[1, 2], true], 'a short refusal loses nothing')
+  t.strictSame([await visitor.upTo(2), visitor.client.connected], [[1, 2], true], 'a short refusal loses nothing')
 
   await refuse()
   withLimit(t, logLimits, { refusedMs: 0 })
@@ -237,7 +237,11 @@ test('a server outlasts a bus that refuses it for a while', async (t) => {
   )
   await visitor.visit(a)
   b.io.emit('e', 3)
-  t.same([visitor.client.recovered, await visitor.upTo(3)], [false, [3]], 'after a long one, its clients are told')
+  t.strictSame(
+    [visitor.client.recovered, await visitor.upTo(3)],
+    [false, [3]],
+    'after a long one, its clients are told',
+  )
 })
 
 test('a replay follows the joins and leaves of the session', async (t) => {
@@ -256,8 +260,8 @@ test('a replay follows the joins and leaves of the session', async (t) => {
   a.io.to('y').emit('e', 2)
   await settled(a)
   await visitor.visit(b)
-  t.same(await visitor.upTo(2), [1, 2])
-  t.same([...visitor.socket.rooms], [visitor.socket.id, 'y'])
+  t.strictSame(await visitor.upTo(2), [1, 2])
+  t.strictSame([...visitor.socket.rooms], [visitor.socket.id, 'y'])
 })
 
 test('a server that starts later recovers clients, and repeats no old request', async (t) => {
@@ -283,7 +287,7 @@ test('a server that starts later recovers clients, and repeats no old request', 
   await until('a disconnect', () => visitor.client.disconnected)
   await visitor.visit(next)
   next.io.emit('e', 2)
-  t.same([visitor.client.recovered, await visitor.upTo(2)], [true, [1, 2]])
+  t.strictSame([visitor.client.recovered, await visitor.upTo(2)], [true, [1, 2]])
 })
 
 test('events wait for the middlewares, and go to no client that they refuse', async (t) => {
@@ -301,10 +305,10 @@ test('events wait for the middlewares, and go to no client that they refuse', as
   await settled(a)
   await new Promise((resolve) => visitor.aim(b.url).connect().once('connect_error', resolve))
   await until('a closed connection', () => visitor.client.io.engine.readyState === 'closed')
-  t.same([visitor.got, visitor.client.receiveBuffer], [[], []])
+  t.strictSame([visitor.got, visitor.client.receiveBuffer], [[], []])
   isAllowed = true
   await visitor.visit(b)
-  t.same([visitor.client.recovered, await visitor.upTo(4)], [true, [1, 2, 3, 4]])
+  t.strictSame([visitor.client.recovered, await visitor.upTo(4)], [true, [1, 2, 3, 4]])
 })
 
 test('a volatile event does not spoil the offset', async (t) => {
@@ -381,7 +385,7 @@ for (const [why, spoil] of Object.entries(unrecoverable))
     await until('a disconnect', () => visitor.client.disconnected)
     await visitor.visit(b)
     b.io.emit('e', 'new')
-    t.same([visitor.client.recovered, await visitor.upTo('new')], [false, ['new']])
+    t.strictSame([visitor.client.recovered, await visitor.upTo('new')], [false, ['new']])
   })
 
 test('a client recovers nothing after maxDisconnectionDuration', async (t) => {

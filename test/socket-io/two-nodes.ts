@@ -36,7 +36,7 @@ export const checkTwoNodes = async (
   ann.socket.data.user = 'ann'
   ann.socket.join('x')
   bo.client.on('ask', (answer) => answer('bo'))
-  t.same(await a.io.to(bo.socket.id).timeout(15_000).emitWithAck('ask'), ['bo'])
+  t.strictSame(await a.io.to(bo.socket.id).timeout(15_000).emitWithAck('ask'), ['bo'])
 
   const resume = await interrupt()
   t.equal(await b.io.sockets.adapter.serverCount(), 2, 'a server is not taken for dead because of the outage')
@@ -47,17 +47,17 @@ export const checkTwoNodes = async (
   await resume()
   await returned
   t.match(ann.socket, { recovered: true, data: { user: null } })
-  t.same(await ann.upTo(1), [1])
+  t.strictSame(await ann.upTo(1), [1])
   t.equal((await a.io.fetchSockets()).length, 2)
 
   await author.publish('news', { n: 2 })
-  for (const { news } of pages) t.same(await news.first(2), [1, 2])
+  for (const { news } of pages) t.strictSame(await news.first(2), [1, 2])
 
   await ann.cut()
   b.io.to('x').emit('e', 2)
   await b.io.close()
   const late = await startServer(t, nodes[1])
   await ann.visit(late)
-  t.same([ann.client.recovered, await ann.upTo(2)], [true, [2]], 'a new server finds the session in the history')
-  t.same([...a.errors, ...b.errors, ...late.errors], [])
+  t.strictSame([ann.client.recovered, await ann.upTo(2)], [true, [2]], 'a new server finds the session in the history')
+  t.strictSame([...a.errors, ...b.errors, ...late.errors], [])
 }

@@ -128,14 +128,14 @@ export const roll = async (plan: Plan): Promise<Course> => {
 
 /** Checks that nothing is lost or doubled, that all subscribers saw one order, and that no error occurred. */
 export const check = (t: Test, { published, subscribers, errors }: Course): void => {
-  t.same(errors, [], 'no error reaches a publisher')
+  t.strictSame(errors, [], 'no error reaches a publisher')
   const [first] = subscribers
   for (const { transport, seen, gaps, error } of subscribers) {
-    t.same({ gaps, error }, { gaps: 0, error: undefined }, `${transport}: no error, no gap`)
+    t.strictSame({ gaps, error }, { gaps: 0, error: undefined }, `${transport}: no error, no gap`)
     t.equal(new Set(seen).size, seen.length, `${transport}: nothing twice`)
-    t.same(seen, first?.seen, `${transport}: the one order`)
+    t.strictSame(seen, first?.seen, `${transport}: the one order`)
   }
-  t.same([...(first?.seen ?? [])].sort(), [...published].sort(), 'nothing lost')
+  t.strictSame([...(first?.seen ?? [])].sort(), [...published].sort(), 'nothing lost')
   const waits = subscribers.flatMap(({ statuses }) => statuses.filter((status) => status.type === 'waiting'))
   t.ok(waits.length > 0, 'they had to go elsewhere')
   const ms = waits.map((status) => status.ms).sort((a, b) => a - b)

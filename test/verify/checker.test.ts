@@ -21,7 +21,7 @@ test('a correct history has no findings', (t) => {
     .give('s', 'n')
     .give('r', 'n')
     .end('r', 's')
-  t.same(story.found, {})
+  t.strictSame(story.found, {})
   t.match(story.judge(), {
     ok: true,
     complete: true,
@@ -33,7 +33,7 @@ test('a correct history has no findings', (t) => {
 
 test('lost: acknowledged and never delivered', (t) => {
   const story = two().publish('m').publish('n').give('r', 'n').give('s', 'n').end('r', 's')
-  t.same(story.found, { lost: 2 })
+  t.strictSame(story.found, { lost: 2 })
   const [example] = story.judge().rows[0]?.examples ?? []
   t.match(
     example?.what,
@@ -44,22 +44,22 @@ test('lost: acknowledged and never delivered', (t) => {
 })
 
 test('lost: messages without a promise do not count', (t) => {
-  t.same(two().publish('m', { outcome: 'unknown' }).publish('n', { outcome: 'refused' }).end('r', 's').found, {})
+  t.strictSame(two().publish('m', { outcome: 'unknown' }).publish('n', { outcome: 'refused' }).end('r', 's').found, {})
   const before = new Story().whole().publish('m').subscriber('r', 'a').end('r')
-  t.same(before.found, {}, 'who comes later has not missed it')
-  t.same(two().publish('m', { channel: 'b' }).end('r', 's').found, {}, 'who does not read the channel neither')
+  t.strictSame(before.found, {}, 'who comes later has not missed it')
+  t.strictSame(two().publish('m', { channel: 'b' }).end('r', 's').found, {}, 'who does not read the channel neither')
   const broken = two().publish('m').add({ type: 'end', complete: false })
-  t.same(broken.found, {}, 'of what was broken off nothing can be said')
+  t.strictSame(broken.found, {}, 'of what was broken off nothing can be said')
   t.equal(broken.judge().complete, false)
   t.end()
 })
 
 test('unsignalled gap: one has it, the other went past it', (t) => {
   const story = (): Story => two().publish('m').give('r', 'm').publish('n').give('r', 'n').give('s', 'n')
-  t.same(story().end('r', 's').found, { 'unsignalled gap': 1 })
-  t.same(story().add({ type: 'end', complete: false }).found, { 'unsignalled gap': 1 }, 'also before the end')
+  t.strictSame(story().end('r', 's').found, { 'unsignalled gap': 1 })
+  t.strictSame(story().add({ type: 'end', complete: false }).found, { 'unsignalled gap': 1 }, 'also before the end')
   const shown = two().publish('m', { outcome: 'unknown' }).give('r', 'm').end('r', 's')
-  t.same(shown.found, { 'unsignalled gap': 1 }, 'what was shown to one is for all, acknowledged or not')
+  t.strictSame(shown.found, { 'unsignalled gap': 1 }, 'what was shown to one is for all, acknowledged or not')
   t.end()
 })
 
@@ -70,7 +70,7 @@ test('dozens of restarts excuse old messages only for a subscriber that begins a
     story.add({ type: 'subscribe', subscriber: 'all', channels: ['a'], from: 'earliest' }).publish('n')
     return story.give('r', 'n').give('s', 'n').give('all', 'n').end('r', 's', 'all').found
   }
-  t.same([62, 63].map(foundAfter), [{ 'unsignalled gap': 2 }, { 'unsignalled gap': 1 }])
+  t.strictSame([62, 63].map(foundAfter), [{ 'unsignalled gap': 2 }, { 'unsignalled gap': 1 }])
   t.end()
 })
 
@@ -78,11 +78,11 @@ test('a reported gap excuses exactly the messages in it', (t) => {
   const missing = (): Story =>
     two().publish('l').give('r', 'l').give('s', 'l').publish('m').give('r', 'm').publish('n').give('r', 'n')
   const told = missing().gap('s').give('s', 'n').end('r', 's')
-  t.same(told.found, {})
-  t.same(told.judge().excused, { 'missing, but a gap was reported': 1 })
-  t.same(missing().give('s', 'n').gap('s').end('r', 's').found, { 'unsignalled gap': 1 }, 'not what came before')
+  t.strictSame(told.found, {})
+  t.strictSame(told.judge().excused, { 'missing, but a gap was reported': 1 })
+  t.strictSame(missing().give('s', 'n').gap('s').end('r', 's').found, { 'unsignalled gap': 1 }, 'not what came before')
   const after = missing().gap('s').give('s', 'm').give('s', 'n').publish('o').end('r', 's')
-  t.same(after.found, { lost: 2 }, 'nor what was published later')
+  t.strictSame(after.found, { lost: 2 }, 'nor what was published later')
   t.end()
 })
 
@@ -95,11 +95,11 @@ test('lost with all that had it is not promised', (t) => {
       .fault('kill', 'node-1', 'end')
       .whole()
       .end('r', 's')
-  t.same(died(1).found, {})
+  t.strictSame(died(1).found, {})
   t.match(died(1).judge().excused, { 'lost with all nodes that held it': 1 })
-  t.same(died(2).found, { lost: 2 }, 'another node had it, too')
+  t.strictSame(died(2).found, { lost: 2 }, 'another node had it, too')
   const later = two().publish('m', { copies: 1 }).fault('kill', 'node-1', 'begin').whole().end('r', 's')
-  t.same(later.found, { lost: 2 }, 'all were one before it died')
+  t.strictSame(later.found, { lost: 2 }, 'all were one before it died')
   t.end()
 })
 
@@ -110,10 +110,10 @@ test('after all nodes died together, subscribers that miss a message must hear o
     return story.whole()
   }
   const gone = (): Story => wiped(two().publish('m').view('less', 'node-1'))
-  t.same(gone().gap('r').gap('s').end('r', 's').found, {})
-  t.same(gone().gap('r').end('r', 's').found, { lost: 1 })
+  t.strictSame(gone().gap('r').gap('s').end('r', 's').found, {})
+  t.strictSame(gone().gap('r').end('r', 's').found, { lost: 1 })
   const read = two().publish('m').give('s', 'm').publish('n').give('s', 'n').give('r', 'n').view('less', 'node-1')
-  t.same(wiped(read).end('r', 's').found, { 'unsignalled gap': 1 })
+  t.strictSame(wiped(read).end('r', 's').found, { 'unsignalled gap': 1 })
   t.end()
 })
 
@@ -129,8 +129,8 @@ test('a node that answers a poll without a message must not lack an old one', (t
     } as const
     return two().publish('m').give('s', 'm').wait(afterMs).add(end).give('r', 'm').end('r', 's')
   }
-  t.same(told(10_000).found, {})
-  t.same(told(20_000).found, { 'ready and deaf': 1 })
+  t.strictSame(told(10_000).found, {})
+  t.strictSame(told(20_000).found, { 'ready and deaf': 1 })
   t.end()
 })
 
@@ -138,20 +138,20 @@ test('with a majority, a split excuses no late message and no loss', (t) => {
   const split = (): Story => two().fault('cut', 'node-1', 'begin').view('less', 'node-1').publish('m', { copies: 1 })
   const late = split().give('r', 'm').give('s', 'm', { late: true }).end('r', 's')
   const lost = split().fault('kill', 'node-1', 'begin').whole().end('r', 's')
-  t.same([late.found, lost.found], [{}, {}])
+  t.strictSame([late.found, lost.found], [{}, {}])
   for (const { lines } of [late, lost]) Object.assign(lines[0] ?? {}, { hasMajority: true })
-  t.same([late.found, lost.found], [{ 'out of order': 1 }, { lost: 2 }])
+  t.strictSame([late.found, lost.found], [{ 'out of order': 1 }, { lost: 2 }])
   t.end()
 })
 
 test('doubled', (t) => {
-  t.same(two().publish('m').give('r', 'm').give('s', 'm').give('r', 'm').end('r', 's').found, { doubled: 1 })
+  t.strictSame(two().publish('m').give('r', 'm').give('s', 'm').give('r', 'm').end('r', 's').found, { doubled: 1 })
   const split = (): Story => two().fault('cut', 'node-1', 'begin').publish('m', { outcome: 'unknown' })
   const other = { id: 'other', node: 'node-2', copies: 2, try: 1 } as const
   const twice = split().publish('m', other).fault('cut', 'node-1', 'end').whole()
   for (const subscriber of ['r', 's'])
     twice.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm', { late: true })
-  t.same(twice.end('r', 's').found, {}, 'a key can be taken on both sides of a split')
+  t.strictSame(twice.end('r', 's').found, {}, 'a key can be taken on both sides of a split')
   const united = two().publish('m', { outcome: 'unknown' }).publish('m', other)
   for (const subscriber of ['r', 's']) united.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm')
   t.match(united.end('r', 's').found, { doubled: 2, 'another id': 1 }, 'but not without one')
@@ -161,7 +161,7 @@ test('doubled', (t) => {
 test('out of order: two saw two orders', (t) => {
   const story = two().publish('m', { publisher: 'p' }).publish('n', { publisher: 'q' })
   const found = story.give('r', 'm').give('r', 'n').give('s', 'n').give('s', 'm').end('r', 's')
-  t.same(found.found, { 'out of order': 1 })
+  t.strictSame(found.found, { 'out of order': 1 })
   t.match(found.judge().rows[3]?.examples[0]?.what, /^s received n before m; r received them in reverse order$/)
   t.end()
 })
@@ -186,9 +186,9 @@ test('not out of order: equal times on two sides of a split', (t) => {
     if (isSplit) story.fault('cut', 'node-1', 'end').whole()
     return story.give('r', 'm', m).give('r', 'n', n).give('s', 'n', n).give('s', 'm', m).end('r', 's')
   }
-  t.same(course(7, true).found, {})
-  t.same(course(8, true).found, { 'out of order': 1 }, 'with another time one of them would have to be late')
-  t.same(course(7, false).found, { 'out of order': 1 }, 'and without a split ties are decided')
+  t.strictSame(course(7, true).found, {})
+  t.strictSame(course(8, true).found, { 'out of order': 1 }, 'with another time one of them would have to be late')
+  t.strictSame(course(7, false).found, { 'out of order': 1 }, 'and without a split ties are decided')
   t.end()
 })
 
@@ -200,18 +200,18 @@ test('not out of order: three equal times, of which one was sent just after a sp
   const story = new Story().whole().subscriber('r', 'a').fault('pause', 'node-1', 'begin')
   story.publish('first', by(1)).publish('third', by(3)).fault('pause', 'node-1', 'end').publish('second', by(2))
   story.give('r', 'first', by(1)).give('r', 'second', by(2)).give('r', 'third', by(3))
-  t.same(story.end('r').found, {})
+  t.strictSame(story.end('r').found, {})
   t.end()
 })
 
 test('out of order: messages that one publisher sent in turn', (t) => {
   const story = (): Story => new Story().whole().subscriber('r', 'a')
-  t.same(story().publish('m').publish('n').give('r', 'n').give('r', 'm').end('r').found, { 'out of order': 1 })
+  t.strictSame(story().publish('m').publish('n').give('r', 'n').give('r', 'm').end('r').found, { 'out of order': 1 })
   const split = (node: 'node-1' | 'node-2'): Story =>
     story().fault('cut', 'node-1', 'begin').publish('m').publish('n', { node }).fault('cut', 'node-1', 'end')
   const late = (of: Story): Story => of.whole().give('r', 'n').give('r', 'm', { late: true }).end('r')
-  t.same(late(split('node-2')).found, {}, 'not across a split')
-  t.same(late(split('node-1')).found, { 'out of order': 1 }, 'but through one node also then')
+  t.strictSame(late(split('node-2')).found, {}, 'not across a split')
+  t.strictSame(late(split('node-1')).found, { 'out of order': 1 }, 'but through one node also then')
   t.end()
 })
 
@@ -243,18 +243,18 @@ test('the verdict says which share of the run was excused', (t) => {
 
 test('out of order: late without a split', (t) => {
   const late = { late: true } as const
-  t.same(two().publish('m').give('r', 'm', late).give('s', 'm').end('r', 's').found, { 'out of order': 1 })
+  t.strictSame(two().publish('m').give('r', 'm', late).give('s', 'm').end('r', 's').found, { 'out of order': 1 })
   const split = two().fault('pause', 'node-1', 'begin').publish('m').fault('pause', 'node-1', 'end').whole()
-  t.same(split.give('r', 'm', late).give('s', 'm').end('r', 's').found, {})
+  t.strictSame(split.give('r', 'm', late).give('s', 'm').end('r', 's').found, {})
   t.end()
 })
 
 test('phantom', (t) => {
-  t.same(two().give('r', 'm').end('r', 's').found, { phantom: 1 }, 'nobody published it')
+  t.strictSame(two().give('r', 'm').end('r', 's').found, { phantom: 1 }, 'nobody published it')
   const refused = two().publish('m', { outcome: 'refused' }).give('r', 'm').give('s', 'm').end('r', 's')
-  t.same(refused.found, { phantom: 2 }, 'it was refused')
+  t.strictSame(refused.found, { phantom: 2 }, 'it was refused')
   const again = two().publish('m', { outcome: 'refused' }).publish('m', { try: 1 })
-  t.same(again.give('r', 'm').give('s', 'm').end('r', 's').found, {}, 'and then was not')
+  t.strictSame(again.give('r', 'm').give('s', 'm').end('r', 's').found, {}, 'and then was not')
   const elsewhere = two().publish('m', { channel: 'b' }).give('r', 'm').end('r', 's')
   t.match(elsewhere.found, { phantom: 1 }, 'it was for another channel')
   const early = two().give('r', 'm').publish('m').give('s', 'm').end('r', 's')
@@ -264,8 +264,8 @@ test('phantom', (t) => {
 
 test('altered, and under another id', (t) => {
   const one = (given: object): Story => two().publish('m').give('r', 'm', given).give('s', 'm').end('r', 's')
-  t.same(one({ sum: 'other' }).found, { altered: 1 })
-  t.same(one({ id: 'other' }).found, { 'another id': 1 })
+  t.strictSame(one({ sum: 'other' }).found, { altered: 1 })
+  t.strictSame(one({ id: 'other' }).found, { 'another id': 1 })
   const shared = two().publish('m').publish('n', { id: 'id of m' })
   for (const subscriber of ['r', 's']) shared.give(subscriber, 'm').give(subscriber, 'n', { id: 'id of m' })
   t.match(shared.end('r', 's').found, { 'another id': 1 })
@@ -280,29 +280,29 @@ test('wrong outcome: the results of repeated keys', (t) => {
         .publish('m')
         .publish('m', { try: 1, node: 'node-2', ...given }),
     )
-  t.same(again({ duplicate: true }).found, {})
-  t.same(again({}).found, { 'wrong outcome': 1 }, 'it was there before')
+  t.strictSame(again({ duplicate: true }).found, {})
+  t.strictSame(again({}).found, { 'wrong outcome': 1 }, 'it was there before')
   t.match(again({ duplicate: true, id: 'other' }).found, { 'another id': 1 })
-  t.same(read(two().publish('m', { duplicate: true })).found, { 'wrong outcome': 1 }, 'it was not there before')
+  t.strictSame(read(two().publish('m', { duplicate: true })).found, { 'wrong outcome': 1 }, 'it was not there before')
   const unknown = two().publish('m', { outcome: 'unknown' }).publish('m', { try: 1, duplicate: true })
-  t.same(read(unknown).found, {}, 'an unknown originStatus is decided')
-  t.same(read(two().publish('m', { copies: 1, minCopies: 2 })).found, { 'wrong outcome': 1 }, 'too few copies')
+  t.strictSame(read(unknown).found, {}, 'an unknown originStatus is decided')
+  t.strictSame(read(two().publish('m', { copies: 1, minCopies: 2 })).found, { 'wrong outcome': 1 }, 'too few copies')
   t.end()
 })
 
 test('stuck, and failed', (t) => {
   const story = two().publish('m').give('r', 'm').add({ type: 'done', subscriber: 's', complete: false }).end('r')
-  t.same(story.found, { stuck: 1 })
+  t.strictSame(story.found, { stuck: 1 })
   const apart = two().add({ type: 'end', complete: true, stuck: 'the nodes are not in one view' })
-  t.same(apart.found, { stuck: 1 })
-  t.same(two().fault('crash', 'node-2', 'begin').end('r', 's').found, { 'node failed': 1 })
+  t.strictSame(apart.found, { stuck: 1 })
+  t.strictSame(two().fault('crash', 'node-2', 'begin').end('r', 's').found, { 'node failed': 1 })
   t.end()
 })
 
 test('other users of a shared cluster are no finding', (t) => {
   const story = new Story(false).subscriber('r', 'a').subscriber('s', 'a').publish('l').give('r', 'l').give('s', 'l')
   story.publish('m').give('r', 'm').publish('n').give('r', 'n').gap('s').give('s', 'n').end('r', 's')
-  t.same(story.found, {}, 'what is evicted is told')
+  t.strictSame(story.found, {}, 'what is evicted is told')
   t.end()
 })
 
@@ -352,10 +352,10 @@ test('a message on two channels is due to the subscribers of each, under the nam
   const shared = (): Story =>
     new Story().whole().subscriber('r', 'b').subscriber('s', 'a', 'b').publish('m', { also: 'b' })
   const both = { channels: ['a', 'b'] }
-  t.same(shared().give('r', 'm', { channel: 'b' }).give('s', 'm', both).end('r', 's').found, {})
-  t.same(shared().give('s', 'm', both).end('r', 's').found, { 'unsignalled gap': 1 })
+  t.strictSame(shared().give('r', 'm', { channel: 'b' }).give('s', 'm', both).end('r', 's').found, {})
+  t.strictSame(shared().give('s', 'm', both).end('r', 's').found, { 'unsignalled gap': 1 })
   const revealing = shared().give('r', 'm', { channel: 'b', ...both })
-  t.same(revealing.give('s', 'm').end('r', 's').found, { phantom: 2 })
+  t.strictSame(revealing.give('s', 'm').end('r', 's').found, { phantom: 2 })
   t.end()
 })
 
@@ -366,19 +366,23 @@ test('a member that has left must vanish in time', (t) => {
   const left = (story: Story, ms: number, transport = 'ws') =>
     story.member('ann', 'left', transport).wait(ms).list().end().found
   const killed = (story: Story) => story.fault('kill', 'node-1', 'begin').fault('kill', 'node-1', 'end').whole()
-  t.same(left(room(), 16_000), {})
-  t.same(left(room(), 18_000), { ghost: 1 })
-  t.same([left(room(), 66_000, 'poll'), left(room(), 68_000, 'poll')], [{}, { ghost: 1 }])
-  t.same([left(killed(room()), 66_000), left(killed(room()), 68_000)], [{}, { ghost: 1 }])
+  t.strictSame(left(room(), 16_000), {})
+  t.strictSame(left(room(), 18_000), { ghost: 1 })
+  t.strictSame([left(room(), 66_000, 'poll'), left(room(), 68_000, 'poll')], [{}, { ghost: 1 }])
+  t.strictSame([left(killed(room()), 66_000), left(killed(room()), 68_000)], [{}, { ghost: 1 }])
   const late = (ms: number) => killed(room().member('ann', 'left').wait(10_000)).wait(ms).end().found
-  t.same([late(17_000), late(19_000)], [{}, { ghost: 1 }], 'a new announcer waits')
+  t.strictSame([late(17_000), late(19_000)], [{}, { ghost: 1 }], 'a new announcer waits')
   const changed = (ms: number) => room().member('ann', 'left').wait(10_000).whole().wait(ms).end().found
-  t.same([changed(17_000), changed(19_000)], [{}, { ghost: 1 }], 'also after a change of views without a fault')
+  t.strictSame([changed(17_000), changed(19_000)], [{}, { ghost: 1 }], 'also after a change of views without a fault')
   const stuttering = room().member('ann', 'left')
   for (let i = 0; i < 14; i++)
     stuttering.wait(7300).fault('pause', 'node-1', 'begin').wait(1700).fault('pause', 'node-1', 'end')
-  t.same(stuttering.end().found, { ghost: 1 }, 'pauses in a row are no excuse')
-  t.same(room().member('ann', 'left').list().wait(60_000).list('ann').end().found, { ghost: 1 }, 'and must not return')
+  t.strictSame(stuttering.end().found, { ghost: 1 }, 'pauses in a row are no excuse')
+  t.strictSame(
+    room().member('ann', 'left').list().wait(60_000).list('ann').end().found,
+    { ghost: 1 },
+    'and must not return',
+  )
   t.end()
 })
 
@@ -387,13 +391,13 @@ test('a leave must be seen sooner than a close, and only a fault of its own node
   const left = (story: Story, ms: number, more: object, transport = 'ws') =>
     story.member('ann', 'left', transport, more).wait(ms).list().end().found
   const leave = { sendsLeave: true }
-  t.same([left(room(), 6000, leave, 'poll'), left(room(), 8000, leave, 'poll')], [{}, { ghost: 1 }])
-  t.same(left(killed(), 60_000, leave, 'poll'), {}, 'a fault may lose a leave')
+  t.strictSame([left(room(), 6000, leave, 'poll'), left(room(), 8000, leave, 'poll')], [{}, { ghost: 1 }])
+  t.strictSame(left(killed(), 60_000, leave, 'poll'), {}, 'a fault may lose a leave')
   const closedAt = (node: string) => left(killed(), 30_000, { node })
-  t.same(['node-1', 'node-2', 'observer-1'].map(closedAt), [{}, { ghost: 1 }, {}])
+  t.strictSame(['node-1', 'node-2', 'observer-1'].map(closedAt), [{}, { ghost: 1 }, {}])
   const changesTabs = (story: Story) =>
     story.member('ann', 'closed', 'ws', leave).member('ann', 'connected').list().wait(1000).list('ann').end().found
-  t.same([room(), killed()].map(changesTabs), [{ 'false leave': 1 }, {}], 'only a fault may hold up the next tab')
+  t.strictSame([room(), killed()].map(changesTabs), [{ 'false leave': 1 }, {}], 'only a fault may hold up the next tab')
   t.end()
 })
 
@@ -401,12 +405,16 @@ test('a present member must be listed without a break', (t) => {
   const blinks = (story: Story) => story.list().wait(1000).list('ann').end().found
   const reloaded = (ms: number) => room().member('ann', 'closed').wait(ms).member('ann', 'connected')
   const fault = (name: 'kill' | 'cut') => room().fault(name, 'node-1', 'begin').fault(name, 'node-1', 'end').whole()
-  t.same(
+  t.strictSame(
     [room(), reloaded(7000), fault('kill'), fault('cut').wait(9000)].map(blinks),
     Array(4).fill({ 'false leave': 1 }),
   )
-  t.same([reloaded(9000), fault('cut')].map(blinks), [{}, {}], 'a late reconnect and a split excuse a leave')
-  t.same(fault('cut').list().wait(20_000).end().found, { 'false leave': 1 }, 'but not for long')
-  t.same(room().member('bo', 'connected').wait(8000).end().found, { 'false leave': 1 }, 'a member that never appears')
+  t.strictSame([reloaded(9000), fault('cut')].map(blinks), [{}, {}], 'a late reconnect and a split excuse a leave')
+  t.strictSame(fault('cut').list().wait(20_000).end().found, { 'false leave': 1 }, 'but not for long')
+  t.strictSame(
+    room().member('bo', 'connected').wait(8000).end().found,
+    { 'false leave': 1 },
+    'a member that never appears',
+  )
   t.end()
 })

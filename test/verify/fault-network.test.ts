@@ -23,5 +23,5 @@ test('a connection that cannot finish closing causes no warning, however many fa
   far.destroy()
   network.close()
   server.close()
-  t.same(warnings, [])
+  t.strictSame(warnings, [])
 })

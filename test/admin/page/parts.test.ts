@@ -43,33 +43,33 @@ const status = (published: number, id = 'n1'): CounterSample['status'] => ({
 test('rates between one report and the next', (t) => {
   const first = { status: status(0), atMs: 0 }
   const point = computePoint(first, { status: status(10), atMs: 2000 })
-  t.same(point, { published: 5, committed: 10, delivered: 0, delivery99: 9.95 })
+  t.strictSame(point, { published: 5, committed: 10, delivered: 0, delivery99: 9.95 })
   t.equal(computePoint(first, { status: status(0), atMs: 2000 })?.delivery99, undefined)
   t.equal(computePoint(first, { status: status(3, 'n2'), atMs: 2000 }), undefined, 'none across a restart')
   t.end()
 })
 
 test('numbers in words', (t) => {
-  t.same([undefined, 0, 2, 0.25, 99.94, 1234.5].map(perSecond), ['–', '0', '2', '0.3', '99.9', '1,235'])
+  t.strictSame([undefined, 0, 2, 0.25, 99.94, 1234.5].map(perSecond), ['–', '0', '2', '0.3', '99.9', '1,235'])
   const times = [undefined, 0.26, 2, 47.6, 1500, 20_000, 120_000, 7_200_000]
-  t.same(times.map(duration), ['–', '0.3 ms', '2 ms', '48 ms', '1.5 s', '20 s', '2 min', '2 h'])
-  t.same([5, 2048, 2 ** 20].map(bytes), ['5 bytes', '2 KiB', '1 MiB'])
-  t.same([shortened('127.0.0.1:7500', 9), shortened('node-1', 9)], ['127.…7500', 'node-1'])
+  t.strictSame(times.map(duration), ['–', '0.3 ms', '2 ms', '48 ms', '1.5 s', '20 s', '2 min', '2 h'])
+  t.strictSame([5, 2048, 2 ** 20].map(bytes), ['5 bytes', '2 KiB', '1 MiB'])
+  t.strictSame([shortened('127.0.0.1:7500', 9), shortened('node-1', 9)], ['127.…7500', 'node-1'])
   t.equal([...shortened('🔔'.repeat(20), 5)].length, 5)
   t.equal(visible('a\u202eb\u2028c\u200dd\u{e0001}é'), 'a\\u202eb\\u2028c\u200dd\\udb40\\udc01é')
   t.end()
 })
 
 test('shortens names as far as they stay different', (t) => {
-  t.same(shortenLabels(['node-1', 'node-2']), ['node-1', 'node-2'])
+  t.strictSame(shortenLabels(['node-1', 'node-2']), ['node-1', 'node-2'])
   const long = (name: string): string => `production-eu-${name}.internal.example:7500`
-  t.same(shortenLabels(['node-1', 'node-22'].map(long)), ['node-1', 'node-22'])
-  t.same(shortenLabels(['berlin', 'paris-2'].map(long)), ['berlin', 'paris-2'])
-  t.same(shortenLabels(['192.168.100.1:7500', '192.168.100.2:7500']), ['100.1', '100.2'])
-  t.same(shortenLabels(['127.0.0.1:17500', '127.0.0.1:17501', 'x']), ['127.0.0.1:17500', '127.0.0.1:17501', 'x'])
-  t.same(shortenLabels([long('a')]), [long('a')])
-  t.same(shortenLabels([long('a'), `${long('a')}-b`]).length, 2)
-  t.same([1, 0.5, 9999, 12_500, 200_000].map(short), ['1', '0.5', '9,999', '12.5K', '200K'])
+  t.strictSame(shortenLabels(['node-1', 'node-22'].map(long)), ['node-1', 'node-22'])
+  t.strictSame(shortenLabels(['berlin', 'paris-2'].map(long)), ['berlin', 'paris-2'])
+  t.strictSame(shortenLabels(['192.168.100.1:7500', '192.168.100.2:7500']), ['100.1', '100.2'])
+  t.strictSame(shortenLabels(['127.0.0.1:17500', '127.0.0.1:17501', 'x']), ['127.0.0.1:17500', '127.0.0.1:17501', 'x'])
+  t.strictSame(shortenLabels([long('a')]), [long('a')])
+  t.strictSame(shortenLabels([long('a'), `${long('a')}-b`]).length, 2)
+  t.strictSame([1, 0.5, 9999, 12_500, 200_000].map(short), ['1', '0.5', '9,999', '12.5K', '200K'])
   t.end()
 })
 
@@ -107,7 +107,7 @@ test('how a node is, and how the cluster is', (t) => {
     'on JetStream, 4 messages behind',
   )
   t.equal(jetstreamState({ log: { kind: 'jetstream', state: 'away', streams } }), 'JetStream is disconnected')
-  t.same(
+  t.strictSame(
     (['ready', 'joining', 'down'] as const).map((standing) => sentence([{ name: 'a', standing }]).tone),
     ['good', 'warn', 'bad'],
   )
@@ -128,7 +128,7 @@ test('all nodes have a place in the picture, and room for their names', (t) => {
       }
       t.equal(new Set(spots.map(({ x, y }) => `${x} ${y}`)).size, count, 'each its own')
     }
-  t.same(between({ x: 0, y: 0 }, { x: 100, y: 0 }, 10), [
+  t.strictSame(between({ x: 0, y: 0 }, { x: 100, y: 0 }, 10), [
     { x: 10, y: 0 },
     { x: 90, y: 0 },
   ])
@@ -148,9 +148,9 @@ test('the example compares what both people received with what was sent', (t) =>
 })
 
 test('a chart has a round scale, and no line where values are unknown', (t) => {
-  t.same([0, 2, 3, 37, 200, 201, 999].map(topOf), [2, 2, 4, 40, 200, 400, 1000])
+  t.strictSame([0, 2, 3, 37, 200, 201, 999].map(topOf), [2, 2, 4, 40, 200, 400, 1000])
   const dots = [1, 2, undefined, 0].map((value, i) => ({ x: i / 4, value }))
-  t.same(drawPaths(dots, 2), {
+  t.strictSame(drawPaths(dots, 2), {
     line: 'M0.0 50.0h0.01L25.0 0.0M75.0 100.0h0.01',
     area: 'M0.0 100V50.0L25.0 0.0V100ZM75.0 100V100.0V100Z',
   })

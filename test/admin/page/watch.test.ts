@@ -87,7 +87,7 @@ test('discovers the other nodes and uses one of them', async (t) => {
   const watch = world.watch(urlOf('a'))
   await world.pass(1000)
   t.equal(watch.listening.url, urlOf('a'))
-  t.same(watch.sources.map(({ url }) => url).sort(), ['a', 'b', 'c'].map(urlOf))
+  t.strictSame(watch.sources.map(({ url }) => url).sort(), ['a', 'b', 'c'].map(urlOf))
   t.equal(watch.own('c')?.status.name, 'c')
   world.up(['b', 'c'], ['a'])
   await world.pass(1500)
@@ -122,7 +122,7 @@ test('asks removed nodes no more', async (t) => {
   await world.pass(1000)
   world.up(['a'])
   await world.pass(4000)
-  t.same(
+  t.strictSame(
     watch.sources.map(({ url }) => url),
     [urlOf('a')],
   )
@@ -151,7 +151,7 @@ test('refusals, tokens and limited access', async (t) => {
   world.answers.set(urlOf('a'), { status: 401, body: { error } })
   const watch = world.watch(urlOf('a'))
   await world.pass(500)
-  t.same(watch.listening.refused, { status: 401, ...error })
+  t.strictSame(watch.listening.refused, { status: 401, ...error })
   const member = { url: urlOf('a'), state: 'alive', ready: true, inView: true, subscribers: 2 }
   world.answers.set(urlOf('a'), { body: { ready: true, members: [member, { ...member, url: urlOf('b') }] } })
   world.token = 'x'
@@ -204,18 +204,18 @@ test('the drawn state', async (t) => {
   const watch = world.watch(urlOf('n1'))
   await world.pass(500)
   const { nodes, links } = createModel(watch)
-  t.same(
+  t.strictSame(
     nodes.map(({ name, standing }) => `${name} ${standing}`),
     ['n1 ready', 'n2 ready', 'n10 suspect', 'n11 down'],
   )
-  t.same(
+  t.strictSame(
     links.map(({ from, to, state }) => `${from}-${to} ${state}`),
     ['0-1 broken', '0-2 doubtful', '1-2 doubtful'],
   )
   const elsewhere = { ...broken, log: { kind: 'jetstream', state: 'connected', streams: [] } }
   world.answers.set(urlOf('n1'), { body: elsewhere })
   await world.pass(1500)
-  t.same(createModel(watch).links, [], 'on a log of others there are none')
+  t.strictSame(createModel(watch).links, [], 'on a log of others there are none')
   const { log: _, ...older } = broken
   const members = broken.members.map(({ unheard: _, ...member }) => member)
   world.answers.set(urlOf('n1'), { body: { ...older, members } })
@@ -224,6 +224,6 @@ test('the drawn state', async (t) => {
   const many = Array.from({ length: 20 }, (_, i) => `m${i}`)
   world.answers.set(urlOf('n1'), { body: { ...statusOf('n1', ['n1', ...many]) } })
   await world.pass(2000)
-  t.same(createModel(watch).links, [], 'of many only what is wrong')
+  t.strictSame(createModel(watch).links, [], 'of many only what is wrong')
   t.equal(watch.sources.length, 16, 'and not all of many are asked')
 })

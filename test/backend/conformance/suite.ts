@@ -69,19 +69,19 @@ const append: Scenario = async (t, desk) => {
   for (let n = 0; n < 6; n++) ids.push(...(await desk.publish(n % nodes, request(n), request(`${n}b`, 'b'))))
   for (let node = 0; node < nodes; node++) {
     const { texts, ids: own } = await desk.chain([node], 'earliest', 12, ['a', 'b'])
-    t.same(
+    t.strictSame(
       texts,
       range(6).flatMap((n) => [n, `${n}b`]),
       `node ${node} gives all, in order`,
     )
-    t.same(own, ids, 'by the ids that their publishers were told')
+    t.strictSame(own, ids, 'by the ids that their publishers were told')
     const rest = await desk.poll(node, ids[4] ?? '', ['b'])
-    t.same(rest.texts, ['2b', '3b', '4b', '5b'], 'an id is a cursor, within a batch as well')
+    t.strictSame(rest.texts, ['2b', '3b', '4b', '5b'], 'an id is a cursor, within a batch as well')
   }
   const now = await desk.poll(0, 'now')
-  t.same(now.texts, [])
+  t.strictSame(now.texts, [])
   await desk.publish(0, request('later'))
-  t.same((await desk.chain([nodes - 1], now.cursor, 1)).texts, ['later'])
+  t.strictSame((await desk.chain([nodes - 1], now.cursor, 1)).texts, ['later'])
 }
 
 const order: Scenario = async (t, desk) => {
@@ -92,10 +92,10 @@ const order: Scenario = async (t, desk) => {
   })
   await Promise.all(publishing)
   const pages = await Promise.all(range(nodes).map((node) => desk.chain([node], 'earliest', nodes * each, ['a', 'b'])))
-  for (const page of pages) t.same(page, pages[0], 'one sequence, one id for each')
+  for (const page of pages) t.strictSame(page, pages[0], 'one sequence, one id for each')
   for (const node of range(nodes)) {
     const own = pages[0]?.texts.filter((text) => String(text).startsWith(`${node} `))
-    t.same(
+    t.strictSame(
       own,
       range(each).map((n) => `${node} ${n}`),
       'what one publisher said keeps its order',
@@ -129,7 +129,7 @@ const keys: Scenario = async (t, desk) => {
   t.equal(racing.filter((published) => isDone(published) && !published.duplicates[0]).length, 1)
   await desk.publish(0, request('end'))
   for (const node of range(world.nodes))
-    t.same((await desk.chain([node], 'earliest', 5)).texts, [1, 3, 4, 'r', 'end'], `node ${node}`)
+    t.strictSame((await desk.chain([node], 'earliest', 5)).texts, [1, 3, 4, 'r', 'end'], `node ${node}`)
 }
 
 const bounds: Scenario = async (t, desk) => {
@@ -140,17 +140,25 @@ const bounds: Scenario = async (t, desk) => {
   for (let n = 1; n <= total; n += 3) await desk.publish(n % world.nodes, ...range(3, n).map((text) => request(text)))
   const last = world.nodes - 1
   if (world.keepsHistory) {
-    t.same((await desk.chain([0, last], first, total)).texts, range(total, 1), 'what rings do not keep, the log does')
-    t.same((await desk.chain([last], 'earliest', total + 1)).texts, range(total + 1))
+    t.strictSame(
+      (await desk.chain([0, last], first, total)).texts,
+      range(total, 1),
+      'what rings do not keep, the log does',
+    )
+    t.strictSame((await desk.chain([last], 'earliest', total + 1)).texts, range(total + 1))
   } else {
     await until('it has come there', async () => (await desk.poll(last, 'earliest')).texts.at(-1) === total)
     const kept = range(retentionCount, total + 1 - retentionCount)
     const page = await desk.poll(last, first)
     t.match(page, { texts: kept, gap: 'evicted', oldest: page.ids[0] })
-    t.same((await desk.poll(last, 'earliest')).texts, kept)
+    t.strictSame((await desk.poll(last, 'earliest')).texts, kept)
     t.equal((await desk.poll(0, page.cursor)).gap, undefined, 'it is told once')
   }
-  t.match(await desk.poll(last, quiet, ['b']), { texts: [], gap: undefined }, 'nothing is missing where nothing was')
+  t.match(
+    await desk.poll(last, quiet, ['b']),
+    { texts: { length: 0 }, gap: undefined },
+    'nothing is missing where nothing was',
+  )
 }
 
 const gaps: Scenario = async (t, desk) => {
@@ -175,7 +183,7 @@ const gaps: Scenario = async (t, desk) => {
   t.match(told, { gap: reason }, 'a cursor of another log')
   t.ok(told.texts.length > 0, 'from the oldest')
   const [next = ''] = await desk.publish(last, request('foreign'))
-  t.same((await desk.chain([last, 0], told.cursor, 1)).ids, [next], 'and goes on, wherever')
+  t.strictSame((await desk.chain([last, 0], told.cursor, 1)).ids, [next], 'and goes on, wherever')
   t.match(await world.poll(0, desk.database, ['a'], `${next}x`), { code: 'bad_cursor' })
 }
 
@@ -187,8 +195,8 @@ const restart: Scenario = async (t, desk) => {
   for (const node of range(nodes)) {
     await desk.world.restart(node)
     const page = await desk.chain([node], before[0] ?? '', 4 + node)
-    t.same(page.texts.slice(0, 4), [1, 2, 3, 4], `node ${node} goes on where it was, in another life`)
-    t.same(page.ids.slice(0, 4), before.slice(1))
+    t.strictSame(page.texts.slice(0, 4), [1, 2, 3, 4], `node ${node} goes on where it was, in another life`)
+    t.strictSame(page.ids.slice(0, 4), before.slice(1))
     const again = await desk.world.publish(node, desk.database, [request(2, 'a', 'key 2')])
     t.match(again, { ids: [before[2]], duplicates: [true] }, 'and knows the keys')
     await desk.publish(node, request(`after ${node}`))
@@ -217,10 +225,10 @@ const loss: Scenario = async (t, desk) => {
   const hops = await Promise.all(
     [range(nodes), range(nodes).reverse()].map((way) => desk.chain(way, 'earliest', 1, ['a'], 1)),
   )
-  t.same(hops[0], hops[1])
+  t.strictSame(hops[0], hops[1])
   const all = await desk.chain(range(nodes), hops[0]?.cursor ?? '', n - 1)
-  t.same([...(hops[0]?.texts ?? []), ...all.texts], range(n, 1), 'nothing is lost, nothing comes twice')
-  t.same([...(hops[0]?.ids ?? []), ...all.ids], taken)
+  t.strictSame([...(hops[0]?.texts ?? []), ...all.texts], range(n, 1), 'nothing is lost, nothing comes twice')
+  t.strictSame([...(hops[0]?.ids ?? []), ...all.ids], taken)
 }
 
 const hopping: Scenario = async (t, desk) => {
@@ -236,8 +244,8 @@ const hopping: Scenario = async (t, desk) => {
   const pages = await Promise.all(subscribers)
   await Promise.all(publishing)
   for (const page of pages) {
-    t.same(page.ids, pages[0]?.ids)
-    t.same(new Set(page.texts).size, total)
+    t.strictSame(page.ids, pages[0]?.ids)
+    t.strictSame(new Set(page.texts).size, total)
   }
 }
 
@@ -248,7 +256,7 @@ const copies: Scenario = async (t, desk) => {
   const sure = isDone(published) ? published.copies : 0
   t.match(await world.publish(0, database, [request(3)], sure), { copies: sure })
   t.match(await world.publish(0, database, [request(4)], sure + 1), { code: 'too_few_copies' })
-  t.same((await desk.chain([0], 'earliest', 2)).texts, [2, 3], 'what was refused is not there')
+  t.strictSame((await desk.chain([0], 'earliest', 2)).texts, [2, 3], 'what was refused is not there')
 }
 
 const scenarios: { readonly [name: string]: Scenario } = {

@@ -37,7 +37,7 @@ test('peers reach each address of a host, and closing ends all of them', async (
   const late = await open(t, { id: idOf(3), options: soon })
   late.links.seeds([address])
   await late.until(() => late.all('dialled').length > 0)
-  t.same(late.links.status().links, [])
+  t.strictSame(late.links.status().links, [])
 })
 
 test('its own address makes no link, and no refusal', async (t) => {

@@ -29,8 +29,8 @@ test('one dials, both are linked, and messages pass both ways', async (t) => {
   a.links.send([b.id, idOf(9)], heartbeat)
   b.links.send([a.id], leave)
   await Promise.all([a.had('message', b.id), b.had('message', a.id)])
-  t.same(b.all('message')[0]?.message, heartbeat)
-  t.same(a.all('message')[0]?.message, leave)
+  t.strictSame(b.all('message')[0]?.message, heartbeat)
+  t.strictSame(a.all('message')[0]?.message, leave)
 })
 
 test('frames of every kind of header arrive in order, from both ends', async (t) => {
@@ -129,7 +129,7 @@ test('a link that does not answer is given up for a new one', async (t) => {
   await greet(again, handshakeOf(idOf(2)))
   await side.had('linked', idOf(2), 2)
   side.links.send([idOf(2)], heartbeat)
-  t.same(await nextFrame(again), encode(heartbeat))
+  t.strictSame(await nextFrame(again), encode(heartbeat))
 })
 
 test('a silent link is destroyed and dialled again', async (t) => {
@@ -238,6 +238,6 @@ test('after a secret is removed, the link of a member stays until a new one repl
     side.links.send([other.id], heartbeat)
     await other.had('message')
     await Promise.all([side.had('linked', other.id, 2), other.had('linked', side.id, 2)])
-    t.same([...side.reports('peer_rejected'), ...other.reports('peer_rejected')], [])
+    t.strictSame([...side.reports('peer_rejected'), ...other.reports('peer_rejected')], [])
   }
 })

@@ -18,7 +18,7 @@ test('with one name for all nodes, each links with all others, also with later o
   second.links.seeds([name])
   const all = [first, second, third]
   await Promise.all([first.linkedTo(second), first.linkedTo(third), second.linkedTo(third)])
-  for (const side of all) t.same(side.all('refusal'), [])
+  for (const side of all) t.strictSame(side.all('refusal'), [])
 })
 
 test('a name that leads to this node may lead to another one later', async (t) => {

@@ -29,7 +29,7 @@ test('a refused node reports the reason and the remedy', async (t) => {
     await other.links.close()
     const right = await open(t, { id: idOf(3), port: other.port })
     await side.linkedTo(right)
-    t.same(side.all('dialled').at(-1)?.refusals, [], `${what}: set right`)
+    t.strictSame(side.all('dialled').at(-1)?.refusals, [], `${what}: set right`)
   }
 })
 
@@ -43,7 +43,7 @@ test('a refusal is over when the other node dials and is let in', async (t) => {
   const right = await open(t, { id: idOf(3), port: other.port })
   right.links.seeds([side.address])
   await side.linkedTo(right)
-  t.same(side.all('dialled').at(-1)?.refusals, [])
+  t.strictSame(side.all('dialled').at(-1)?.refusals, [])
 })
 
 test('another server at a peer’s address is reported, too', async (t) => {
@@ -74,7 +74,7 @@ test('a node that reaches only an observer is told so', async (t) => {
   t.match(await until('a refusal', () => wrong.status().refusals, 60_000), [{ reason: /an observer: --join/ }])
   const right = await startNode(t, { join: [observer.address, member.address] })
   await until('the other node has joined', () => right.ready, 60_000)
-  t.same([wrong.ready, right.status().refusals], [false, undefined])
+  t.strictSame([wrong.ready, right.status().refusals], [false, undefined])
 })
 
 test('an address without a server counts as no refusal', async (t) => {
@@ -87,7 +87,7 @@ test('an address without a server counts as no refusal', async (t) => {
   const side = await open(t, { id: idOf(2), options: soon })
   side.links.seeds([gone.address, proxy])
   await side.had('dialled', undefined, 2)
-  t.same(
+  t.strictSame(
     side.all('dialled').flatMap(({ refusals }) => refusals),
     [],
   )

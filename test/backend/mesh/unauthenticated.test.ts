@@ -174,7 +174,7 @@ test('connections that say nothing keep no node out', async (t) => {
   const newcomer = await open(t, { id: idOf(2) })
   newcomer.links.seeds([side.address])
   await newcomer.linkedTo(side)
-  t.same(newcomer.all('refusal'), [])
+  t.strictSame(newcomer.all('refusal'), [])
 })
 
 test('refusals are counted, and reported once for an address and a reason', async (t) => {

@@ -175,7 +175,7 @@ test('frames have the bytes that their protocol has recorded', (t) => {
       `${name}: see "Frames between nodes" in CONTRIBUTING.md`,
     )
   for (const message of messages)
-    t.same(toPlain(decode(Buffer.from(recorded[message.type] ?? '', 'hex'))), toPlain(message))
+    t.strictSame(toPlain(decode(Buffer.from(recorded[message.type] ?? '', 'hex'))), toPlain(message))
   t.end()
 })
 

@@ -42,7 +42,7 @@ test('nodes with a common protocol are linked, whichever dials', async (t) => {
   newer.links.seeds([older.address, newest.address])
   await Promise.all([newer.linkedTo(older), newer.linkedTo(newest), older.linkedTo(newer)])
   const spoken = newer.links.status().links.map(({ id, protocol }) => [id, protocol])
-  t.same(
+  t.strictSame(
     new Map(spoken as [string, number][]),
     new Map([
       [older.id, 2],
@@ -83,11 +83,11 @@ test('nodes whose ranges do not meet are not linked: both say so, until one of t
   t.match(older.reports('peer_rejected'), [
     { detail: { address: '127.0.0.1', code, reason: 'it speaks protocols 3 to 4, and this node protocols 1 to 2' } },
   ])
-  t.same([...newer.all('linked'), ...older.all('linked')], [])
+  t.strictSame([...newer.all('linked'), ...older.all('linked')], [])
   await older.links.close()
   const upgraded = await open(t, { id: idOf(3), port: older.port, protocols: { min: 2, max: 4 } })
   await newer.linkedTo(upgraded)
-  t.same(newer.all('dialled').at(-1)?.refusals, [])
+  t.strictSame(newer.all('dialled').at(-1)?.refusals, [])
 })
 
 test('invalid protocol ranges and greetings are refused', async (t) => {
@@ -112,7 +112,7 @@ test('a node that reaches others and can not talk to them is not ready, so there
   net.step(node, { type: 'dialled', refusals, isUndecided: false })
   net.pass(10_000)
   t.equal(node.state, 'joining')
-  t.same(node.status.refusals, refusals)
+  t.strictSame(node.status.refusals, refusals)
   net.step(node, { type: 'dialled', refusals: [], isUndecided: false })
   net.pass(200)
   t.equal(node.state, 'ready')
@@ -130,7 +130,7 @@ test('an observer can read every refusal', (t) => {
     for (const limit of refusalLimits.filter(Boolean)) {
       const outcome = { ok: false, code, reason: 'full', limit, unknown: false } as const
       const message: PeerMessage = { type: 'forwarded', observer: idOf(2), number: 1, outcome }
-      t.same(decode(encode(message)), message)
+      t.strictSame(decode(encode(message)), message)
     }
   t.end()
 })

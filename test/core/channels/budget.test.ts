@@ -43,9 +43,9 @@ test('expired signals are passed in slices, and the message behind them arrives'
   for (const channel of channels) node.publish(range(600).map((n) => message(channel, n, { ttlMs: 10 })))
   node.publish(message('c99', 'last'))
   node.ms += 20
-  t.same(readAll(node, 'earliest', channels), ['last'])
+  t.strictSame(readAll(node, 'earliest', channels), ['last'])
   t.ok(node.mostWork < 2.1 * stepWorkMax, `${node.mostWork} in one step`)
-  t.same(readAll(node, { last: 1 }, channels), ['last'])
+  t.strictSame(readAll(node, { last: 1 }, channels), ['last'])
   t.ok(node.mostWork < 6.1 * lastChannelsMax, `${node.mostWork} in one step with last`)
   t.end()
 })
@@ -67,7 +67,7 @@ test('a new pattern finds its channels in slices, and misses none that appears m
   t.match(node.step(poll), [{ type: 'deferred' }])
   node.publish(message('c!9.999', 'new'))
   node.resume()
-  t.same(answersOf(node, subscriber).flatMap(textsOf), ['9.999', '19.999', '29.999', '39.999', 'new'])
+  t.strictSame(answersOf(node, subscriber).flatMap(textsOf), ['9.999', '19.999', '29.999', '39.999', 'new'])
   t.ok(node.mostWork < 1.1 * stepWorkMax, `${node.mostWork} in one step`)
   t.end()
 })
@@ -78,7 +78,7 @@ test('a wide pattern passes the messages of others in slices', (t) => {
   const { cursor } = node.poll('now', [patternName('own*')], { waitMs: 0 })
   for (const _ of range(40)) node.publish(range(1000).map((i) => message(`other${i}`, i)))
   node.publish(message('own7', 'mine'))
-  t.same(readAll(node, { cursor }, [patternName('own*')]), ['mine'])
+  t.strictSame(readAll(node, { cursor }, [patternName('own*')]), ['mine'])
   t.ok(node.mostWork < 1.1 * stepWorkMax, `${node.mostWork} in one step`)
   t.end()
 })
@@ -98,10 +98,14 @@ for (const isStream of [false, true]) {
     node.ms += 2000
     node.step({ type: 'tick' })
     node.step({ type: 'refreshCursors', subscribers })
-    t.same([deferred.length > 0, deferred.flatMap((each) => answersOf(node, each))], [true, []])
+    t.ok(deferred.length > 0, 'within its bound', { found: deferred.length })
+    t.strictSame(
+      deferred.flatMap((each) => answersOf(node, each)),
+      [],
+    )
     node.resume()
     for (const [i, each] of subscribers.entries())
-      t.same(answersOf(node, each).flatMap(textsOf), range(300).toSpliced(i, 1))
+      t.strictSame(answersOf(node, each).flatMap(textsOf), range(300).toSpliced(i, 1))
     t.end()
   })
 
@@ -111,7 +115,8 @@ for (const isStream of [false, true]) {
     const [many, others] = [range(1000).map(() => open('eve')), range(1000).map((i) => open(`user ${i}`))]
     const countServed = (all: readonly Subscriber[]): number => all.filter((each) => answersOf(node, each)[0]).length
     node.publish(message('a', 1))
-    t.same([countServed(many) <= 100, countServed(others)], [true, 1000])
+    t.equal(countServed(many) <= 100, true)
+    t.equal(countServed(others), 1000)
     node.resume()
     t.equal(countServed(many), 1000)
     t.end()
@@ -132,7 +137,7 @@ test('a message on many long names is matched with patterns only once', (t) => {
   const names = range(1000).map((i) => `${i}`.padStart(250, 'x'))
   const patterns = range(31).map((i) => patternName(`x*y${i}`))
   node.publish(message(joinNames(names), 1))
-  t.same(readAll(node, 'earliest', [...patterns, names[7] as string]), [1])
+  t.strictSame(readAll(node, 'earliest', [...patterns, names[7] as string]), [1])
   t.ok(node.mostWork < 1.5 * stepWorkMax, `${node.mostWork} in one step`)
   t.end()
 })
@@ -143,7 +148,7 @@ test('the patterns of one payer are limited, and keep out nobody else', (t) => {
     node.poll('now', [patternName(pattern)], { subscriber: { payer }, waitMs: 0 }).refusal
   const countTaken = (patterns: readonly string[]): number => patterns.filter((each) => !ask('eve', each)).length
   t.equal(countTaken(range(100).map((i) => `${'team:7:'.slice(0, i % 8)}*${i}`)), standingLimits.overlappingPatterns)
-  t.same(
+  t.strictSame(
     [ask('eve', 'team:7:*'), ask('bo', 'team:7:*'), ask(undefined, '*:x')],
     ['too_many_requests', undefined, undefined],
   )
@@ -222,7 +227,7 @@ test('a wide pattern fits beside any number of narrow ones', (t) => {
   const refusals = patterns.map(
     (each) => node.poll('now', [patternName(each)], { subscriber: { payer: 'bo' } }).refusal,
   )
-  t.same(refusals.filter(Boolean), [])
+  t.strictSame(refusals.filter(Boolean), [])
   t.end()
 })
 
@@ -230,11 +235,11 @@ test('the subscriptions of one payer are limited', (t) => {
   const node = new SingleNode()
   const channels = range(1000).map(String)
   const ask = (payer: string): string | undefined => node.poll('now', channels, { subscriber: { payer } }).refusal
-  t.same(
+  t.strictSame(
     range(subscriptionsPerPayer / 1000).filter(() => ask('eve')),
     [],
   )
-  t.same([ask('eve'), ask('bo')], ['too_many_requests', undefined])
+  t.strictSame([ask('eve'), ask('bo')], ['too_many_requests', undefined])
   t.end()
 })
 

@@ -53,12 +53,12 @@ test('where a time begins', (t) => {
   const origin = new OriginLog(nodeId(1), records)
   const entries = [10, 20, 30].map((time) => entry(origin, time, time))
   for (const each of entries) ring.insert(each)
-  t.same(
+  t.strictSame(
     [5, 10, 11, 30, 31].map((time) => ring.since(time)),
     [0, 0, 1, 2, 3],
   )
   if (entries[0]) ring.remove(entries[0])
-  t.same(
+  t.strictSame(
     [5, 20, 21].map((time) => ring.since(time)),
     [0, 0, 1],
   )

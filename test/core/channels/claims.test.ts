@@ -40,10 +40,10 @@ test('a producer costs the same however much it publishes, and a repeat gets the
   t.equal(node.status.gauges['producers'], 1)
   const again = publish(numbered(4900, 100))
   t.ok(isRepeat(again))
-  t.same(idsOf(again), idsOf(last))
-  t.same(idsOf(publish(retried(4917))), [idsOf(last)[17]])
+  t.strictSame(idsOf(again), idsOf(last))
+  t.strictSame(idsOf(publish(retried(4917))), [idsOf(last)[17]])
   t.match(publish(numbered(100, 100)), { code: 'key_conflict' }, 'an old attempt is neither stored nor confirmed')
-  t.same(node.engine.audit(), [])
+  t.strictSame(node.engine.audit(), [])
   t.end()
 })
 
@@ -61,12 +61,12 @@ test('the ids of a repeat are exact when the requests of two nodes have mixed', 
   net.link(joined, nodes[0])
   net.until(() => joined.engine.ready)
   t.ok((nodes[0].status.gauges['producers'] ?? 0) > 50, 'they have mixed')
-  for (const node of [nodes[2], joined]) t.same(idsOf(publish(numbered(0, 50), node)), idsOf(first()))
+  for (const node of [nodes[2], joined]) t.strictSame(idsOf(publish(numbered(0, 50), node)), idsOf(first()))
   t.end()
 })
 
 test('a number that was never stored is no repeat, and a settled one stays a repeat', (t) => {
-  t.same([retrySkippedNumber(), wakeOldAttempt()], [undefined, undefined])
+  t.strictSame([retrySkippedNumber(), wakeOldAttempt()], [undefined, undefined])
   t.end()
 })
 
@@ -85,7 +85,7 @@ test('a request that overtakes the previous one waits for it at any node, for a 
   net.pass(100)
   t.equal(second(), undefined)
   publish(numbered(0, 2))
-  t.same([second()?.ok, read(node, cursor).texts], [true, [0, 1, 2, 3]])
+  t.strictSame([second()?.ok, read(node, cursor).texts], [true, [0, 1, 2, 3]])
   const orphans = Array.from({ length: earlyLimits.count + 1 }, () => send(numbered(9, 1, 4)))
   t.match(orphans.map((outcome) => outcome()).filter(Boolean), { length: 1, 0: { code: 'overloaded' } })
   net.pass(earlyLimits.waitMs + 10)
@@ -109,7 +109,7 @@ test('keys and producers are forgotten after the retention time, with their reco
   t.match(publish(both), { duplicates: [false, false, false, false] })
   net.pass(12_000)
   t.match(node.status.gauges, { keys: 0, producers: 0 })
-  t.same(node.engine.audit(), [])
+  t.strictSame(node.engine.audit(), [])
   t.end()
 })
 
@@ -127,7 +127,7 @@ test('a full budget ends the oldest keys of the publisher that holds most, and s
     node.reports.filter(({ event }) => event === 'keys_evicted'),
     { length: 1, 0: { detail: { database: 'main', subject: 'busy' } } },
   )
-  t.same(node.engine.audit(), [])
+  t.strictSame(node.engine.audit(), [])
   t.end()
 })
 
@@ -141,7 +141,7 @@ test('if both sides of a split accept a key or a number, all nodes then name the
   net.mend(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   for (const node of [a, b]) {
-    t.same(idsOf(publish([...keyed('k'), ...retried(2)], node)), idsOf(later))
+    t.strictSame(idsOf(publish([...keyed('k'), ...retried(2)], node)), idsOf(later))
     t.ok(isRepeat(publish(retried(3), node)))
   }
   t.end()
@@ -173,7 +173,7 @@ test('after a split, a retry finds its id although the other side has stored its
   publish([0, 2, 3].flatMap(retried), b)
   net.mend(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
-  for (const node of [a, b]) t.same(idsOf(publish(retried(1), node)), [ids[1]])
+  for (const node of [a, b]) t.strictSame(idsOf(publish(retried(1), node)), [ids[1]])
   t.end()
 })
 

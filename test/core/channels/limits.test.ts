@@ -15,7 +15,7 @@ test('retentionCount evicts the oldest messages, and subscribers that missed the
   const start = node.poll('now', ['a'], { waitMs: 0 }).cursor
   for (let i = 1; i <= 5; i++) node.publish(message('a', i))
   const asked = node.poll({ cursor: start }, ['a'], { waitMs: 0 })
-  t.same(asked.texts, [3, 4, 5])
+  t.strictSame(asked.texts, [3, 4, 5])
   t.equal(asked.answer?.gap?.reason, 'evicted')
   t.equal(asked.answer?.gap?.oldest, asked.answer?.messages[0]?.id)
   t.equal(node.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).answer?.gap, undefined)
@@ -43,7 +43,7 @@ test('retentionBytes: the oldest of all channels go', (t) => {
   const each = sizeOf(message('a', 1))
   const node = new SingleNode({ retentionBytes: 4 * each })
   for (let i = 1; i <= 6; i++) node.publish(message(i % 2 ? 'a' : 'b', i))
-  t.same(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [3, 4, 5, 6])
+  t.strictSame(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [3, 4, 5, 6])
   t.ok(node.gauge('retained_bytes') <= 4 * each)
   t.end()
 })
@@ -52,7 +52,7 @@ test('a node on its own never has unconfirmed messages', (t) => {
   const node = new SingleNode({ unacknowledgedBytes: 100 })
   t.equal(failure(node.publish(message('a', 1))), 'overloaded false')
   t.equal(limitOf(node.publish(message('a', 1))), 'unacknowledged_bytes')
-  t.same(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
+  t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
   t.end()
 })
 
@@ -91,9 +91,9 @@ test('a subscriber that returns to an idle channel and opens new ones hears of a
     node.step({ type: 'cancel', subscriber: idle.subscriber })
     const polls = [node.poll('now', names), node.poll('now', names, { isStream: true })]
     for (const name of names) node.publish(message(name, name))
-    t.same(polls[0]?.texts, [names[0]])
+    t.strictSame(polls[0]?.texts, [names[0]])
     const pushed = node.effects.flatMap((effect) => (effect.type === 'push' ? textsOf(effect.answer) : []))
-    t.same(pushed, names)
+    t.strictSame(pushed, names)
   }
   t.end()
 })
@@ -141,7 +141,7 @@ test('memoryBytes: one database, and one subject, leave memory to others', (t) =
   const node = new SingleNode({ memoryBytes: 2_000_000 })
   for (let i = 0; i < 2000; i++) node.publish({ ...message(`c${i}`, i), database: 'greedy' })
   const publish = (database: string): string | undefined => limitOf(node.publish({ ...message('new', 1), database }))
-  t.same(['greedy', 'modest'].map(publish), ['memory', undefined])
+  t.strictSame(['greedy', 'modest'].map(publish), ['memory', undefined])
   node.pass(2_000_000)
   const poll = (subject: string): string | undefined => {
     const terms = { database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 } as const
@@ -149,7 +149,7 @@ test('memoryBytes: one database, and one subject, leave memory to others', (t) =
     return effect?.type === 'refuse' ? effect.limit : undefined
   }
   while (poll('greedy') === undefined);
-  t.same(['greedy', 'modest'].map(poll), ['budget', undefined])
+  t.strictSame(['greedy', 'modest'].map(poll), ['budget', undefined])
   t.end()
 })
 
@@ -172,7 +172,7 @@ test('databaseShare: a batch takes no more channels than single messages', (t) =
   const node = new SingleNode({ channelsMax: 100, databaseShare: 90 })
   const batch = (count: number): string | undefined =>
     limitOf(node.publish(Array.from({ length: count }, (_, i) => message(`c${i}`, i))))
-  t.same([91, 90].map(batch), ['channels', undefined])
+  t.strictSame([91, 90].map(batch), ['channels', undefined])
   t.equal(
     limitOf(node.publish(Array.from({ length: 20 }, (_, i) => ({ ...message('new', i), database: 'b' })))),
     undefined,
@@ -203,7 +203,7 @@ test('cursorOriginsMax', (t) => {
   t.equal(node.poll({ cursor: of(1) }, ['a'], { waitMs: 0 }).refusal, undefined)
   t.equal(node.poll({ cursor: of(2) }, ['a'], { waitMs: 0 }).refusal, 'bad_cursor')
   const tryton = node.poll({ cursor: of(2) }, ['a'], { waitMs: 0, lenientMs: 5000 })
-  t.same(tryton.texts, [1], 'Tryton clients start anew instead')
+  t.strictSame(tryton.texts, [1], 'Tryton clients start anew instead')
   t.end()
 })
 
@@ -213,7 +213,7 @@ test('a subscriber that has seen many clusters come and go does not carry all of
     const node = new SingleNode({ name: `cluster ${i}`, cursorOriginsMax: 8 }, 1000 + 60_000 * i)
     node.publish(message('a', i))
     const asked = node.poll(cursor === '' ? 'earliest' : { cursor }, ['a'], { waitMs: 0 })
-    t.same(asked.texts, [i])
+    t.strictSame(asked.texts, [i])
     cursor = asked.cursor
   }
   t.equal(cursor.split('.').length, 3 + 8, 'version, time and check sum, and so many origins')
@@ -227,7 +227,7 @@ test('a cursor with too many unknown origins gets one gap, and then continues', 
   const cursor = formatCursor({ time: 5, origins: news, seqs: [1, 1], marks: [] })
   const asked = node.poll({ cursor }, ['a'], { waitMs: 0 })
   t.equal(asked.answer?.gap?.reason, 'unknown_origin')
-  t.same(asked.texts, [1])
+  t.strictSame(asked.texts, [1])
   t.equal(node.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).refusal, undefined)
   t.end()
 })
@@ -242,11 +242,11 @@ test('a cursor of a younger cluster hears of its gap, even if its subscriber con
     here.pass(1000)
     here.publish(message('a', i))
     const asked = here.poll({ cursor }, ['a'], { waitMs: 0 })
-    t.same(asked.texts, [i])
+    t.strictSame(asked.texts, [i])
     if (asked.answer?.gap) gaps.push(asked.answer.gap.reason)
     cursor = asked.cursor
   }
-  t.same(gaps, ['unknown_origin'], 'once')
+  t.strictSame(gaps, ['unknown_origin'], 'once')
   t.end()
 })
 
@@ -255,13 +255,13 @@ test('answerBytes: an answer ends before it grows too large, but one message alw
   const node = new SingleNode({ answerBytes: 2 * size })
   node.publish([1, 2, 3, 4, 5].map((text) => message('a', text)))
   const first = node.poll('earliest', ['a'], { waitMs: 0 })
-  t.same(first.texts, [1, 2])
-  t.same(node.poll({ cursor: first.cursor }, ['a'], { waitMs: 0 }).texts, [3, 4])
+  t.strictSame(first.texts, [1, 2])
+  t.strictSame(node.poll({ cursor: first.cursor }, ['a'], { waitMs: 0 }).texts, [3, 4])
   const small = new SingleNode({ answerBytes: 1 })
   small.publish([message('a', 1), message('a', 2)])
   const one = small.poll('earliest', ['a'], { waitMs: 0 })
-  t.same(one.texts, [1])
-  t.same(small.poll({ cursor: one.cursor }, ['a'], { waitMs: 0 }).texts, [2])
+  t.strictSame(one.texts, [1])
+  t.strictSame(small.poll({ cursor: one.cursor }, ['a'], { waitMs: 0 }).texts, [2])
   t.end()
 })
 
@@ -291,7 +291,7 @@ test('keysMax: beyond it the oldest keys are forgotten, not the messages', (t) =
   t.match(node.publish(message('a', 1, first)), { ok: true, duplicates: [true] })
   node.publish(message('a', 2, { key: 'k2', digest: '2' }))
   t.match(node.publish(message('a', 1, first)), { ok: true, duplicates: [false] })
-  t.same(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [1, 2, 1])
+  t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [1, 2, 1])
   t.end()
 })
 
@@ -305,14 +305,14 @@ test('a key names one message: again it is a duplicate, for another body a confl
   t.match(both, { ok: true, duplicates: [true, false] })
   const twice = node.publish([message('b', 4, { key: 'n', digest: '4' }), message('b', 4, { key: 'n', digest: '4' })])
   t.match(twice, { ok: true, duplicates: [false, true] })
-  t.same(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 3, 4])
+  t.strictSame(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 3, 4])
   t.end()
 })
 
 test('minCopies is refused before anything is accepted', (t) => {
   const node = new SingleNode()
   t.equal(failure(node.publish(message('a', 1), { minCopies: 2 })), 'too_few_copies false')
-  t.same(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
+  t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
   t.end()
 })
 
@@ -346,6 +346,6 @@ test('135,000 polls that end in the same moment are all answered, a few in each 
   const answers = node.effects.flatMap((effect) => (effect.type === 'answer' ? [effect.subscribers] : []))
   t.equal(new Set(answers.flat()).size, count)
   t.ok(answers.every(({ length }) => length < count / 100))
-  t.same([node.gauge('subscribers'), node.gauge('memory_bytes')], [0, 0])
+  t.strictSame([node.gauge('subscribers'), node.gauge('memory_bytes')], [0, 0])
   t.end()
 })

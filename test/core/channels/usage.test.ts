@@ -37,11 +37,11 @@ test('a cursor with many unknown origins gets its messages in small pages', (t) 
     cursor = page.cursor
     return page.texts
   })
-  t.same(
+  t.strictSame(
     pages.map(({ length }) => length),
     [80, 80, 80, 60],
   )
-  t.same(pages.flat(), all)
+  t.strictSame(pages.flat(), all)
   t.end()
 })
 

@@ -20,9 +20,9 @@ test('observers that follow each other in a ring are known once each', (t) => {
     net.step(a, { type: 'received', from, message: { type: 'observers', observers } })
   announce(b.id, [b, { ...stateOf('itself'), id: a.id }, c, b])
   announce(c.id, [c])
-  t.same(a.status.observers, [b, c].map(flattenInfo))
+  t.strictSame(a.status.observers, [b, c].map(flattenInfo))
   net.step(a, { type: 'unlinked', peer: b.id })
-  t.same(a.status.observers, [c].map(flattenInfo))
+  t.strictSame(a.status.observers, [c].map(flattenInfo))
   t.end()
 })
 
@@ -32,10 +32,10 @@ test('a member stops listing an observer that follows another member', (t) => {
   const observer = net.observe('web', members)
   const counts = (): number[] => members.map((member) => member.gauge('observers'))
   net.pass(2000)
-  t.same(counts(), [1, 0])
+  t.strictSame(counts(), [1, 0])
   net.lose = (from, to) => from.name === 'a' && to === observer
   net.pass(6000)
-  t.same(counts(), [0, 1])
+  t.strictSame(counts(), [0, 1])
   t.end()
 })
 
@@ -48,10 +48,10 @@ test('members and observers know all observers of the cluster, until one of them
       .filter(({ up }) => up)
       .map(({ status }) => String(status.observers?.map(({ name }) => name).sort()))
   net.pass(3000)
-  t.same(known(), Array(4).fill('at-a,at-b'))
+  t.strictSame(known(), Array(4).fill('at-a,at-b'))
   for (const observer of observers.slice(1)) net.kill(observer)
   net.pass(3000)
-  t.same(known(), Array(3).fill('at-a'))
+  t.strictSame(known(), Array(3).fill('at-a'))
   t.end()
 })
 

@@ -10,9 +10,9 @@ test('repeated polls count gaps and look for recent messages each time', (t) => 
   const recent: From = { recentMs: 1000 }
   const old: From = { cursor: node.poll('now', channels, { waitMs: 0 }).cursor }
   node.publish([message('a', 1), message('a', 2)])
-  t.same(node.poll(recent, channels).texts, [2])
+  t.strictSame(node.poll(recent, channels).texts, [2])
   node.ms += 2000
-  t.same(node.poll(recent, channels).texts, [])
+  t.strictSame(node.poll(recent, channels).texts, [])
   for (let asked = 1; asked <= 3; asked++) {
     t.equal(node.poll(old, channels).answer?.gap?.reason, 'evicted')
     t.equal(node.engine.status(node.now).counters.gaps, asked)

@@ -106,13 +106,13 @@ test('a subscriber is answered by the next message on any of its channels, and o
   node.publish(message('x', 0))
   t.equal(asked.answer, undefined)
   node.publish([message('b', 1), message('a', 2), message('c', 3)])
-  t.same(asked.texts, [1, 2])
-  t.same(other.texts, [3])
+  t.strictSame(asked.texts, [1, 2])
+  t.strictSame(other.texts, [3])
   const answers = node.effects.filter(({ type }) => type === 'answer').length
   node.publish(message('a', 4))
   t.equal(node.effects.filter(({ type }) => type === 'answer').length, answers)
   t.equal(node.gauge('subscribers'), 0)
-  t.same(
+  t.strictSame(
     node.poll({ cursor: asked.cursor }, ['a', 'b', 'c'], { waitMs: 0 }).texts,
     [4],
     'a position is for any channel',
@@ -140,9 +140,13 @@ test('an abandoned poll is dropped, and an expired one returns a new cursor', (t
   node.pass(499)
   t.equal(patient.answer, undefined)
   node.pass(40)
-  t.same(patient.answer?.messages, [])
+  t.strictSame(patient.answer?.messages, [])
   t.equal(gone.answer, undefined)
-  t.same(node.poll({ cursor: patient.cursor }, ['b'], { waitMs: 0 }).texts, [], 'its cursor has moved on meanwhile')
+  t.strictSame(
+    node.poll({ cursor: patient.cursor }, ['b'], { waitMs: 0 }).texts,
+    [],
+    'its cursor has moved on meanwhile',
+  )
   t.end()
 })
 
@@ -151,18 +155,18 @@ test('reads from the oldest message, from now, and from a recent time', (t) => {
   node.publish(message('a', 1))
   node.pass(6000)
   node.publish([message('a', 2), message('b', 3)])
-  t.same(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 2, 3])
-  t.same(node.poll('now', ['a', 'b'], { waitMs: 0 }).texts, [])
-  t.same(node.poll({ recentMs: 5000 }, ['a', 'b'], { waitMs: 0 }).texts, [2, 3])
-  t.same(node.poll({ recentMs: 60_000 }, ['a'], { waitMs: 0, limit: 1 }).texts, [1])
+  t.strictSame(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [1, 2, 3])
+  t.strictSame(node.poll('now', ['a', 'b'], { waitMs: 0 }).texts, [])
+  t.strictSame(node.poll({ recentMs: 5000 }, ['a', 'b'], { waitMs: 0 }).texts, [2, 3])
+  t.strictSame(node.poll({ recentMs: 60_000 }, ['a'], { waitMs: 0, limit: 1 }).texts, [1])
   t.end()
 })
 
 test('databases never meet', (t) => {
   const node = new SingleNode()
   node.publish({ ...message('a', 1), database: 'other' })
-  t.same(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
-  t.same(node.poll('earliest', ['a'], { waitMs: 0, database: 'other' }).texts, [1])
+  t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
+  t.strictSame(node.poll('earliest', ['a'], { waitMs: 0, database: 'other' }).texts, [1])
   t.end()
 })
 
@@ -174,11 +178,15 @@ test('a cursor of another cluster gets one gap, and then continues', (t) => {
   elsewhere.publish(message('a', 2))
   const asked = elsewhere.poll({ cursor }, ['a'], { waitMs: 0 })
   t.equal(asked.answer?.gap?.reason, 'unknown_origin')
-  t.same(asked.texts, [2])
+  t.strictSame(asked.texts, [2])
   elsewhere.publish(message('a', 3))
   const next = elsewhere.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 })
   t.equal(next.answer?.gap, undefined)
-  t.same(next.texts, [3])
-  t.same(stranger.poll({ cursor: next.cursor }, ['a'], { waitMs: 0 }).texts, [], 'and what it had is not given again')
+  t.strictSame(next.texts, [3])
+  t.strictSame(
+    stranger.poll({ cursor: next.cursor }, ['a'], { waitMs: 0 }).texts,
+    [],
+    'and what it had is not given again',
+  )
   t.end()
 })

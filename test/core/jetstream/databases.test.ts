@@ -33,9 +33,9 @@ test('a node reads only the databases of its clients, however many there are', (
   const [one, two] = [site.seat('one'), site.seat('two')]
   for (let i = 0; i < 100; i++) t.equal(publish(one, `tenant-${i}`)?.ok, true)
   site.pass(1000)
-  t.same([two.databases, site.seat('three').databases], [[], []])
-  t.same(two.ask('earliest', ['a'], { database: 'tenant-99' })?.messages.length, 1)
-  t.same(two.databases, ['tenant-99'])
+  t.strictSame([two.databases, site.seat('three').databases], [[], []])
+  t.strictSame(two.ask('earliest', ['a'], { database: 'tenant-99' })?.messages.length, 1)
+  t.strictSame(two.databases, ['tenant-99'])
   t.end()
 })
 
@@ -47,13 +47,13 @@ test('an idle database is closed, and has its messages, keys and producers when 
   const first = node.publish(messages)
   node.poll('now', ['a'], { ...forever, database: 'followed' })
   site.pass(databaseLimits.idleMs + 1000, 500)
-  t.same([node.databases, [...node.line.readings.keys()]], [['followed'], []])
+  t.strictSame([node.databases, [...node.line.readings.keys()]], [['followed'], []])
   t.match(gaugesOf(node), { keys: 0, producers: 0, channels: 0, retained_bytes: 0 })
   const [again, next] = [node.publish(messages), node.publish(message('a', 3, { claim, number: 2 }))]
   site.pass(500)
-  t.same(node.outcomes.get(again), { ...node.outcomes.get(first), duplicates: [true, true] })
+  t.strictSame(node.outcomes.get(again), { ...node.outcomes.get(first), duplicates: [true, true] })
   t.match(node.outcomes.get(next), { ok: true, duplicates: [false] })
-  t.same(node.texts(), [1, 2, 3])
+  t.strictSame(node.texts(), [1, 2, 3])
   t.end()
 })
 
@@ -68,9 +68,13 @@ test('a subscriber creates no stream, and misses nothing of the one that a publi
   publish(one, 'main')
   const later = one.ask('now', ['a'])?.cursor ?? ''
   const current = two.poll({ cursor: later }, ['a'], { waitMs: 60_000 })
-  t.same(three.ask({ cursor: later }, ['a']), { messages: [], cursor: later }, 'a node that has not heard of it yet')
+  t.strictSame(
+    three.ask({ cursor: later }, ['a']),
+    { messages: [], cursor: later },
+    'a node that has not heard of it yet',
+  )
   site.pass(200)
-  t.same(
+  t.strictSame(
     [two.answers.get(poll), ...(two.told.get(stream) ?? [])].map((each) => each && textsOf(each)),
     [[1], [1]],
   )
@@ -120,8 +124,8 @@ test('each database has one announcer, among the nodes that have it open', (t) =
   site.pass(3000)
   join(three, 'cy')
   site.pass(3000)
-  t.same(countsIn(three.told.get(watcher)), [1, 2])
-  t.same(oldest.databases, ['other', 'other (presence)'])
+  t.strictSame(countsIn(three.told.get(watcher)), [1, 2])
+  t.strictSame(oldest.databases, ['other', 'other (presence)'])
   site.kill(two)
   site.pass(65_000, 250)
   t.equal(countsIn(three.told.get(watcher)).at(-1), 1, 'the next node takes over')
@@ -137,8 +141,8 @@ test('a database that is opened shows no member whose lease has ended meanwhile'
   site.pass(90_000, 500)
   const watcher = two.poll({ last: 1 }, [room])
   site.pass(2000)
-  t.same(countsIn([two.answers.get(watcher)]), [0])
-  t.same(two.databases, ['main', 'main (presence)'], 'the leases have no leases of their own')
+  t.strictSame(countsIn([two.answers.get(watcher)]), [0])
+  t.strictSame(two.databases, ['main', 'main (presence)'], 'the leases have no leases of their own')
   t.end()
 })
 
@@ -188,7 +192,7 @@ test('a node that has just started shows no member whose lease has ended before'
     site.pass(2000)
     return countsIn([two.answers.get(watcher)])
   })
-  t.same(counts, [0, 0, 0, 0, 0])
+  t.strictSame(counts, [0, 0, 0, 0, 0])
   t.end()
 })
 
@@ -210,7 +214,7 @@ test('a node that opens a database just after an election waits for the leases t
       const late = opener.poll({ last: 1 }, [room])
       site.pass(20_000)
       const counts = countsIn([...(node.told.get(watcher) ?? []), opener.answers.get(late)])
-      t.same(counts, [1, 1], `${isNew ? 'a new' : 'an idle'} node after ${leaderlessMs} ms`)
+      t.strictSame(counts, [1, 1], `${isNew ? 'a new' : 'an idle'} node after ${leaderlessMs} ms`)
     }
   t.end()
 })
@@ -222,8 +226,12 @@ test('a node that only announces closes the database', (t) => {
   const two = site.seat('two')
   const member = join(two, 'ann')
   site.pass(2 * databaseLimits.idleMs, 250)
-  t.same(one.databases, [])
-  t.same([...new Set(countsIn(two.told.get(member)))], [1], 'and the first member of a database stays in its room')
+  t.strictSame(one.databases, [])
+  t.strictSame(
+    [...new Set(countsIn(two.told.get(member)))],
+    [1],
+    'and the first member of a database stays in its room',
+  )
   t.end()
 })
 
@@ -234,11 +242,11 @@ test('a member is refused if the leases get no stream, and others are served', (
   const [member, other] = [join(node, 'ann'), node.poll('now', ['a'], forever)]
   site.pass(1000)
   t.match(node.refusals.get(member), { code: 'not_ready', reason: /insufficient storage/ })
-  t.same([node.refusals.get(other), node.engine.ready, publish(node, 'main')?.ok], [undefined, true, true])
+  t.strictSame([node.refusals.get(other), node.engine.ready, publish(node, 'main')?.ok], [undefined, true, true])
   site.log.refusals.create.clear()
   const again = join(node, 'ann')
   site.pass(2000)
-  t.same(countsIn(node.told.get(again)), [1])
+  t.strictSame(countsIn(node.told.get(again)), [1])
   t.end()
 })
 
@@ -250,7 +258,7 @@ test('a member whose lease cannot be renewed is refused before it leaves', (t) =
   site.log.refusals.store.set(leaseDatabaseOf('main'), 'the stream is sealed')
   site.pass(40_000, 250)
   t.match(node.refusals.get(member), { code: 'not_ready', reason: /leases.*sealed/ })
-  t.same([node.refusals.get(watcher), countsIn(node.told.get(watcher))], [undefined, [1]])
+  t.strictSame([node.refusals.get(watcher), countsIn(node.told.get(watcher))], [undefined, [1]])
   t.end()
 })
 
@@ -266,7 +274,7 @@ test('nobody leaves while the leases have no leader', (t) => {
   site.pass(12_000)
   site.log.leaderless.clear()
   site.pass(20_000, 250)
-  t.same([...new Set(countsIn(node.told.get(watcher)))], [1])
+  t.strictSame([...new Set(countsIn(node.told.get(watcher)))], [1])
   t.end()
 })
 
@@ -280,7 +288,7 @@ test('a close during an election removes the member long before its lease would 
   site.pass(12_000)
   site.log.leaderless.clear()
   site.pass(15_000)
-  t.same(countsIn(node.told.get(watcher)), [1, 0])
+  t.strictSame(countsIn(node.told.get(watcher)), [1, 0])
   t.end()
 })
 
@@ -292,7 +300,7 @@ test('a node serves subscribers during an election, and refuses them when the st
   site.pass(1000)
   site.log.leaderless.add('main')
   site.pass(outageMs - 1000)
-  t.same([node.texts(), node.refusals.size], [[1], 0])
+  t.strictSame([node.texts(), node.refusals.size], [[1], 0])
   site.pass(2000)
   t.match(
     [node.refusals.get(stream), node.refusals.get(node.poll('now', ['a']))],
@@ -304,7 +312,7 @@ test('a node serves subscribers during an election, and refuses them when the st
   t.match(node.engine.status(node.now), { ready: false, unready: /does not respond/ })
   site.log.leaderless.clear()
   site.pass(5000)
-  t.same([node.engine.ready, node.texts()], [true, [1]])
+  t.strictSame([node.engine.ready, node.texts()], [true, [1]])
   t.end()
 })
 
@@ -348,7 +356,7 @@ test("messages that arrive late have their age by the servers' clock", (t) => {
   slow.listen()
   arriveAfter(100)
   arriveAfter(1600)
-  t.same([slow.told.get(stream)?.flatMap(textsOf), slow.engine.ready], [['signal', 100, 1600], true])
+  t.strictSame([slow.told.get(stream)?.flatMap(textsOf), slow.engine.ready], [['signal', 100, 1600], true])
   slow.listen()
   arriveAfter(2500)
   t.match([slow.refusals.get(stream), slow.engine.ready], [{ code: 'not_ready', reason: /behind/ }, false])
@@ -405,11 +413,11 @@ test('subscribers that a proxy routes by database are not evened out', (t) => {
     return one.engine.status(one.now).members.map(({ weight }) => weight)
   }
   for (let i = 0; i < 10; i++) one.poll('now', ['a'], forever)
-  t.same(weights(), [1, 1], 'a node without subscribers may be new')
+  t.strictSame(weights(), [1, 1], 'a node without subscribers may be new')
   two.poll('now', ['a'], { ...forever, database: 'other' })
-  t.same(weights(), [0, 0])
+  t.strictSame(weights(), [0, 0])
   for (let i = 0; i < 2; i++) two.poll('now', ['a'], forever)
-  t.same(weights(), [1, 1])
+  t.strictSame(weights(), [1, 1])
   t.end()
 })
 

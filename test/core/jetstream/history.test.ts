@@ -99,9 +99,10 @@ test('a stream that is deferred keeps its subscription while it reads old messag
   t.match(node.refusals.get(node.poll('now', ['a'], terms)), { code: 'overloaded' }, 'nobody can take its place')
   node.listen()
   const answer = node.answers.get(stream)
-  t.same(answer && textsOf(answer), range(10))
+  t.strictSame(answer && textsOf(answer), range(10))
   node.poll({ cursor: answer?.cursor ?? '' }, ['a'], { ...terms, subscriber: stream })
-  t.same([stream.subscription === subscription, node.refusals.get(stream)], [true, undefined])
+  t.equal(stream.subscription, subscription)
+  t.equal(node.refusals.get(stream), undefined)
   t.end()
 })
 
@@ -109,8 +110,8 @@ test('a quiet channel takes no pages of other channels', (t) => {
   const { node, send } = begin()
   for (const n of range(3)) send(message('quiet', n))
   for (const n of range(500)) send(message('busy', n))
-  t.same([readAll(node, 'earliest', ['quiet']), fetchesOf(node)], [[0, 1, 2], 1])
-  t.same([readAll(node, { last: 2 }, ['quiet']), fetchesOf(node)], [[1, 2], 4])
+  t.strictSame([readAll(node, 'earliest', ['quiet']), fetchesOf(node)], [[0, 1, 2], 1])
+  t.strictSame([readAll(node, { last: 2 }, ['quiet']), fetchesOf(node)], [[1, 2], 4])
   t.end()
 })
 
@@ -133,9 +134,9 @@ test('a long read is answered in slices, each of which any node can continue', (
     return texts
   }
   const all = range(10).map((n) => 30 * n)
-  t.same([read('earliest', 'quiet'), read('earliest', patternName('qu*'))], [all, all])
-  t.same([read({ last: 7 }, 'quiet'), read({ last: 50 }, 'quiet')], [all.slice(3), all])
-  t.same(read({ last: 3 }, patternName('qu*')).slice(-3), all.slice(-3), 'a pattern may give more')
+  t.strictSame([read('earliest', 'quiet'), read('earliest', patternName('qu*'))], [all, all])
+  t.strictSame([read({ last: 7 }, 'quiet'), read({ last: 50 }, 'quiet')], [all.slice(3), all])
+  t.strictSame(read({ last: 3 }, patternName('qu*')).slice(-3), all.slice(-3), 'a pattern may give more')
   t.end()
 })
 
@@ -143,11 +144,11 @@ test('last takes no page if the rings have enough, and holds a limited size othe
   const { node, send } = begin({ retentionCount: 3 })
   const large = (n: number): string => String(n).padEnd(historyLimits.heldBytes / 20)
   for (const n of range(100)) send(message('a', large(n)))
-  t.same(
+  t.strictSame(
     [readAll(node, { last: 3 }, ['a']).length, readAll(node, { last: 1 }, ['presence:none']), fetchesOf(node)],
     [3, [], 0],
   )
-  t.same(readAll(node, { last: 90 }, ['a']).map(Number), range(90, 10))
+  t.strictSame(readAll(node, { last: 90 }, ['a']).map(Number), range(90, 10))
   t.end()
 })
 
@@ -157,7 +158,7 @@ test('a time reaches back beyond the rings, and no further', (t) => {
     send(message('a', n))
     site.pass(1000, 500)
   }
-  t.same([readAll(node, { recentMs: 4500 }, ['a']), fetchesOf(node)], [[16, 17, 18, 19], 1])
+  t.strictSame([readAll(node, { recentMs: 4500 }, ['a']), fetchesOf(node)], [[16, 17, 18, 19], 1])
   t.end()
 })
 
@@ -165,9 +166,9 @@ test('a message lives as long as its ttl says, also after it has left the rings'
   const { site, node, send } = begin({ retentionMs: 1000 })
   send([message('a', 'short', { ttlMs: 2000 }), message('a', 'long', { ttlMs: 60_000 })])
   site.pass(5000, 250)
-  t.same(readAll(node, 'earliest', ['a']), ['long'])
+  t.strictSame(readAll(node, 'earliest', ['a']), ['long'])
   site.pass(60_000, 1000)
-  t.same(readAll(node, 'earliest', ['a']), [])
+  t.strictSame(readAll(node, 'earliest', ['a']), [])
   t.end()
 })
 
@@ -199,7 +200,7 @@ test('a repeated publish is left out, however far back the first one is, and on 
   behind.publish(message('a', 'first', { claim, number: 1 }))
   behind.publish(message('a', 'conflict', { key: 'k' }))
   send(message('a', 'end'))
-  t.same([readAll(node, { cursor }, ['a']), readAll(node, { last: 2 }, ['a'])], [['end'], ['first', 'end']])
+  t.strictSame([readAll(node, { cursor }, ['a']), readAll(node, { last: 2 }, ['a'])], [['end'], ['first', 'end']])
   t.end()
 })
 
@@ -210,7 +211,7 @@ test('one subject gets one page at a time, and its reads count among its subscri
   const read = (payer: string, channel: string) => node.poll('earliest', [channel], { subscriber: { payer } })
   const flood = range(40).map((n) => read('eve', `own:${n}`))
   const other = read('ann', 'a')
-  t.same([fetchesOf(node), node.engine.waiting], [2, 41])
+  t.strictSame([fetchesOf(node), node.engine.waiting], [2, 41])
   node.listen(2)
   t.equal(node.answers.get(other)?.messages.length, 1)
   node.line.events.length = 0

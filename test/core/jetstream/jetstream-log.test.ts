@@ -15,22 +15,22 @@ test('a message published on one node is read on every other, in one order', (t)
   t.match(one.outcomes.get(publisher), { ok: true, copies: 2, duplicates: [false] })
   site.pass(100)
   const answer = two.answers.get(waiting)
-  t.same(answer && textsOf(answer), [1])
+  t.strictSame(answer && textsOf(answer), [1])
   two.publish([message('a', 2), message('b', 3), message('a', 4)])
   two.listen()
   one.listen()
-  t.same(one.texts(['a', 'b']), [1, 2, 3, 4])
+  t.strictSame(one.texts(['a', 'b']), [1, 2, 3, 4])
   const outcome = one.outcomes.get(publisher)
   const id = outcome?.ok ? outcome.ids[0] : ''
   t.equal(answer?.cursor, id)
   const next = one.ask({ cursor: id ?? '' }, ['a'], { limit: 1 })
-  t.same(next && textsOf(next), [2])
-  t.same(
+  t.strictSame(next && textsOf(next), [2])
+  t.strictSame(
     textsOf(two.ask({ cursor: next?.cursor ?? '' }, ['a', 'b']) as never),
     [3, 4],
     'within a batch, on another node',
   )
-  t.same([one.engine.audit(), two.engine.audit()], [[], []])
+  t.strictSame([one.engine.audit(), two.engine.audit()], [[], []])
   t.end()
 })
 
@@ -60,11 +60,11 @@ test('a heartbeat of a stream names a place in its own database', (t) => {
   const other = node.poll('now', ['a'], { isStream: true, waitMs: 1000, database: 'other' })
   node.listen()
   node.hear({ type: 'refreshCursors', subscribers: [subscriber, other] })
-  t.same(
+  t.strictSame(
     node.told.get(subscriber)?.map(({ cursor }) => cursor),
     [node.stays.get(subscriber)],
   )
-  t.same(
+  t.strictSame(
     node.told.get(other)?.map(({ cursor }) => cursor),
     [node.stays.get(other)],
   )
@@ -80,7 +80,7 @@ test('a client that leaves before the stream is open does not cancel its publish
   node.hear({ type: 'cancel', subscriber: client })
   node.listen()
   t.match(node.outcomes.get(client), { ok: true })
-  t.same(node.texts(), [1])
+  t.strictSame(node.texts(), [1])
   t.end()
 })
 
@@ -126,7 +126,7 @@ test('requests for a new stream go on waiting if its id changes before it is rea
     node.hear({ type: 'tick' })
   }
   site.pass(500)
-  t.same(node.reports, ['stream_replaced'])
+  t.strictSame(node.reports, ['stream_replaced'])
   t.match(node.outcomes.get(publisher), { ok: true })
   t.end()
 })

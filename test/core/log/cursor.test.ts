@@ -35,7 +35,7 @@ const cursors: fc.Arbitrary<Cursor> = fc
 test('a cursor is the same after a journey as text', (t) => {
   fc.assert(
     fc.property(cursors, (cursor) => {
-      t.same(parseCursor(formatCursor(cursor), originsMax), cursor)
+      t.strictSame(parseCursor(formatCursor(cursor), originsMax), cursor)
     }),
     { seed },
   )
@@ -63,7 +63,7 @@ test('a cursor of the known origins has their list, any other one its own', (t) 
       const all = more > 0 ? [...origins, nodeId(3 + more)] : origins
       const cursor = { time: 1, origins: all, seqs: all.map((_, i) => i + 1), marks: all.map(() => mark) }
       const parsed = parseCursor(formatCursor(cursor), originsMax, known)
-      t.same(parsed, cursor)
+      t.strictSame(parsed, cursor)
       t.equal(parsed?.origins === known, more === 0 && origins.length === known.length)
     }),
     { seed },
@@ -74,7 +74,7 @@ test('a cursor of the known origins has their list, any other one its own', (t) 
 test('a cursor that lost or changed a character is refused, at whatever place', (t) => {
   const cursor: Cursor = { time: 123456789, origins: [nodeId(1), nodeId(2)], seqs: [70, 4096], marks: [2, 0] }
   const text = formatCursor(cursor)
-  t.same(parseCursor(text, originsMax), cursor)
+  t.strictSame(parseCursor(text, originsMax), cursor)
   for (let i = 0; i < text.length; i++) {
     t.equal(parseCursor(text.slice(0, i), originsMax), undefined, `cut at ${i}`)
     t.equal(parseCursor(text.slice(0, i) + text.slice(i + 1), originsMax), undefined, `without ${i}`)

@@ -43,7 +43,7 @@ test('a stamp that no clock of the cluster explains is not admitted', (t) => {
 
 test('identities sort by age, and only their own form is read', (t) => {
   const ids = [0, 1, 63, 64, 1e12, 1.8e12, 2 ** 47].map((ms) => makeNodeId(ms, () => 0.999999999999))
-  t.same([...ids].sort(), ids)
+  t.strictSame([...ids].sort(), ids)
   for (const id of ids) t.equal(parseNodeId(id), id)
   for (const no of ['', 'short', `${ids[0]}x`, 'aaaaaaaaaaaaa.', 'aaaaaaaaaaaaaé', 14, null, undefined, {}])
     t.equal(parseNodeId(no), undefined)

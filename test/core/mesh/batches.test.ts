@@ -12,10 +12,10 @@ test('a batch whose node dies while it is on its way is kept by none', (t) => {
 
 test('no part of a batch is shown before all members hold all of it', (t) => {
   const { net, nodes } = sendHalf()
-  for (const node of nodes) t.same(node.texts(), [], node.name)
+  for (const node of nodes) t.strictSame(node.texts(), [], node.name)
   net.lose = () => false
   net.until(() => nodes.every((node) => node.texts().length > 0))
-  for (const node of nodes) t.same(node.texts(), all, node.name)
+  for (const node of nodes) t.strictSame(node.texts(), all, node.name)
   t.end()
 })
 
@@ -25,14 +25,14 @@ test('a node that was only cut off in the middle of a batch brings all of it', (
   net.lose = () => false
   for (const node of [a, b]) net.cut(node, c)
   net.until(() => a.view === 'ab' && b.view === 'ab' && c.view === 'c')
-  t.same([a.texts(), b.texts(), c.texts()], [[], [], all])
+  t.strictSame([a.texts(), b.texts(), c.texts()], [[], [], all])
   a.publish(message('a', 'meanwhile'))
   for (const node of [a, b]) net.mend(node, c)
   net.until(() => nodes.every((node) => node.view === 'abc'))
   net.pass(100)
   for (const node of nodes) {
-    t.same(node.texts(), [...all, 'meanwhile'], node.name)
-    t.same(node.engine.audit(), [])
+    t.strictSame(node.texts(), [...all, 'meanwhile'], node.name)
+    t.strictSame(node.engine.audit(), [])
   }
   t.end()
 })
@@ -48,8 +48,8 @@ test('publishing continues after a partial batch was dropped', (t) => {
   net.link(a, d)
   net.until(() => d.view === 'abd' && d.engine.ready)
   for (const node of [a, b, d]) {
-    t.same(node.texts(), ['next'], node.name)
-    t.same(node.engine.audit(), [])
+    t.strictSame(node.texts(), ['next'], node.name)
+    t.strictSame(node.engine.audit(), [])
   }
   t.end()
 })

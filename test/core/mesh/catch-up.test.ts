@@ -27,7 +27,7 @@ test('a new node commits what it copies before it joins, so members wait for it 
   })
   t.match(copied, { ahead: 20_000, frozen: 0 })
   t.ok(committed >= 18_000, `${committed} messages committed before the view`)
-  for (const channel of ['0', '17', '39']) t.same(c.texts(channel), a?.texts(channel))
+  for (const channel of ['0', '17', '39']) t.strictSame(c.texts(channel), a?.texts(channel))
   t.end()
 })
 
@@ -75,7 +75,7 @@ test('a part of the messages does not outlive the nodes that had all of them', (
   net.link(c, d)
   net.until(() => c.view === 'cd' && d.view === 'cd')
   net.pass(1000)
-  t.same([c.texts('a'), d.texts('a')], [['later'], ['later']])
+  t.strictSame([c.texts('a'), d.texts('a')], [['later'], ['later']])
   t.end()
 })
 
@@ -104,11 +104,11 @@ test('copies of a node that is not in the view bring no position of another orde
   net.mend(b, c)
   net.until(() => b.view === 'bc' && c.view === 'bc')
   const then = read(b, cursor)
-  t.same(then.texts, ['second'])
+  t.strictSame(then.texts, ['second'])
   net.mend(a, b)
   net.mend(a, c)
   net.until(() => b.view === 'abc')
-  t.same(read(b, then.cursor).texts, ['first'])
+  t.strictSame(read(b, then.cursor).texts, ['first'])
   t.end()
 })
 

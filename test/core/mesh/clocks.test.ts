@@ -20,9 +20,9 @@ const agree = (t: Test, net: SimulatedNetwork, nodes: readonly SimulatedNode[], 
   }
   net.pass(200)
   const [first] = nodes
-  for (const node of nodes) t.same(node.texts(channel), first?.texts(channel), `${what}: read at ${node.name}`)
-  t.same(first?.texts(channel).length, nodes.length)
-  t.same(
+  for (const node of nodes) t.strictSame(node.texts(channel), first?.texts(channel), `${what}: read at ${node.name}`)
+  t.strictSame(first?.texts(channel).length, nodes.length)
+  t.strictSame(
     nodes.flatMap(({ hangups }) => hangups),
     [],
     `${what}: nobody hangs up`,
@@ -131,7 +131,7 @@ test('two clusters whose clocks are hours apart become one', (t) => {
   net.link(a, b)
   together(net, [a, b])
   agree(t, net, [a, b], 'merged')
-  for (const node of [a, b]) t.same(node.texts('before').toSorted(), ['a', 'b'])
+  for (const node of [a, b]) t.strictSame(node.texts('before').toSorted(), ['a', 'b'])
   t.end()
 })
 
@@ -158,7 +158,7 @@ test('a subscriber loses nothing when all nodes restart with clocks that were se
     seen.push(...textsOf(answer))
     if (answer.gap) gaps.push(answer.gap.reason)
   }
-  t.same(seen, [0, 1, 2, 3])
-  t.same(gaps, ['unknown_origin'], 'told once')
+  t.strictSame(seen, [0, 1, 2, 3])
+  t.strictSame(gaps, ['unknown_origin'], 'told once')
   t.end()
 })

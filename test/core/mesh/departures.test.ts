@@ -21,7 +21,7 @@ test('a node that stops cleanly is shown as left, without a warning, and then fo
     t.equal(statesAt(a), 'alive,alive,left')
     net.pass(1000)
     t.equal(statesAt(a), 'alive,alive')
-    t.same(lossesAt(a), [])
+    t.strictSame(lossesAt(a), [])
   }
   t.end()
 })
@@ -34,7 +34,7 @@ test('a crashed node is reported once, and shown until --gone-timeout', (t) => {
   t.equal(statesAt(a), 'alive,alive,down')
   net.pass(1500)
   t.equal(statesAt(a), 'alive,alive')
-  t.same(lossesAt(a), ['c'])
+  t.strictSame(lossesAt(a), ['c'])
   t.end()
 })
 
@@ -46,10 +46,10 @@ test('a removal reaches a node that was cut off at the time, and never hides a r
   net.pass(coreDefaults.suspectMs + 1000)
   net.step(a, { type: 'info', info: { ...noInfo, removed: [b.id, c.id] } })
   net.pass(1000)
-  t.same([a, b].map(statesAt), ['alive', 'suspect,alive,suspect'])
+  t.strictSame([a, b].map(statesAt), ['alive', 'suspect,alive,suspect'])
   net.mend(a, b)
   net.pass(3000)
-  t.same([a, b].map(statesAt), ['alive,alive', 'alive,alive'])
+  t.strictSame([a, b].map(statesAt), ['alive,alive', 'alive,alive'])
   t.end()
 })
 

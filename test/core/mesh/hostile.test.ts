@@ -52,11 +52,11 @@ test('a frame that breaks the rules is taken not at all, and costs the link', (t
     a.hangups.length = 0
     say(message)
     t.match(a.hangups, [{ peer: b.id, code: 4400 }], what)
-    t.same(a.engine.audit(), [], what)
+    t.strictSame(a.engine.audit(), [], what)
   }
   t.equal(a.gauge('unacknowledged_bytes'), 0)
   net.pass(50)
-  t.same(a.texts(), ['mine'])
+  t.strictSame(a.texts(), ['mine'])
   t.end()
 })
 
@@ -64,9 +64,9 @@ test('holes, repeats and other views are the way of networks: nothing happens', 
   const { net, a, say } = pair()
   say(batch(a, [record(net, 5)], [0, 0]))
   say({ ...batch(a, [record(net, 1)], [0, 0]), view: { ballot: 77, proposer: nodeId(3) } })
-  t.same(a.hangups, [])
+  t.strictSame(a.hangups, [])
   t.equal(a.gauge('unacknowledged_bytes'), 0)
-  t.same(a.texts(), ['mine'])
+  t.strictSame(a.texts(), ['mine'])
   t.end()
 })
 
@@ -74,7 +74,7 @@ test('a stranger to the view is not listened to', (t) => {
   const { net, a } = pair()
   const message = batch(a, [record(net, 1)], [9, 9])
   net.step(a, { type: 'received', from: nodeId(77), message })
-  t.same(a.hangups, [])
+  t.strictSame(a.hangups, [])
   t.equal(a.gauge('unacknowledged_bytes'), 0)
   t.end()
 })
@@ -142,7 +142,7 @@ test('view changes that are not the sender’s to make', (t) => {
   t.equal(a.state, 'ready')
   net.pass(1000)
   t.equal(a.view, 'ab')
-  t.same(a.texts(), ['mine'])
+  t.strictSame(a.texts(), ['mine'])
   t.end()
 })
 
@@ -165,8 +165,8 @@ test('relays go one hop, and only for the neighbour that sends them', (t) => {
   const effects = (from: SimulatedNode, message: PeerMessage): string[] =>
     a.engine.step({ type: 'received', from: from.id, message }, net.now).map(({ type }) => type)
   const leave = { type: 'leave', promised: { ballot: 0, proposer: b.id } } as const
-  t.same(effects(b, { type: 'relay', from: b.id, to: c.id, message: leave }), ['send'])
-  t.same(effects(b, { type: 'relay', from: c.id, to: b.id, message: leave }), [], 'in the name of another')
-  t.same(effects(b, { type: 'relay', from: b.id, to: nodeId(99), message: leave }), [], 'to nobody')
+  t.strictSame(effects(b, { type: 'relay', from: b.id, to: c.id, message: leave }), ['send'])
+  t.strictSame(effects(b, { type: 'relay', from: c.id, to: b.id, message: leave }), [], 'in the name of another')
+  t.strictSame(effects(b, { type: 'relay', from: b.id, to: nodeId(99), message: leave }), [], 'to nobody')
   t.end()
 })

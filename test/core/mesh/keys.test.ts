@@ -35,7 +35,7 @@ test('a key is free after the retention time, though nothing else is published',
   t.match(node.publish([keyed(1), keyed(2, 'k2')]), { ok: true, duplicates: [false, false] }, 'in a batch')
   node.pass(retentionMs + 10_500)
   t.equal(node.gauge('keys'), 0, 'and no record of it stays in memory')
-  t.same(node.engine.audit(), [])
+  t.strictSame(node.engine.audit(), [])
   t.end()
 })
 
@@ -73,8 +73,8 @@ test('after a split and a heal a key is free for all nodes or for none', (t) => 
   net.pass(retentionMs - 4000)
   publish(net, b, keyed('third', 'third'))
   t.match(publish(net, a, keyed(1)), isNew)
-  t.same(a.texts().at(-1), 1)
-  t.same(a.texts(), b.texts())
+  t.strictSame(a.texts().at(-1), 1)
+  t.strictSame(a.texts(), b.texts())
   t.end()
 })
 
@@ -93,7 +93,7 @@ test('if both sides of a split accepted a key, every node names the same message
   t.match(publish(net, a, keyed(1)), isDuplicate, 'for the whole time of the later one')
   net.pass(5000)
   t.match(publish(net, a, keyed(1)), isNew)
-  t.same(a.texts(), b.texts())
+  t.strictSame(a.texts(), b.texts())
   t.end()
 })
 
@@ -107,8 +107,8 @@ test('two publishes at the same moment, by nodes whose clocks differ: one messag
     net.pass(1000)
     const outcomes = publishers.map(([node, publisher]) => node.outcomes.get(publisher))
     const duplicates = outcomes.map((outcome) => outcome?.ok && outcome.duplicates[0])
-    t.same(duplicates.sort(), [false, true], `${aheadMs} ms ahead`)
-    for (const node of [a, b]) t.same(node.texts(), [0, 1], node.name)
+    t.strictSame(duplicates.sort(), [false, true], `${aheadMs} ms ahead`)
+    for (const node of [a, b]) t.strictSame(node.texts(), [0, 1], node.name)
   }
   t.end()
 })
@@ -121,7 +121,7 @@ test('a node with a clock ten minutes ahead ends no keys', (t) => {
   t.match(publish(net, c, keyed(2, 'other')), isNew)
   net.pass(1000)
   for (const node of [a, b, c]) t.match(publish(net, node, keyed(1)), isDuplicate, node.name)
-  t.same(b.texts(), [1, 2])
+  t.strictSame(b.texts(), [1, 2])
   t.end()
 })
 
@@ -134,7 +134,7 @@ test('a clock that was ahead for a moment makes no key last longer', (t) => {
   t.match(publish(net, a, keyed(1)), isNew)
   net.pass(retentionMs)
   t.match(publish(net, a, keyed(1)), isNew)
-  for (const node of [a, b]) t.same(node.texts(), [0, 1, 1], node.name)
+  for (const node of [a, b]) t.strictSame(node.texts(), [0, 1, 1], node.name)
   t.end()
 })
 
@@ -153,7 +153,7 @@ test('a node that joins near the end of a key decides like the others', (t) => {
     net.pass(1500)
     t.match(publish(net, c, keyed(1)), isNew)
     t.match(publish(net, a, keyed(1)), isDuplicate)
-    for (const node of [a, b, c]) t.same(node.texts().at(-1), 1, `${node.name}, ${aheadMs} ms ahead`)
+    for (const node of [a, b, c]) t.strictSame(node.texts().at(-1), 1, `${node.name}, ${aheadMs} ms ahead`)
   }
   t.end()
 })
@@ -166,6 +166,6 @@ test('a retention time with a fraction of a millisecond fits into a frame', (t) 
     return false
   }
   t.match(publish(net, a, keyed(1)), isNew)
-  t.same(b.texts(), [1])
+  t.strictSame(b.texts(), [1])
   t.end()
 })

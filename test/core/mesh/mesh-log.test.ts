@@ -30,14 +30,14 @@ test('three nodes: published on one, read on another, the same order and ids on 
   t.ok(outcomes.every((outcome) => outcome?.ok && outcome.copies === 3))
   t.ok(b.answers.get(waiting)?.messages.length)
   t.equal(a.texts().length, 6)
-  t.same(b.texts(), a.texts())
-  t.same(c.texts(), a.texts())
+  t.strictSame(b.texts(), a.texts())
+  t.strictSame(c.texts(), a.texts())
   const ids = (node: SimulatedNode): string[] =>
     node.answers.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
-  t.same(ids(a), ids(b))
+  t.strictSame(ids(a), ids(b))
   const published = outcomes.map((outcome) => (outcome?.ok ? outcome.ids[0] : ''))
-  t.same([...published].sort(), [...ids(c)].sort(), 'a publisher is given the id that subscribers see')
-  t.same(broken(net), [])
+  t.strictSame([...published].sort(), [...ids(c)].sort(), 'a publisher is given the id that subscribers see')
+  t.strictSame(broken(net), [])
   t.end()
 })
 
@@ -53,14 +53,14 @@ test('after a kill nothing acknowledged is lost, and the others continue at once
   t.ok(net.ms - killedMs < 500, 'within half a second of virtual time')
   t.match(b.outcomes.get(next), { ok: true, copies: 2 })
   net.pass(5)
-  t.same(b.texts(), [1, 2])
-  t.same(c.texts(), [1, 2])
+  t.strictSame(b.texts(), [1, 2])
+  t.strictSame(c.texts(), [1, 2])
   net.kill(b)
   const alone = c.publish(message('a', 3))
   net.until(() => c.outcomes.has(alone))
   t.match(c.outcomes.get(alone), { ok: true, copies: 1 })
-  t.same(c.texts(), [1, 2, 3])
-  t.same(broken(net), [])
+  t.strictSame(c.texts(), [1, 2, 3])
+  t.strictSame(broken(net), [])
   t.end()
 })
 
@@ -80,9 +80,9 @@ test('a node that joins late answers every cursor that others gave', (t) => {
   net.link(b, c)
   t.equal(c.refusals.get(c.poll('now', ['a'])), 'not_ready')
   net.until(() => c.engine.ready)
-  t.same(c.texts('b'), a.texts('b'))
-  for (const cursor of cursors) t.same(read(c, cursor), read(a, cursor))
-  t.same(broken(net), [])
+  t.strictSame(c.texts('b'), a.texts('b'))
+  for (const cursor of cursors) t.strictSame(read(c, cursor), read(a, cursor))
+  t.strictSame(broken(net), [])
   t.end()
 })
 
@@ -96,7 +96,7 @@ test('a new node knows what was evicted before it joined', (t) => {
   net.link(a, c)
   net.until(() => c.engine.ready)
   t.match(read(c, start), { gap: 'evicted', texts: [15, 16, 17, 18, 19] })
-  t.same(read(c, start), read(a, start))
+  t.strictSame(read(c, start), read(a, start))
   t.end()
 })
 
@@ -113,18 +113,18 @@ test('after a split, each side gets the other’s messages once, marked as late'
   b.publish(message('a', 'right'))
   net.pass(10)
   const right = read(b, cursor)
-  t.same(right.texts, ['right'])
-  t.same(read(a, cursor).texts, ['left'])
+  t.strictSame(right.texts, ['right'])
+  t.strictSame(read(a, cursor).texts, ['left'])
   net.mend(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
-  t.same(a.texts(), ['before', 'left', 'right'])
-  t.same(b.texts(), a.texts())
+  t.strictSame(a.texts(), ['before', 'left', 'right'])
+  t.strictSame(b.texts(), a.texts())
   const late = b.answers.get(b.poll({ cursor: right.cursor }, ['a']))
-  t.same(late && textsOf(late), ['left'])
+  t.strictSame(late && textsOf(late), ['left'])
   t.equal(late?.messages[0]?.late, true)
-  t.same(read(a, late?.cursor ?? '').texts, [])
-  t.same(read(b, cursor).texts, ['left', 'right'])
-  t.same(broken(net), [])
+  t.strictSame(read(a, late?.cursor ?? '').texts, [])
+  t.strictSame(read(b, cursor).texts, ['left', 'right'])
+  t.strictSame(broken(net), [])
   t.end()
 })
 
@@ -136,9 +136,9 @@ test('an unconfirmed publish has an unknown outcome, and a retry delivers it onc
   const publisher = a.publish(message('a', 1, key))
   net.pass(600)
   t.match(a.outcomes.get(publisher), { ok: false, code: 'outcome_unknown', unknown: true })
-  t.same(a.texts(), [], 'nobody is shown what may be lost')
+  t.strictSame(a.texts(), [], 'nobody is shown what may be lost')
   net.until(() => a.view === 'a')
-  t.same(a.texts(), [1])
+  t.strictSame(a.texts(), [1])
   net.until(() => b.view === 'b')
   const again = b.publish(message('a', 1, key))
   net.pass(10)
@@ -148,7 +148,7 @@ test('an unconfirmed publish has an unknown outcome, and a retry delivers it onc
   const third = a.publish(message('a', 1, key))
   net.pass(10)
   t.match(a.outcomes.get(third), { ok: true, duplicates: [true] })
-  t.same(broken(net), [])
+  t.strictSame(broken(net), [])
   t.end()
 })
 
@@ -163,9 +163,9 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
   const first = a.outcomes.get(one)
   const second = b.outcomes.get(two)
   t.ok(first?.ok && second?.ok && first.ids[0] === second.ids[0])
-  t.same(first?.ok && second?.ok && [first.duplicates, second.duplicates].flat().sort(), [false, true])
+  t.strictSame(first?.ok && second?.ok && [first.duplicates, second.duplicates].flat().sort(), [false, true])
   t.match(c.outcomes.get(other), { ok: false, code: 'key_conflict', unknown: false })
-  for (const node of net.nodes) t.same(node.texts(), [1])
+  for (const node of net.nodes) t.strictSame(node.texts(), [1])
   t.end()
 })
 
@@ -237,12 +237,12 @@ test('a publish during a view change waits for the view, as many as queueMax', (
   t.ok(frozen.gauge('queued_bytes') > 0)
   net.lose = () => false
   net.until(() => publishers.every((publisher) => frozen.outcomes.has(publisher)))
-  t.same(
+  t.strictSame(
     publishers.map((publisher) => frozen.outcomes.get(publisher)?.ok),
     [true, true, false],
   )
-  t.same(a.texts(), [1, 2])
-  t.same(b.texts(), [1, 2])
+  t.strictSame(a.texts(), [1, 2])
+  t.strictSame(b.texts(), [1, 2])
   t.end()
 })
 
@@ -257,7 +257,7 @@ test('min copies: refused when the view is too small, unknown when it shrinks me
   net.until(() => a.outcomes.has(doubtful))
   t.match(a.outcomes.get(doubtful), { ok: false, code: 'too_few_copies', unknown: true })
   net.until(() => b.view === 'ab')
-  t.same(b.texts(), [2], 'it was delivered all the same')
+  t.strictSame(b.texts(), [2], 'it was delivered all the same')
   t.end()
 })
 
@@ -267,9 +267,9 @@ test('ack local is answered at once', (t) => {
   const publisher = a.publish(message('a', 1), { ack: 'local' })
   t.match(a.outcomes.get(publisher), { ok: true, copies: 1 })
   net.pass(10)
-  t.same(b.texts(), [1])
+  t.strictSame(b.texts(), [1])
   const outcome = a.outcomes.get(publisher)
-  t.same(read(b, (outcome?.ok && outcome.ids[0]) || '').texts, [], 'its id is a cursor')
+  t.strictSame(read(b, (outcome?.ok && outcome.ids[0]) || '').texts, [], 'its id is a cursor')
   t.end()
 })
 
@@ -282,7 +282,7 @@ test('membersMax limits the members of a cluster', (t) => {
   }
   net.pass(8000)
   for (const node of net.nodes) t.ok(node.engine.status(net.now).members.length <= 3, node.name)
-  t.same(broken(net), [])
+  t.strictSame(broken(net), [])
   t.end()
 })
 
@@ -312,9 +312,9 @@ test('a restart is a new life: the old one is replaced, and has no part in views
   const reborn = net.add('b', { founder: false })
   net.link(a, reborn)
   net.until(() => reborn.engine.ready && a.view === 'ab')
-  t.same(reborn.texts(), [1])
+  t.strictSame(reborn.texts(), [1])
   const members = a.engine.status(net.now).members.map(({ name }) => name)
-  t.same(members, ['a', 'b'])
+  t.strictSame(members, ['a', 'b'])
   t.end()
 })
 
@@ -336,12 +336,12 @@ test('dead origins are forgotten when no cursor can need them', (t) => {
   const answer = a.answers.get(a.poll('earliest', ['a']))
   t.notMatch(answer?.cursor, b.id)
   t.match(cursor, b.id)
-  t.same(
+  t.strictSame(
     read(a, cursor),
     { texts: [2], cursor: answer?.cursor, gap: undefined },
     'and cursors that name them still work',
   )
-  t.same(broken(net), [])
+  t.strictSame(broken(net), [])
   t.end()
 })
 
@@ -356,8 +356,8 @@ test('a restart with the clock set back is taken in all the same', (t) => {
   t.ok(reborn.id < b.id)
   net.link(a, reborn)
   net.until(() => reborn.engine.ready && a.view === 'ab')
-  t.same(reborn.texts(), [1])
-  t.same(broken(net), [])
+  t.strictSame(reborn.texts(), [1])
+  t.strictSame(broken(net), [])
   t.end()
 })
 
@@ -388,7 +388,7 @@ test('a node whose name was taken while it was away leaves when it returns', (t)
   net.pass(5000)
   for (const node of [twin, b, c]) t.equal(node.view, 'abc')
   t.ok(twin.engine.ready)
-  t.same(broken(net), [])
+  t.strictSame(broken(net), [])
   t.end()
 })
 
@@ -425,7 +425,7 @@ test('a lagging node reports no gap to a subscriber that comes from a faster one
   c.publish(message('a', 1))
   net.pass(10)
   const { cursor } = read(c, c.answers.get(c.poll('earliest', ['a']))?.cursor ?? '')
-  t.match(read(a, cursor), { gap: undefined, texts: [] })
+  t.match(read(a, cursor), { gap: undefined, texts: { length: 0 } })
   net.pass(6000)
   t.match(read(a, cursor), { gap: 'unknown_origin' }, 'but if it stays unknown')
   t.end()

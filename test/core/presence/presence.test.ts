@@ -25,7 +25,7 @@ test('a list has its members in order, and says who joined and left', (t) => {
     { count: 1, members: [{ id: 'ann' }], joined: [], left: ['bo'] },
     'two tabs are one member',
   )
-  t.same(node.engine.audit(), [])
+  t.strictSame(node.engine.audit(), [])
   t.end()
 })
 
@@ -46,7 +46,7 @@ test('a large room has a count only, and lists its members again when it shrinks
   t.strictSame(listOf(node), { count: 3 })
   node.step({ type: 'cancel', subscriber })
   node.pass(12_000)
-  t.same(listOf(node)?.members, [{ id: 'bo' }, { id: 'cy' }])
+  t.strictSame(listOf(node)?.members, [{ id: 'bo' }, { id: 'cy' }])
   t.end()
 })
 
@@ -88,7 +88,7 @@ test('nothing is left of a room that everybody has left', (t) => {
   node.pass(2500)
   node.step({ type: 'cancel', subscriber })
   node.pass(400_000)
-  t.same(
+  t.strictSame(
     ['channels', 'memory_bytes'].map((name) => node.gauge(name)),
     [0, 0],
   )

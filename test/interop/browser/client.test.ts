@@ -93,7 +93,7 @@ test('in a browser, on every transport, through the end of a node', async (t) =>
     await leave(nodes, first)
     await bus.publish('a', { n: 'after' })
     const world = await shows('after')
-    t.same(world.seen, ['from the page', 'before', 'after'], transport)
+    t.strictSame(world.seen, ['from the page', 'before', 'after'], transport)
     t.match(world.statuses.at(-1), { type: 'connected', server: servers.find((url) => url !== first) })
     await tab.close()
   }
@@ -117,5 +117,5 @@ test('in a browser, a WebSocket at nodes that ask for tokens: again at the next 
   t.teardown(() => bus.close())
   await leave(nodes, first)
   await bus.publish('a', { n: 'after' })
-  t.same((await shows('after')).seen, ['from the page', 'after'])
+  t.strictSame((await shows('after')).seen, ['from the page', 'after'])
 })

@@ -41,7 +41,7 @@ test('the example page stops a node, and its chat continues', async (t) => {
   await view.shows('#summary', /^2 messages sent\. Ann and Ben have all of them, once and in the same order\.$/)
   for (const colorScheme of ['light', 'dark'] as const) {
     await view.page.emulateMedia({ colorScheme })
-    t.same(await view.flaws(), [], colorScheme)
+    t.strictSame(await view.flaws(), [], colorScheme)
   }
 
   const source = (await view.page.locator('#source').textContent()) ?? ''
@@ -50,5 +50,5 @@ test('the example page stops a node, and its chat continues', async (t) => {
   await copy.page.locator('input').fill('from a copy')
   await copy.page.locator('input').press('Enter')
   await person('Ann').locator('li', { hasText: 'from a copy' }).waitFor()
-  t.same([...view.errors, ...copy.errors], [])
+  t.strictSame([...view.errors, ...copy.errors], [])
 })

@@ -55,7 +55,7 @@ test('two pages with the chat of the recipes see each other, and no leave while 
   for (const view of [ann, bo]) {
     view.page.setDefaultTimeout(90_000)
     await view.shows('#members', /^ann, bo$/)
-    t.same(await view.page.evaluate('left'), ['cy'])
-    t.same(await view.page.locator('li').allTextContents(), ['cy: earlier', 'bo: hello'])
+    t.strictSame(await view.page.evaluate('left'), ['cy'])
+    t.strictSame(await view.page.locator('li').allTextContents(), ['cy: earlier', 'bo: hello'])
   }
 })

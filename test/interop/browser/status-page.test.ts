@@ -50,7 +50,7 @@ test('it follows a channel, and goes on when the node that served it is killed',
   t.match(await view.page.title(), /^2\/3/)
   for (const colorScheme of ['light', 'dark'] as const) {
     await view.page.emulateMedia({ colorScheme })
-    t.same(await view.flaws(), [], colorScheme)
+    t.strictSame(await view.flaws(), [], colorScheme)
   }
   t.match(await view.page.locator('#seen-from').textContent(), /node-[23]$/, 'another one is asked')
   await bus.publish('bells', { text: 'after' })
@@ -65,7 +65,7 @@ test('it follows a channel, and goes on when the node that served it is killed',
   await row.locator('[data-title=Uptime]', { hasText: /^\d/ }).waitFor()
   await row.locator('[data-title=Version]', { hasText: /^\d+\.\d+/ }).waitFor()
   await view.shows('#charts figcaption', /^Subscribers1$/)
-  t.same(view.errors, [])
+  t.strictSame(view.errors, [])
   await view.close()
 })
 
@@ -114,7 +114,7 @@ test('with tokens it says why something is refused, and takes a token', async (t
   await view.page.click('#token-button')
   await view.page.click('#forget')
   t.equal(await view.page.evaluate('sessionStorage.length'), 0)
-  t.same(view.errors, [])
+  t.strictSame(view.errors, [])
   await view.close()
 
   const away = await View.open(browser, node.url, { extraHTTPHeaders: { 'X-Forwarded-For': '10.0.0.1' } })
@@ -132,7 +132,7 @@ test('with tokens it says why something is refused, and takes a token', async (t
   await away.page.reload()
   await away.shows('#node-rows th', /^node-1$/)
   t.notOk(await away.page.isVisible('#token-form'), 'the token is sent from the first time on')
-  t.same(away.errors, [])
+  t.strictSame(away.errors, [])
   await away.close()
 })
 
@@ -152,7 +152,7 @@ test('what clients call their channels and write into messages stays text', asyn
     await publish(node, name, { text: `${name}</code><script>alert(2)</script>`, [name]: name })
   await view.shows('#channel-rows', /abc\\u202egnp\.exe/)
   const names = await view.page.locator('#channel-rows th').allTextContents()
-  t.same([...names].sort(), hostile.map((name) => name.replace('\u202e', '\\u202e')).sort())
+  t.strictSame([...names].sort(), hostile.map((name) => name.replace('\u202e', '\\u202e')).sort())
   for (const name of hostile.slice(0, 3)) {
     const seen = name.replace('\u202e', '\\u202e')
     await view.page.locator('#channel-rows button', { hasText: seen }).click()
@@ -170,7 +170,7 @@ test('what clients call their channels and write into messages stays text', asyn
   t.equal(await view.page.locator('#tail li').count(), 200)
   t.equal(await view.page.locator('img, iframe, body > script + script').count(), 0)
   t.equal(await view.overhang(), 0, 'and nothing sticks out')
-  t.same(view.errors, [])
+  t.strictSame(view.errors, [])
   await view.close()
 })
 
@@ -185,7 +185,7 @@ test('it follows a pattern from the newest message of each channel', async (t) =
   t.equal(await view.page.locator('#tail li').count(), 2)
   await view.page.click('#stop')
   t.notOk(await view.page.isVisible('#tail'))
-  t.same(view.errors, [])
+  t.strictSame(view.errors, [])
   await view.close()
 })
 
@@ -207,11 +207,11 @@ test('on a phone, in the dark, by the keyboard, and to a reader of screens', asy
     await view.shows('#tail li', /\{"text":"typed"\}/)
     await view.shows('#channel-rows th', new RegExp(`keys-${colorScheme}`))
     await view.page.click('#token-button')
-    t.same(await view.flaws(), [], `${colorScheme}, ${width} pixels wide`)
+    t.strictSame(await view.flaws(), [], `${colorScheme}, ${width} pixels wide`)
     t.equal(await view.overhang(), 0)
     const ground = await view.page.evaluate('getComputedStyle(document.body).backgroundColor')
     t.equal(ground, colorScheme === 'dark' ? 'rgb(13, 17, 23)' : 'rgb(243, 245, 248)')
-    t.same(view.errors, [])
+    t.strictSame(view.errors, [])
     await view.close()
   }
 })
@@ -254,7 +254,7 @@ test('at --admin-listen it shows the state, and says where the bus is', async (t
   await view.shows('#channel-rows th', /^a$/)
   await view.follow('a')
   await view.shows('#follow-news', new RegExp(`open the page at ${node.url} for this`))
-  t.same(
+  t.strictSame(
     view.errors.filter((error) => !/blocked by CORS policy|^WebSocket connection .* 404$/.test(error)),
     [],
   )
@@ -268,6 +268,6 @@ test('a page that is open finds the nodes that come later', async (t) => {
   await view.shows('#sentence', /The node is ready/)
   await startNode(t, { name: 'node-2', secret, join: [founder.address] })
   await view.shows('#sentence', /^All 2 nodes are ready\.$/)
-  t.same(view.errors, [])
+  t.strictSame(view.errors, [])
   await view.close()
 })

@@ -35,8 +35,8 @@ test('eventsource from npm reconnects with the last id', async (t) => {
   proxy.cut()
   ids.push(await server.publish('a', { n: 1 }))
   await until('it has the second', () => got.length === 2)
-  t.same(got, ids)
-  t.same(positions, ['earliest', ids[0]], 'it came back with the id')
+  t.strictSame(got, ids)
+  t.strictSame(positions, ['earliest', ids[0]], 'it came back with the id')
 })
 
 test('curl -N shows each event at once', async (t) => {
@@ -89,7 +89,7 @@ test('a browser', { timeout: 60_000 }, async (t) => {
       await sees(page, 2)
       proxy.cut()
       await server.publish('a', { n: 1 })
-      t.same(await sees(page, 4), ['position', 0, 'position', 1])
+      t.strictSame(await sees(page, 4), ['position', 0, 'position', 1])
     })
   }
 })
@@ -115,9 +115,9 @@ test('the example', { timeout: 60_000 }, async (t) => {
   proxy.cut()
   await say(far, 'Ben', 'hello yourself')
   await listOf(near).getByText('hello yourself').waitFor()
-  t.same(await listOf(near).allTextContents(), ['<b>hello</b>', 'Benhello yourself'])
-  t.same(await listOf(far).allTextContents(), ['<b>hello</b>', 'Benhello yourself'])
-  t.same(errors, [])
+  t.strictSame(await listOf(near).allTextContents(), ['<b>hello</b>', 'Benhello yourself'])
+  t.strictSame(await listOf(far).allTextContents(), ['<b>hello</b>', 'Benhello yourself'])
+  t.strictSame(errors, [])
 })
 
 const sees = (page: Page, count: number): Promise<unknown> =>

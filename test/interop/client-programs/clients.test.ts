@@ -93,7 +93,7 @@ test("other people's clients get and publish each message once while a node rest
       await arrived()
       for (const { action, channel, program, seen, errors } of clients) {
         const numbers = action === 'publish' ? await published(second.url, channel) : seen
-        t.same(numbers, expected, `${program.name}: ${action}`, { errors })
+        t.strictSame(numbers, expected, `${program.name}: ${action}`, { errors })
       }
     })
   }

@@ -37,7 +37,7 @@ test('the server of Socket.IO in the document works, and ends by itself', async 
   t.teardown(() => client.disconnect())
   t.equal(await new Promise((resolve) => client.on('said', resolve).emit('say', 'hello')), 'hello')
   child.kill('SIGTERM')
-  t.same(await once(child, 'exit'), [0, null])
+  t.strictSame(await once(child, 'exit'), [0, null])
 })
 
 const trpcServer = `
@@ -76,12 +76,12 @@ test('a client of tRPC goes on at another server, with or without an event so fa
     servers[i]?.child.kill('SIGKILL')
     await publishing
     await publish(30)
-    t.same(await lines.first(expected.length), expected)
+    t.strictSame(await lines.first(expected.length), expected)
   }
   const had = expected.length
   balancer.cut()
   await Promise.all(Array.from({ length: 101 }, (_, id) => node.publish('orders', { id })))
-  t.same((await lines.first(had + 2)).slice(had), ['gap', '1'])
+  t.strictSame((await lines.first(had + 2)).slice(had), ['gap', '1'])
 })
 
 const writer = `
@@ -100,7 +100,7 @@ test('an answer resumes at any server', async (t) => {
   const nodes = await embedCluster(t, 2, { listen: '127.0.0.1:0', channelRetention: ['answer:long*=100000'] })
   const [a, b] = nodes.map((node) => answersOn(node))
   const logged = t.capture(console, 'error')
-  t.same([await a.hasExistingStream('long'), await a.resumeExistingStream('long')], [null, undefined], 'unknown')
+  t.strictSame([await a.hasExistingStream('long'), await a.resumeExistingStream('long')], [null, undefined], 'unknown')
 
   const model = new PassThrough({ objectMode: true })
   let calls = 0
@@ -116,8 +116,8 @@ test('an answer resumes at any server', async (t) => {
   t.equal(await b.hasExistingStream('long'), true)
   model.end()
   const text = pieces.join('')
-  t.same([calls, ...(await Promise.all([...whole, resumed]))], [1, text, text, text.slice(1234)])
-  t.same([await b.hasExistingStream('long'), await b.resumableStream('long', make)], ['DONE', null], 'finished')
+  t.strictSame([calls, ...(await Promise.all([...whole, resumed]))], [1, text, text, text.slice(1234)])
+  t.strictSame([await b.hasExistingStream('long'), await b.resumableStream('long', make)], ['DONE', null], 'finished')
 
   const failing = await a.createNewResumableStream('failing', () => new PassThrough().destroy(new Error('no quota')))
   await t.rejects(textOf(failing), /has failed/)
@@ -133,6 +133,6 @@ test('an answer resumes at any server', async (t) => {
   await until('the answer', async () => (await b.hasExistingStream('dying')) === true)
   child.kill('SIGKILL')
   const reader = (await answersOn(nodes[1], 2000).resumeExistingStream('dying')).getReader()
-  t.same(await reader.read(), { done: false, value: 'half' })
+  t.strictSame(await reader.read(), { done: false, value: 'half' })
   await t.rejects(reader.read(), /has gone/)
 })

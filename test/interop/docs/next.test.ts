@@ -88,8 +88,12 @@ test('the recipe for Next.js builds, and its page gets messages', { timeout: 390
     const view = await View.open(browser, url)
     await fetch(`${url}/news`, { method: 'POST', body: JSON.stringify({ title: bundler }) })
     await view.shows('h1', new RegExp(bundler))
-    t.same(view.errors, [])
-    t.same(await (await fetch(`${url}/node`, { method: 'POST' })).json(), [200, 200], `${bundler}: a route runs a node`)
+    t.strictSame(view.errors, [])
+    t.strictSame(
+      await (await fetch(`${url}/node`, { method: 'POST' })).json(),
+      [200, 200],
+      `${bundler}: a route runs a node`,
+    )
     await view.page.close()
     server.kill('SIGKILL')
     await new Promise((resolve) => server.once('exit', resolve))

@@ -87,7 +87,7 @@ test('a backend learns of every user who goes offline, also while all nodes are 
   await all('everyone is online', ({ online }) => online.size === users + 1)
   await ann.close()
   await all('Ann is offline', ({ leaves }) => leaves.includes('ann'))
-  for (const { leaves } of backends) t.same(leaves, ['stale', 'ann'])
+  for (const { leaves } of backends) t.strictSame(leaves, ['stale', 'ann'])
 
   present -= 1500
   await cluster.nodes[0]?.kill()

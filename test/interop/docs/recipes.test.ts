@@ -144,19 +144,19 @@ test('pages with 50 subscriptions and tokens of 3 s get every message once, whil
   for (const { transport, page } of tabs) {
     const isDone = `[results, ...seen].every(({ length }) => length >= ${all.length})`
     await until(`${transport} has all`, () => page.evaluate<boolean>(isDone), 60_000)
-    t.same(
+    t.strictSame(
       await page.evaluate('seen'),
       Array(channels).fill(all),
       `${transport}: ${all.length} messages of each channel`,
     )
-    t.same(await page.evaluate('results'), all, 'all its publishes have succeeded')
-    t.same(await page.locator('li').allTextContents(), ['once'], 'the hook survives StrictMode')
+    t.strictSame(await page.evaluate('results'), all, 'all its publishes have succeeded')
+    t.strictSame(await page.locator('li').allTextContents(), ['once'], 'the hook survives StrictMode')
     t.equal(await page.textContent('p'), '1 online: ann', 'all pages are one member')
     t.match(await page.evaluate('[...transports].join()'), new RegExp(`^${transport}(,poll)?$`))
     const stored: number[] = []
     for await (const { message } of bus.subscribe(`from#${transport}`, { from: 'earliest' }))
       if (stored.push(message?.['n']) === all.length) break
-    t.same(stored, all, 'and are stored once')
+    t.strictSame(stored, all, 'and are stored once')
   }
-  t.same(problems, [])
+  t.strictSame(problems, [])
 })

@@ -64,7 +64,7 @@ tap.before(() => {
 test('the application of the tutorial compiles', (t) => {
   const options = { cwd: exampleProject(t), encoding: 'utf8' } as const
   const { status, stdout } = spawnSync(process.execPath, ['node_modules/typescript/bin/tsc'], options)
-  t.same({ status, stdout }, { status: 0, stdout: '' })
+  t.strictSame({ status, stdout }, { status: 0, stdout: '' })
   t.end()
 })
 
@@ -113,11 +113,11 @@ test('esbuild bundles a program as ESM and as CommonJS, which ends by itself', a
   for (const [entry, format, platform, output] of cases) {
     const outfile = join(folder, format === 'esm' ? 'out.mjs' : 'out.cjs')
     const options = { entryPoints: [join(folder, entry)], bundle: true, target: 'es2022', format, platform, outfile }
-    t.same((await build(options)).warnings, [])
+    t.strictSame((await build(options)).warnings, [])
     // The bundle must not depend on the folder of the project.
     const args = [`--input-type=${format === 'esm' ? 'module' : 'commonjs'}`]
     const running = promisify(execFile)(process.execPath, args, { cwd: '/', timeout: 30_000 })
     running.child.stdin?.end(readFileSync(outfile))
-    t.same(await running, { stdout: output, stderr: '' }, `${entry} as ${format} for ${platform}`)
+    t.strictSame(await running, { stdout: output, stderr: '' }, `${entry} as ${format} for ${platform}`)
   }
 })

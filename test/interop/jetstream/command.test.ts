@@ -31,7 +31,7 @@ test('a cluster on JetStream, from the command line', async (t) => {
       if (event.type === 'message') got.push(event.message['n'])
       if (got.length === 19) break
     }
-    t.same(
+    t.strictSame(
       got,
       Array.from({ length: 19 }, (_, i) => i + 1),
     )

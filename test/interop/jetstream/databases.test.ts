@@ -49,22 +49,22 @@ test('behind nginx, each database is open at one node, nobody is moved, and any 
   // One large tenant makes the load uneven.
   const subscribers = [...clients, ...range(40).map(() => clientOf(t, proxy, 'tenant-0'))]
   await Promise.all(subscribers.map((client) => client.subscribe('a', (event) => void events.push(event)).ready))
-  t.same(await (await manage(t, servers)).streams.names().next(), [], 'subscribers create no stream')
+  t.strictSame(await (await manage(t, servers)).streams.names().next(), [], 'subscribers create no stream')
   await Promise.all(clients.map((client) => client.publish('a', { n: 1 })))
   await until('all have the first message', () => events.length === subscribers.length)
-  t.same(nodes.flatMap(openAt).sort(), databases.toSorted())
+  t.strictSame(nodes.flatMap(openAt).sort(), databases.toSorted())
   const isSettled = (node: NodeRuntime): boolean => node.status().members.every(({ weight }) => weight === 0)
   await until('no node takes part in balancing', () =>
     nodes.every((node) => isSettled(node) && !node.status().gauges['skew']),
   )
-  t.same(
+  t.strictSame(
     nodes.map((node) => node.status().skew),
     Array(4).fill(undefined),
   )
   await nodes.find((node) => openAt(node).includes('tenant-0'))?.close()
   await Promise.all(clients.map((client) => client.publish('a', { n: 2 })))
   await until('all have the second message', () => events.length >= 2 * subscribers.length)
-  t.same(numbersOf(events).sort(), [...subscribers.map(() => 1), ...subscribers.map(() => 2)])
+  t.strictSame(numbersOf(events).sort(), [...subscribers.map(() => 1), ...subscribers.map(() => 2)])
 })
 
 test('a new node reads old messages by subject, by scans and by time', async (t) => {
@@ -80,12 +80,12 @@ test('a new node reads old messages by subject, by scans and by time', async (t)
   const read = async (channels: readonly string[], from: string) =>
     numbersOf((await clientOf(t, node).history(channels, { from })).messages)
   const quiet = [...range(12).map((n) => 50 * n), 333].sort((a, b) => a - b)
-  t.same(await read(['quiet ä.*>'], 'earliest'), quiet)
+  t.strictSame(await read(['quiet ä.*>'], 'earliest'), quiet)
   t.equal(node.status().counters['stream_fetches'], 1)
-  t.same(await read(['quiet ä.*>', ...names], 'earliest'), quiet)
-  t.same(await read(['quiet ä.*>'], 'last:8'), quiet.slice(-8))
-  t.same(await read(['busy'], 'last:300'), range(300, 300))
-  t.same(await read(['busy'], 'last:600s'), range(600))
+  t.strictSame(await read(['quiet ä.*>', ...names], 'earliest'), quiet)
+  t.strictSame(await read(['quiet ä.*>'], 'last:8'), quiet.slice(-8))
+  t.strictSame(await read(['busy'], 'last:300'), range(300, 300))
+  t.strictSame(await read(['busy'], 'last:600s'), range(600))
 })
 
 test('a connected subscriber gets a burst that is larger than its ring', async (t) => {
@@ -95,7 +95,7 @@ test('a connected subscriber gets a burst that is larger than its ring', async (
   await bus.subscribe('a', (event) => void events.push(event)).ready
   await Promise.all(range(3000).map((n) => bus.publish('a', { n })))
   await until('all have arrived', () => events.length >= 3000)
-  t.same(numbersOf(events), range(3000))
+  t.strictSame(numbersOf(events), range(3000))
 })
 
 test('a new status is not replaced by an old one after the stream of the leases was lost', async (t) => {
@@ -113,7 +113,7 @@ test('a new status is not replaced by an old one after the stream of the leases 
     bus.presence('room', { member: `guest ${count}` })
     await until('the next list', () => room.count === count, 60_000)
   }
-  t.same(room.members[0], { id: 'ann', state: { n: 'new' } })
+  t.strictSame(room.members[0], { id: 'ann', state: { n: 'new' } })
 })
 
 test('leases need little room, and a member is refused if there is none', async (t) => {
@@ -139,5 +139,5 @@ test('a new Socket.IO server recovers a client from the stream', async (t) => {
   first.io.emit('e', 'missed')
   const node = await start(t, servers, { name: 'b', limits: { core: { retentionBytes: 1 } } })
   await visitor.visit(await startServer(t, clientOf(t, node)))
-  t.same([visitor.client.recovered, await visitor.upTo('missed')], [true, ['missed']])
+  t.strictSame([visitor.client.recovered, await visitor.upTo('missed')], [true, ['missed']])
 })

@@ -53,8 +53,8 @@ test('without the NATS packages, the error says what to install', async (t) => {
 
 test('reads delivery details of older and newer servers', (t) => {
   const told = { seq: 12, delivery: 3, storedMs: 1700000000000, pending: 4 }
-  t.same(parseReplySubject('$JS.ACK.s.c.1.12.3.1700000000000000000.4'), told)
-  t.same(parseReplySubject('$JS.ACK._.acc.s.c.1.12.3.1700000000000000000.4.x9'), told)
+  t.strictSame(parseReplySubject('$JS.ACK.s.c.1.12.3.1700000000000000000.4'), told)
+  t.strictSame(parseReplySubject('$JS.ACK._.acc.s.c.1.12.3.1700000000000000000.4.x9'), told)
   for (const bad of [undefined, '', '$JS.ACK.s.c', 'other.ACK.s.c.1.12.3.1700000000000000000.4'])
     t.equal(parseReplySubject(bad), undefined)
   t.end()
@@ -83,11 +83,11 @@ test('continues after the servers were away', async (t) => {
   t.match([readiness.status, readiness.text], [503, /NATS is unreachable/], 'it says why')
   t.notMatch((await publish(node, 'a', {})).text, /127\.0\.0\.1|localhost/, 'clients learn no address')
   t.match(await send(node, 'refused'), { code: 'not_ready', unknown: false })
-  t.same((await read(node, cursor)).texts, [2], 'what is kept is still given')
+  t.strictSame((await read(node, cursor)).texts, [2], 'what is kept is still given')
   await server.start()
   await ready(node)
   t.match(await send(node, 3), { copies: 1 })
-  t.same((await read(node, cursor)).texts, [2, 3], 'and all goes on')
+  t.strictSame((await read(node, cursor)).texts, [2, 3], 'and all goes on')
 })
 
 test('a server that does not answer', async (t) => {
@@ -101,7 +101,7 @@ test('a server that does not answer', async (t) => {
   server.signal('SIGCONT')
   await ready(node)
   t.match(await send(node, 2, 'k'), { copies: 1 }, 'again, with its key')
-  t.same((await read(node, cursor)).texts, [2], 'it is there once')
+  t.strictSame((await read(node, cursor)).texts, [2], 'it is there once')
 })
 
 test('continues after a stream was deleted and created again', async (t) => {
@@ -113,7 +113,7 @@ test('continues after a stream was deleted and created again', async (t) => {
   await until('it takes messages again', async () => 'ids' in (await send(node, 'new')), 30_000)
   const page = await read(node, cursor)
   t.match(page, { gap: 'unknown_origin', texts: ['new'] })
-  t.match(await read(node, page.cursor), { texts: [], gap: undefined }, 'it is told once')
+  t.match(await read(node, page.cursor), { texts: { length: 0 }, gap: undefined }, 'it is told once')
 })
 
 test('keys past the time in which the servers know them, and messages of others', async (t) => {
@@ -129,7 +129,7 @@ test('keys past the time in which the servers know them, and messages of others'
   t.match(await send(other, 1, 'k'), { ids: 'ids' in first ? first.ids : [], duplicates: [true] })
   t.match(await send(other, 2, 'k'), { code: 'key_conflict' })
   await send(other, 3)
-  t.same((await read(other, 'earliest')).texts, [1, 3], 'what is none of ours is passed over')
+  t.strictSame((await read(other, 'earliest')).texts, [1, 3], 'what is none of ours is passed over')
 })
 
 test('conflicting keys in a batch', async (t) => {
@@ -144,7 +144,7 @@ test('more than the servers take at a time', async (t) => {
   const { node } = await begin(t)
   const large = Array.from({ length: 3 }, (_, n) => ({ channel: 'a', text: `${n}`.repeat(500_000) }))
   t.match(await publishTo(node, 'main', large), { code: 'too_large', unknown: false })
-  t.same((await read(node, 'earliest')).texts, [], 'none of it is stored')
+  t.strictSame((await read(node, 'earliest')).texts, [], 'none of it is stored')
 })
 
 test('three nodes begin a database at once on three servers', async (t) => {

@@ -23,7 +23,7 @@ test('two nodes on one server', async (t) => {
     const batch = await poll(two, { channels: ['a'], cursor: 'earliest' })
     return batch.messages.length === 29 && batch
   })
-  t.same(
+  t.strictSame(
     all.messages.map(({ message }) => message['n']),
     Array.from({ length: 29 }, (_, i) => i + 1),
   )

@@ -19,7 +19,7 @@ test('on JetStream, nodes even out their load, compare their settings, leave and
   await until('the load is even', () => members().every(({ subscribers = 0 }) => subscribers >= 15), 180_000)
   await crowd.publish()
   await until('everybody has the message once', () => crowd.wronged.length === 0)
-  t.same(crowd.left, [])
+  t.strictSame(crowd.left, [])
 
   const c = await StartedNode.start(t, ['--jetstream', jetstream, '--name', 'c', '--retention-count', '5'])
   await until('a warns', () => String(a.status().warnings).includes('those of c in --retention-count'), 60_000)

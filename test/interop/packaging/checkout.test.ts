@@ -34,7 +34,7 @@ const npm = (folder: string, args: readonly string[]): { readonly status: number
 test('npx runs the program of a checkout that is built, and builds nothing', (t) => {
   const folder = builtCheckout(t)
   t.match(npm(folder, ['exec', '--offline', '--', 'carillon']), { status: 0, stdout: 'built before\n' })
-  t.same(readdirSync(join(folder, 'dist'), { recursive: true }).sort(), ['bin', 'bin/carillon.js'])
+  t.strictSame(readdirSync(join(folder, 'dist'), { recursive: true }).sort(), ['bin', 'bin/carillon.js'])
   t.end()
 })
 

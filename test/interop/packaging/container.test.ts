@@ -39,8 +39,8 @@ test('Dockerfile: all copied files exist, and nothing else gets into the build',
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))
   t.equal(first, '*')
-  t.same(allowed.sort(), [...new Set(paths)].map((path) => `!${path}`).sort())
-  t.same(
+  t.strictSame(allowed.sort(), [...new Set(paths)].map((path) => `!${path}`).sort())
+  t.strictSame(
     all(final, 'COPY')
       .filter(({ flags }) => flags[0] === '--from=build')
       .map(({ words }) => words),
@@ -55,18 +55,18 @@ test('Dockerfile: all copied files exist, and nothing else gets into the build',
 test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) => {
   for (const server of [build, final]) t.match(server[0]?.words[0], /^node:24-/, 'a release with long-term support')
   t.match(manifest.engines.node, />=20/)
-  t.same(one('USER'), ['1000:1000'])
-  t.same(one('STOPSIGNAL'), ['SIGTERM'])
-  t.same(one('ENV'), ['NODE_ENV=production', `NODE_OPTIONS=${heapOption}`])
-  t.same(
+  t.strictSame(one('USER'), ['1000:1000'])
+  t.strictSame(one('STOPSIGNAL'), ['SIGTERM'])
+  t.strictSame(one('ENV'), ['NODE_ENV=production', `NODE_OPTIONS=${heapOption}`])
+  t.strictSame(
     one('EXPOSE'),
     [defaults.listen, defaults.peerListen].map((address) => address.split(':')[1]),
   )
   const [folder = ''] = one('WORKDIR')
   const link = all(final, 'RUN').map(({ words }) => words.join(' '))
-  t.same(link, [`ln -s ${join(folder, manifest.bin.carillon)} /usr/local/bin/carillon`])
+  t.strictSame(link, [`ln -s ${join(folder, manifest.bin.carillon)} /usr/local/bin/carillon`])
   for (const word of ['HEALTHCHECK', 'ENTRYPOINT', 'CMD']) t.ok(all(final, word)[0]?.isExec, `${word} is a list`)
-  t.same(one('ENTRYPOINT'), ['carillon'])
+  t.strictSame(one('ENTRYPOINT'), ['carillon'])
   t.equal(optionsOf(one('CMD')).listen, defaults.listen)
   t.end()
 })
@@ -120,7 +120,7 @@ test('Dockerfile: the image has the packages for JetStream and Tryton, and none 
   t.equal(status, 0, stderr)
   const { packages } = JSON.parse(readFileSync(join(cwd, 'package-lock.json'), 'utf8'))
   const names = ['pg', '@nats-io/jetstream', '@nats-io/transport-node', 'ws', 'tap', 'typescript']
-  t.same(
+  t.strictSame(
     names.filter((name) => `node_modules/${name}` in packages),
     names.slice(0, 4),
   )
@@ -158,14 +158,18 @@ test('compose.yaml: three nodes with valid options that find each other and need
   for (const [name, { command, environment, ports, secrets, stop_grace_period, ulimits }] of services) {
     const options = optionsOf(command, environment)
     t.match(options, { name, advertise: `${name}:7500`, auth: 'jwt', insecure: false })
-    t.same(
+    t.strictSame(
       options.join,
       services.map(([other]) => `${other}:7500`),
     )
     const url = new URL(options.url)
-    t.same(ports, [`127.0.0.1:${url.port}:${options.listen.split(':')[1]}`], 'reached at loopback only, where it says')
-    t.same(secrets, Object.keys(compose.secrets))
-    t.same(
+    t.strictSame(
+      ports,
+      [`127.0.0.1:${url.port}:${options.listen.split(':')[1]}`],
+      'reached at loopback only, where it says',
+    )
+    t.strictSame(secrets, Object.keys(compose.secrets))
+    t.strictSame(
       [options.secretFile, options.jwtSecretFile, options.tokenFile],
       secrets.map((each) => `/run/secrets/${each}`),
     )
@@ -201,7 +205,7 @@ test('compose.yaml: its nodes as they stand, on loopback, become one cluster tha
   await until('one view', () =>
     nodes.every((node) => node.ready && node.status().members.filter((each) => each.inView).length === 3),
   )
-  t.same(
+  t.strictSame(
     nodes.map(({ url }) => url),
     services.map(([, { ports }]) => `http://${ports[0]?.replace(/:\d+$/, '')}`),
   )
@@ -213,11 +217,11 @@ test('compose.yaml: its nodes as they stand, on loopback, become one cluster tha
     })
     return [reply.status, (JSON.parse(await reply.text()) as { readonly copies?: number }).copies]
   }
-  t.same(await publish({}), [401, undefined])
+  t.strictSame(await publish({}), [401, undefined])
   const token = await mint({ publish: ['*'] }, { key: Buffer.from('j'.repeat(64)) })
-  t.same(await publish({ Authorization: `Bearer ${token}` }), [200, 3])
+  t.strictSame(await publish({ Authorization: `Bearer ${token}` }), [200, 3])
   const [key] = readFileSync(join(folder, 'api-keys'), 'utf8').split(' ')
-  t.same(await publish({ Authorization: `Bearer ${key}` }), [200, 3], 'a backend has its API key')
+  t.strictSame(await publish({ Authorization: `Bearer ${key}` }), [200, 3], 'a backend has its API key')
   for (const origin of ['http://localhost:5173', 'http://[::1]:8000']) {
     const { headers } = await fetch(`http://${host}:${port}/main/bus/poll`, { method: 'OPTIONS', headers: { origin } })
     t.equal(headers.get('access-control-allow-origin'), origin)
@@ -253,7 +257,7 @@ interface Probe {
 
 test('kubernetes.yaml: its options hold, and its nodes find each other by the headless service', (t) => {
   const documents = parseAllDocuments(textOf('docs/deploy/kubernetes.yaml'))
-  for (const { errors, warnings } of documents) t.same([...errors, ...warnings], [])
+  for (const { errors, warnings } of documents) t.strictSame([...errors, ...warnings], [])
   const objects = documents.map((document): KubernetesObject => document.toJS())
   const set = objects.find(({ kind }) => kind === 'StatefulSet')
   const [container] = set?.spec.template.spec.containers ?? []
@@ -266,7 +270,7 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
   t.equal(peers?.spec.publishNotReadyAddresses, true, 'else the first nodes would not find each other')
   t.match(options, { name: 'carillon-0', join: [`${set.spec.serviceName}:7500`], auth: 'jwt', insecure: false })
   t.equal(options.advertise, `carillon-0.${set.spec.serviceName}:7500`)
-  t.same(
+  t.strictSame(
     container.ports.map(({ containerPort }) => containerPort),
     [options.listen, options.peerListen].map((address) => Number(address.split(':')[1])),
   )
@@ -279,7 +283,7 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
     ingress: [{ ports: [{ port: 'http' }] }, { ports: [{ port: 'peer' }], from: [labels] }],
   })
   const { startupProbe, livenessProbe, readinessProbe, lifecycle } = container
-  t.same(
+  t.strictSame(
     [startupProbe, livenessProbe, readinessProbe].map(({ httpGet }) => httpGet.path),
     ['/livez', '/livez', '/readyz'],
   )

@@ -68,7 +68,7 @@ test('the package, as it would be published', async (t) => {
   const sources = [...sourcesIn('src'), ...sourcesIn('bin')].sort()
 
   await t.test('the package has exactly the needed files', (t) => {
-    t.same(
+    t.strictSame(
       files.filter((file) => !allowed.some((pattern) => pattern.test(file))),
       [],
     )
@@ -78,7 +78,7 @@ test('the package, as it would be published', async (t) => {
         String(pattern),
       )
     const modules = files.filter((file) => /^dist\/(src|bin(?!\/parts))\/.*\.js$/.test(file))
-    t.same(modules, sources.map((source) => `dist/${source}.js`).sort())
+    t.strictSame(modules, sources.map((source) => `dist/${source}.js`).sort())
     t.end()
   })
 
@@ -95,7 +95,7 @@ test('the package, as it would be published', async (t) => {
         .getProperties()
         .map((option) => [option.name, ts.displayPartsToString(option.getDocumentationComment(checker))]),
     )
-    t.same(
+    t.strictSame(
       [...texts.keys(), ...optionNames].filter((name) => name !== 'workers' && !texts.get(name)),
       [],
     )
@@ -113,7 +113,7 @@ test('the package, as it would be published', async (t) => {
   await t.test('the client is also a package of its own, without dependencies', (t) => {
     const cwd = join(checkout, 'dist/client')
     const { name, dependencies } = JSON.parse(readFileSync(join(cwd, 'package.json'), 'utf8'))
-    t.same([name, dependencies], ['carillon-client', undefined])
+    t.strictSame([name, dependencies], ['carillon-client', undefined])
     t.match(spawnSync('npm', ['pack', '--silent'], { cwd, encoding: 'utf8' }).stdout, /^carillon-client-[\d.]+\.tgz$/m)
     t.end()
   })

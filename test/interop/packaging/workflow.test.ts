@@ -8,6 +8,6 @@ test('actionlint accepts the workflow for GitHub', (t) => {
     cwd: root,
     encoding: 'utf8',
   })
-  t.same({ status, stdout }, { status: 0, stdout: '' })
+  t.strictSame({ status, stdout }, { status: 0, stdout: '' })
   t.end()
 })

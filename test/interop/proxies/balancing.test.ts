@@ -40,7 +40,7 @@ test('long polls behind a TCP balancer move to a node that joins', async (t) => 
   await until('the load is even', isEven, 180_000)
   await crowd.publish()
   await until('every client has every message once', () => crowd.wronged.length === 0)
-  t.same(crowd.left, [])
+  t.strictSame(crowd.left, [])
 })
 
 test('clients that connect one after another do not fall into step with a round robin', async (t) => {

@@ -39,12 +39,12 @@ for (const proxy of ['nginx', 'haproxy'] as const) {
     await example.page.getByLabel('Message from Ann').fill('hello')
     await example.page.getByLabel('Message from Ann').press('Enter')
     await example.shows('.messages li', /hello/)
-    t.same(withoutCors(example), [], 'the example')
+    t.strictSame(withoutCors(example), [], 'the example')
 
     const status = await View.open(browser, `${base}/`)
     await status.shows('#sentence', /./)
     await status.follow('chat')
     await status.shows('#tail li', /hello/)
-    t.same(withoutCors(status), [], 'the status page')
+    t.strictSame(withoutCors(status), [], 'the status page')
   })
 }

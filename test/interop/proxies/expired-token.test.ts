@@ -32,6 +32,6 @@ for (const proxy of http2Proxies) {
     await page
       .context()
       .addCookies([{ name: 'carillon', value: await mint({ subscribe: ['a'] }, { expires: 5 }), url }])
-    t.same(await page.evaluate(script), Array(streams).fill('unauthorized'))
+    t.strictSame(await page.evaluate(script), Array(streams).fill('unauthorized'))
   })
 }

@@ -68,7 +68,7 @@ for (const proxy of http2Proxies) {
 
     await page.evaluate(script(token))
     await all('all are connected', ({ connections }) => connections > 0)
-    t.same(
+    t.strictSame(
       (await subscribers()).flatMap(({ transport }) => transport ?? []),
       transports,
     )
@@ -80,6 +80,6 @@ for (const proxy of http2Proxies) {
     await all('all are connected again', ({ connections }) => connections > 1)
     await bus.publish('a', { n: 2 })
     await all('all have the second message', ({ seen }) => seen.includes(2))
-    for (const { seen } of await subscribers()) t.same(seen, [1, 2])
+    for (const { seen } of await subscribers()) t.strictSame(seen, [1, 2])
   })
 }

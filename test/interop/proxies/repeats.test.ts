@@ -53,7 +53,7 @@ for (const proxy of proxies) {
       t.equal(notify, 1, 'a notification without a key')
       // Caddy passes a 503 on, as docs/proxies.md says.
       const repeats = proxy !== 'caddy' || answer === 'cut'
-      t.same(
+      t.strictSame(
         safe.map((count) => count > 1),
         [repeats, repeats, repeats, repeats],
         'a publish with a key, a poll, a poll of Tryton, and a stream of the library',
@@ -74,7 +74,7 @@ for (const proxy of proxies) {
     const bodies = ['1', '2', '3', '4', '5', '6']
     for (const body of bodies) t.equal((await fetch(`${url}/main/bus/publish`, { method: 'POST', body })).status, 200)
     const received = nodes.flatMap(({ asked }) => asked).filter(({ method }) => method === 'POST')
-    t.same(received.map(({ body }) => body).sort(), bodies, 'each arrives once')
+    t.strictSame(received.map(({ body }) => body).sort(), bodies, 'each arrives once')
   })
 
   test(`${proxy} passes on a batch of 7 MiB, with a key and without`, async (t) => {

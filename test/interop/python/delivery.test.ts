@@ -48,7 +48,7 @@ const checkDelivery = async (t: Test, CLIENT: string): Promise<void> => {
   t.equal(new Set(ids).size, total)
   for (const [i, subscriber] of subscribers.entries()) {
     t.equal(await subscriber.end(), 0, 'close() in another thread ends the loop')
-    t.same(eventsOf(subscriber), ids, `subscriber ${i + 1} has every message`)
+    t.strictSame(eventsOf(subscriber), ids, `subscriber ${i + 1} has every message`)
     t.ok(failuresAt(subscriber, second.url) <= 1, 'it waited for the paused node at most once')
   }
   t.equal(failuresAt(publisher, second.url), 1, 'the publisher waited for the paused node once')
@@ -58,7 +58,11 @@ const checkDelivery = async (t: Test, CLIENT: string): Promise<void> => {
   const { cursor } = stopsEarly.lines.at(-1) as { cursor: string }
   const resumed = start(['subscribe', cursor, `${total - 25}`], [third.url])
   await resumed.says(total - 25 + 2)
-  t.same([...eventsOf(stopsEarly), ...eventsOf(resumed)], ids, 'a new process resumes from a cursor at another node')
+  t.strictSame(
+    [...eventsOf(stopsEarly), ...eventsOf(resumed)],
+    ids,
+    'a new process resumes from a cursor at another node',
+  )
 }
 
 tap.jobs = 2

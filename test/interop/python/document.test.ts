@@ -46,7 +46,7 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
     const command = readFileSync(join(folder, 'install.sh'), 'utf8').trim()
     await run('/bin/sh', ['-c', `${command} --no-build-isolation --no-index --no-deps --target installed`], options)
     const { version } = JSON.parse(readText('package.json'))
-    t.same(
+    t.strictSame(
       readdirSync(installed).sort(),
       ['carillon', `carillon-${version}.dist-info`],
       'with the version of the nodes',

@@ -73,10 +73,10 @@ for (const [name, args] of Object.entries(commands))
     await until('all streams have all messages', () => streams.every((lines) => lines.length > 240))
 
     const [, ...order] = streams[0] ?? []
-    t.same(order.toSorted(), published.flat().toSorted(), 'each message once')
-    for (const lines of streams) t.same(lines.slice(1), order, 'one order')
+    t.strictSame(order.toSorted(), published.flat().toSorted(), 'each message once')
+    for (const lines of streams) t.strictSame(lines.slice(1), order, 'one order')
     for (const ids of published)
-      t.same(
+      t.strictSame(
         order.filter((id) => ids.includes(id)),
         ids,
         'the order of a publisher',

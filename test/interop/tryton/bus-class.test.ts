@@ -97,7 +97,7 @@ test('committed notifications are published in order with their keys', async (t)
   for (let i = 0; i < 5; i++) ids.push(...(await python.publish(notices(i * 10, i * 10 + 10))))
   t.equal(await python.do('flush', { seconds: 10 }), true)
   const items = server.asked.flatMap(itemsOf)
-  t.same(
+  t.strictSame(
     items.map(({ message }) => message.message_id),
     ids,
   )
@@ -112,7 +112,7 @@ test('notifications of a rollback are not published', async (t) => {
   const [id] = await python.publish(notices(2, 3))
   await python.publish([], { again: true })
   await python.do('flush', { seconds: 10 })
-  t.same(
+  t.strictSame(
     server.asked.flatMap(itemsOf).map(({ message }) => message.message_id),
     [id],
   )
@@ -125,7 +125,7 @@ test('databases are kept apart, and large messages are fine', async (t) => {
   await python.publish([['a', { title }]], { database: 'one' })
   await python.publish([['a', { title }]], { database: 'two/é' })
   await python.do('flush', { seconds: 10 })
-  t.same(
+  t.strictSame(
     server.asked.map(({ path }) => path),
     ['/one/bus/publish', '/two%2F%C3%A9/bus/publish'],
   )
@@ -144,7 +144,7 @@ test('a server that does not take it is left for the next, with the same keys', 
   const tries = [...deaf.asked, ...server.asked].map(itemsOf)
   t.ok(tries.length >= 3, 'both servers were tried, and one of them again')
   for (const each of tries)
-    t.same(
+    t.strictSame(
       each.map(({ message }) => message.message_id),
       ids,
     )
@@ -173,7 +173,7 @@ test('a message that all servers refuse delays no other', async (t) => {
   await python.publish([['a', { n: 4 }]])
   t.equal(await python.do('flush', { seconds: 10 }), true)
   const taken = server.asked.filter(({ body }) => !body.includes('"bad"')).flatMap(itemsOf)
-  t.same(
+  t.strictSame(
     taken.map(({ message }) => message['n']),
     [1, 3, 4],
   )
@@ -222,7 +222,7 @@ test('a fork publishes for itself', async (t) => {
   t.equal(await python.do('fork', { messages: notices(0, 1), child: { messages: notices(1, 3) } }), 0)
   t.equal(await python.do('flush', { seconds: 10 }), true)
   const titles = server.asked.flatMap(itemsOf).map(({ message }) => message['title'])
-  t.same(titles.sort(), ['é 0', 'é 1', 'é 2'], 'each once')
+  t.strictSame(titles.sort(), ['é 0', 'é 1', 'é 2'], 'each once')
 })
 
 test('polls to trytond wait in the cluster', async (t) => {
@@ -232,9 +232,9 @@ test('polls to trytond wait in the cluster', async (t) => {
   const other = await serve(t, () => ({ body: answer }))
   const python = launch(t, [server.url, other.url], { carillon_token_file: `${file}/token` })
   const got = await python.do('subscribe', { channels: ['b', 'a'], last_message: 'w' })
-  t.same(got, JSON.parse(answer))
+  t.strictSame(got, JSON.parse(answer))
   t.match(other.asked[0], { path: '/tryton/bus', headers: { authorization: 'Bearer the-token' } })
-  t.same(JSON.parse(other.asked[0]?.body ?? ''), { channels: ['a', 'b'], last_message: 'w' })
+  t.strictSame(JSON.parse(other.asked[0]?.body ?? ''), { channels: ['a', 'b'], last_message: 'w' })
   await server.close()
   await other.close()
   t.equal(await python.do('subscribe', { channels: ['a'] }), 'unavailable', 'which is 503, and not 501')

@@ -57,7 +57,7 @@ test('the web client of Tryton 8, with its cookie', async (t) => {
   await cluster.nodes[0]?.kill()
   for (const title of titles.slice(50)) publish(notification(title))
   await web.shows('notification 99')
-  t.same(
+  t.strictSame(
     (await web.shown()).map(({ title }) => title),
     titles,
     'all, once, in order, while a node is killed',

@@ -23,7 +23,7 @@ test('every workload runs, with two generators, and claims only what it has read
     ...brief,
   ])
   t.equal(code, 0, stderr)
-  t.same(
+  t.strictSame(
     results.map(({ settings }) => settings.workload),
     Object.keys(workloads),
   )
@@ -90,14 +90,14 @@ test('clusters of several sizes, with an observer or workers, published through 
   const args = ['mixed', '--channels', '3', '--through', '1', '--rate', '100', ...brief]
   const observed = await runBench([...args, '--nodes', '1,2', '--observers', '1', '--transport', 'poll'])
   const loads = observed.results.map(({ runs }) => runs[0]?.steps[0]?.nodes.map(({ delivered }) => delivered > 0))
-  t.same(loads, [
+  t.strictSame(loads, [
     [false, true],
     [false, false, true],
   ])
   t.equal(observed.results[1]?.runs[0]?.steps[0]?.nodes[1]?.published, 0)
   const withWorkers = await runBench([...args, '--nodes', '1', '--workers', '2', '--transport', 'bus'])
   t.ok((withWorkers.results[0]?.runs[0]?.steps[0]?.cpuPerMessage ?? 0) > 0, 'the CPU time of workers is known')
-  t.same([observed.code, withWorkers.code], [0, 0], observed.stderr + withWorkers.stderr)
+  t.strictSame([observed.code, withWorkers.code], [0, 0], observed.stderr + withWorkers.stderr)
 })
 
 test('a baseline is saved and compared, and a regression beyond the threshold fails', async (t) => {

@@ -50,7 +50,7 @@ test('help begins with examples that can be copied', async (t) => {
   for (const name of ['', ...commands]) {
     const { code, out, talk } = await inside(name === '' ? ['--help'] : [name, '--help'])
     t.match(out, new RegExp(`^Examples:\n  \\$ (CARILLON_\\S+ )?carillon ${name}`), name)
-    t.same({ code, talk }, { code: 0, talk: '' }, name)
+    t.strictSame({ code, talk }, { code: 0, talk: '' }, name)
   }
 })
 
@@ -141,7 +141,7 @@ test('wrong usage ends with status 2 and prints nothing on standard output', asy
   ]
   for (const [args, words] of table) {
     const { code, out, talk } = await inside(args)
-    t.same({ code, out }, { code: 2, out: '' }, args.join(' '))
+    t.strictSame({ code, out }, { code: 2, out: '' }, args.join(' '))
     t.match(talk, words)
   }
 })
@@ -156,7 +156,7 @@ test('status 3 where no server is reached, and the others are named', async (t) 
   ]
   for (const args of [...asking.map((each) => [...each, '--timeout', '1.5']), ['status']]) {
     const { code, out, talk } = await inside([...args, ...server])
-    t.same({ code, out }, { code: 3, out: '' }, args.join(' '))
+    t.strictSame({ code, out }, { code: 3, out: '' }, args.join(' '))
     t.match(talk, /npm start/)
     for (const port of [2, 3]) t.match(talk, `http://127.0.0.1:${port}`)
   }
@@ -202,7 +202,7 @@ test('publish retries with the same key until it knows the outcome', async (t) =
   ])
   t.match({ code, stdout }, { code: 0, stdout: 'id-1\n' })
   t.match(stderr, /joining/)
-  t.same(server.asked.map(keyOf), ['k', 'k', 'k', 'k'])
+  t.strictSame(server.asked.map(keyOf), ['k', 'k', 'k', 'k'])
 })
 
 test('publish waits as long as the rate limit demands', async (t) => {
@@ -253,7 +253,7 @@ test('status explains an answer for clients without admin rights', async (t) => 
   const server = await serve(t, () => ({ body }))
   for (const flags of [[], ['--json']]) {
     const { code, out, talk } = await inside(['status', '--server', server.url, ...flags])
-    t.same({ code, out }, { code: 1, out: '' })
+    t.strictSame({ code, out }, { code: 1, out: '' })
     t.match(talk, /CARILLON_TOKEN/)
   }
 })
@@ -269,7 +269,7 @@ test('publish sends lines of standard input in batches and prints the ids in ord
   const args = ['publish', 'a', '--server', server.url]
   const { code, stdout } = await run(args, `${lines.join('\r\n')}\n\n`)
   t.equal(code, 0)
-  t.same(stdout.trim().split('\n'), ids)
+  t.strictSame(stdout.trim().split('\n'), ids)
   const bodies = server.asked.filter(({ path }) => path === '/main/bus/publish').map(({ body }) => JSON.parse(body))
   t.ok(bodies.length <= 5, `${bodies.length} requests`)
   const numbers = bodies.flatMap(({ messages, sequence }) => messages.map((_: unknown, i: number) => sequence + i))
@@ -286,6 +286,6 @@ test('a table is as wide as it needs to be', (t) => {
     ['node-1', '5', ''],
     ['n', '12', 'x'],
   ]
-  t.same(formatTable(['NAME', 'N', 'URL'], rows), ['NAME     N  URL', 'node-1   5', 'n       12  x'])
+  t.strictSame(formatTable(['NAME', 'N', 'URL'], rows), ['NAME     N  URL', 'node-1   5', 'n       12  x'])
   t.end()
 })

@@ -37,9 +37,9 @@ const expected = {
 
 test('all file formats give the same options', (t) => {
   const json = JSON.stringify({ ...parse(toml), join: 'a:1,b:2' })
-  t.same(readConfig(fileWith(t, 'a.toml', toml)), expected)
-  t.same(readConfig(fileWith(t, 'a.json', json)), expected)
-  t.same(readConfig(fileWith(t, 'a.toml', '')), {}, 'empty')
+  t.strictSame(readConfig(fileWith(t, 'a.toml', toml)), expected)
+  t.strictSame(readConfig(fileWith(t, 'a.json', json)), expected)
+  t.strictSame(readConfig(fileWith(t, 'a.toml', '')), {}, 'empty')
   t.end()
 })
 
@@ -92,10 +92,10 @@ test('flags before variables before the file before defaults, and each value kno
     secret: '0123456789abcdef0123456789abcdef',
     tokenFile: 'h',
   }
-  t.same(givenOptions(flags, environment), given)
-  t.same(givenOptions({}, { CARILLON_CONFIG: config }).publishRate, 3, 'a variable may name the file')
+  t.strictSame(givenOptions(flags, environment), given)
+  t.strictSame(givenOptions({}, { CARILLON_CONFIG: config }).publishRate, 3, 'a variable may name the file')
   const sources = listSources(flags, environment)
-  t.same(Object.fromEntries(sources), {
+  t.strictSame(Object.fromEntries(sources), {
     retentionCount: '--retention-count',
     maxStreams: 'CARILLON_MAX_STREAMS',
     publishRate: config,
@@ -113,11 +113,11 @@ test('flags before variables before the file before defaults, and each value kno
 
 test('the defaults as a file change nothing, and name every option', (t) => {
   const text = defaultConfig()
-  t.same(parse(text), {})
+  t.strictSame(parse(text), {})
   const all = readConfig(fileWith(t, 'all.toml', text.replace(/^# ([a-z-]+ = )/gm, '$1')))
   const open = optionNames.filter((name) => !specOf(name).secret)
-  t.same(Object.keys(all), open)
-  t.same({ ...defaults, ...all }, defaults)
+  t.strictSame(Object.keys(all), open)
+  t.strictSame({ ...defaults, ...all }, defaults)
   t.end()
 })
 

@@ -152,7 +152,7 @@ test('a token that came by HTTPS is not sent to a member without TLS', async (t)
   await agreed([node, other])
   const env = { CARILLON_TOKEN: token, NODE_EXTRA_CA_CERTS: authority.file }
   t.match((await run(['doctor', '--server', server], '', env)).stdout, /^check +Nodes without TLS were not asked/m)
-  t.same(member.asked, [])
+  t.strictSame(member.asked, [])
 })
 
 test('the doctor asks every URL, and reports separate clusters and settings that differ', async (t) => {

@@ -47,7 +47,7 @@ const askMany = async (url: string, path: string, count: number): Promise<void> 
 for (const format of ['text', 'json']) {
   test(`a node runs on after the reader of its log has ended: ${format}`, async (t) => {
     const { cli, url } = await startNode(t, ['--log-format', format])
-    t.same(await statusesWithoutReader(cli, url), answered)
+    t.strictSame(await statusesWithoutReader(cli, url), answered)
     cli.process.kill('SIGTERM')
     t.equal((await cli.ended).code, 0)
   })
@@ -66,7 +66,7 @@ for (const format of ['text', 'json']) {
     const lines = log.trimEnd().split('\n')
     t.ok(lines.length < 20_000, 'further lines are dropped')
     const torn = lines.filter((line) => !(format === 'json' ? /^\{.*\}$/ : /^\d\d:\d\d:\d\d\.\d{3} /).test(line))
-    t.same(torn, [], 'each line is complete')
+    t.strictSame(torn, [], 'each line is complete')
   })
 }
 
@@ -75,7 +75,7 @@ test('a cluster runs on when its output is not read', async (t) => {
   t.teardown(() => cli.kill())
   const [, url = ''] = await cli.shows(/node-1 {2}(http:\S+)/)
   await cli.shows(/ready: node-1/)
-  t.same(await statusesWithoutReader(cli, url), answered)
+  t.strictSame(await statusesWithoutReader(cli, url), answered)
   cli.process.kill('SIGTERM')
   t.equal((await cli.ended).code, 0)
 })

@@ -21,7 +21,7 @@ test('subscribe prints one line for each message, byte for byte, and reports gap
     const args = ['subscribe', 'a', 'b', 'a', '--count', '1', '--quiet', '--from', first, '--transport', transport]
     const { code, stdout, stderr } = await run(args, '', env)
     const message = `{"message_id":"${id}",${odd.slice(1).replace('\n', ' ')}`
-    t.same({ code, stdout }, { code: 0, stdout: `{"channel":"a","message":${message}}\n` })
+    t.strictSame({ code, stdout }, { code: 0, stdout: `{"channel":"a","message":${message}}\n` })
     t.match(stderr, /^carillon: gap: .*\n$/)
   }
 })
@@ -35,7 +35,7 @@ test('subscribe continues at a node that it has discovered', async (t) => {
   await first?.close()
   await run(['publish', 'a', '{"n":1}', '--server', `${second?.url}`])
   const { code, stdout, stderr } = await cli.ended
-  t.same([code, numbersIn(stdout)], [0, [0, 1]])
+  t.strictSame([code, numbersIn(stdout)], [0, [0, 1]])
   t.match(stderr, `continuing at ${second?.url}`)
 })
 
@@ -55,7 +55,7 @@ test('after Ctrl-C, the cursor continues behind the last line, also if the reade
   const before = numbersIn(stdout)
   const rest = await run(['subscribe', 'a', '--from', cursor, '--count', `${900 - before.length}`, '--server', url])
   t.equal(code, 130)
-  t.same([...before, ...numbersIn(rest.stdout)], numbers(900))
+  t.strictSame([...before, ...numbersIn(rest.stdout)], numbers(900))
 
   const closed = new Cli(['subscribe', 'a', '--from', 'earliest', '--quiet', '--server', url])
   t.teardown(() => closed.kill())
@@ -99,7 +99,7 @@ test('subscribe takes patterns and `last`, and publish takes more channels and a
   await run(['publish', 'user:gone', '{"n":2}', '--ttl', '1ms'], '', env)
   await run(['publish', 'user:c', '--also', 'user:b', '--also', 'other', '{"n":3}', '--ttl', '2m'], '', env)
   const { stdout } = await run(['subscribe', '--pattern', 'user:*', '--from', 'last', '--count', '2'], '', env)
-  t.same(numbersIn(stdout), [1, 3])
+  t.strictSame(numbersIn(stdout), [1, 3])
   t.match(stdout, /^\{"channel":"user:b","channels":\["user:b","user:c"\],"message":/m)
   const literal = new Cli(['subscribe', 'user:*'], env)
   t.teardown(() => literal.kill())
@@ -114,15 +114,15 @@ test('presence prints the members once, or after each change', async (t) => {
   t.teardown(() => Promise.all([watcher.kill(), member.kill()]))
   const members = [{ id: 'ann', info: { seat: 1 } }]
   const [line] = await watcher.shows(/^.*"joined":\["ann"\].*$/m)
-  t.same(JSON.parse(line), { count: 1, members, joined: ['ann'], left: [] })
-  t.same(JSON.parse((await run(['presence', 'room'], '', env)).stdout), { count: 1, members })
+  t.strictSame(JSON.parse(line), { count: 1, members, joined: ['ann'], left: [] })
+  t.strictSame(JSON.parse((await run(['presence', 'room'], '', env)).stdout), { count: 1, members })
   const other = new Cli(['presence', 'room', '--member', 'ann', '--state', '{"status":"busy"}'], env, 'detached')
   t.teardown(() => other.kill())
   await watcher.shows(/"state":\{"status":"busy"\}/)
   // No lease ends during this test, so both Ctrl-C and SIGTERM must send a leave.
   member.interrupt()
   other.process.kill('SIGTERM')
-  t.same([(await member.ended).code, (await other.ended).code], [130, 143])
+  t.strictSame([(await member.ended).code, (await other.ended).code], [130, 143])
   t.match(await run(['presence', 'room', '--state', '{}'], '', env), { code: 2, stderr: /--state needs --member/ })
   await watcher.shows(/^\{"count":0,"members":\[\],"joined":\[\],"left":\["ann"\]\}$/m)
   const refused = await run(['presence', 'room', '--member', 'x'.repeat(200)], '', env)

@@ -48,7 +48,7 @@ test('all help fits 80 columns', async (t) => {
   const calls = [...commands.map((name) => `${name} --help`), 'start --help-all', 'cluster --help-all']
   for (const call of [...calls, 'config check --help', 'config show --help', 'config default --help']) {
     const lines = (await run(call.split(' '))).stdout.split('\n')
-    t.same(
+    t.strictSame(
       lines.filter(({ length }) => length > 80),
       [],
       call,

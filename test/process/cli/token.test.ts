@@ -41,8 +41,8 @@ test('carillon token', async (t) => {
     const options = resolveOptions({ auth: 'jwt', jwtKeyFile: at(name) })
     return (await readSecrets(options)).jwt
   }
-  t.same((await keysIn('rsa.pub'))?.algorithms, ['RS256'])
-  t.same((await keysIn('ec.pub'))?.algorithms, ['ES256'])
+  t.strictSame((await keysIn('rsa.pub'))?.algorithms, ['RS256'])
+  t.strictSame((await keysIn('ec.pub'))?.algorithms, ['ES256'])
   const [key] = (await (await keysIn('rsa.pub'))?.keysFor({ alg: 'RS256' })) ?? []
   t.ok(key && (await jwtVerify(byRsa.stdout.trim(), key, { issuer: 'i', audience: 'a' })))
   t.match(JSON.parse(Buffer.from(byEc.stdout.split('.')[0] ?? '', 'base64url').toString()), { alg: 'ES256', kid: 'k' })

@@ -30,7 +30,7 @@ test('three nodes hear the same database: each message once, in order, though on
   await agreed([two, three])
   await until('all are there', async () => (await kept(two)).length >= total)
   const expected = Array.from({ length: total }, (_, n) => n)
-  for (const node of [two, three]) t.same(await kept(node), expected, node.name)
+  for (const node of [two, three]) t.strictSame(await kept(node), expected, node.name)
   const shown = await run(['status', '--server', two.url])
   t.match(shown.stdout, /DATABASE.*\ntryton +listening +600 /)
   const { feeds } = await statusOf(two)

@@ -32,7 +32,7 @@ test('nothing is missing on a site as the documents have it, and no login is tri
     const { trytond, url } = await siteOf(t, version)
     const found = await examine({ ...flags, tryton: url })
     t.match(found[0], { state: 'ok', text: `trytond ${version.toFixed(1)}.5 answers.` })
-    t.same(
+    t.strictSame(
       found.filter(({ state }) => state === 'missing'),
       [],
     )
@@ -41,7 +41,7 @@ test('nothing is missing on a site as the documents have it, and no login is tri
       version >= 7.8,
       'only new versions need allow_subscribe',
     )
-    t.same([trytond.log, trytond.sessions.size], [[], 0])
+    t.strictSame([trytond.log, trytond.sessions.size], [[], 0])
     t.notOk(trytond.asked.some(({ body }) => body.includes('login')))
   }
 })

@@ -22,5 +22,5 @@ test('over TLS trytond is known by the name in its URL, not by the host that the
   t.teardown(() => trytond.close())
   // The certificate is not trusted, but the client sends the name before it checks that.
   await t.rejects(trytond.askDatabases('tryton.example.org', '', AbortSignal.timeout(10_000)))
-  t.same(names, ['localhost'])
+  t.strictSame(names, ['localhost'])
 })

@@ -45,7 +45,7 @@ const run = async (t: Test, name: Planted | 'nothing', options: Partial<Options>
 
 test('nothing is found where nothing is wrong', async (t) => {
   const verdict = await run(t, 'nothing')
-  t.same(foundIn(verdict), {})
+  t.strictSame(foundIn(verdict), {})
   t.ok((verdict.counts['deliveries'] ?? 0) > 300, 'and much was looked at')
   const { numbered = 0, messages = 0 } = verdict.counts
   t.ok(numbered > 0 && numbered < messages, `${numbered} of ${messages} messages have a sequence number`)
@@ -53,7 +53,7 @@ test('nothing is found where nothing is wrong', async (t) => {
 
 test('evictions with a reported gap are no fault', async (t) => {
   const verdict = await run(t, 'nothing', { retentionCount: 2 })
-  t.same(foundIn(verdict), {}, verdictLines(verdict).join('\n'))
+  t.strictSame(foundIn(verdict), {}, verdictLines(verdict).join('\n'))
   t.ok((verdict.counts['gaps'] ?? 0) > 0, `${verdict.counts['gaps']} gaps told`)
 })
 

@@ -67,7 +67,7 @@ export const delivers = (ground: Ground): void => {
         }
         for (const reading of readings) {
           const got = await messages(reading, total)
-          t.same(
+          t.strictSame(
             got.map(({ n }) => n),
             got.map((_, n) => n),
           )
@@ -78,7 +78,7 @@ export const delivers = (ground: Ground): void => {
         const node = await alone(t)
         for (const channel of ['a', 'b', 'ä/🔔 ?&=+%']) await sent(node, channel, channel)
         const reading = open(t, transport, { node, channels: ['b', 'ä/🔔 ?&=+%'], from: 'earliest' })
-        t.same(
+        t.strictSame(
           (await messages(reading, 2)).map(({ channel, n }) => [channel, n]),
           [
             ['b', 'b'],
@@ -94,7 +94,7 @@ export const delivers = (ground: Ground): void => {
         await ground.forget(node, 3)
         const reading = open(t, transport, { node, channels: ['a'], from: first })
         const got = await messages(reading, 3)
-        t.same(
+        t.strictSame(
           got.map(({ n }) => n),
           [3, 4, 5],
         )
@@ -119,7 +119,7 @@ export const delivers = (ground: Ground): void => {
           return gap() !== undefined
         })
         if (!transport.bare) t.match(gap(), { reason: 'unknown_origin' })
-        t.same(
+        t.strictSame(
           (await messages(reading, n)).map((message) => message.n),
           Array.from({ length: n }, (_, i) => i),
         )
@@ -145,12 +145,12 @@ export const delivers = (ground: Ground): void => {
           proxy.lay(Number(mainland.address.split(':')[1]))
           await agreed([mainland, island])
           const got = await messages(reading, 2)
-          t.same(
+          t.strictSame(
             got.map(({ n }) => n),
             ['mainland', 'island'],
           )
           if (!transport.bare)
-            t.same(
+            t.strictSame(
               got.map(({ late }) => late),
               [false, true],
             )
@@ -166,7 +166,7 @@ export const delivers = (ground: Ground): void => {
         t.equal((await reading.items.find(({ type }) => type === 'end')).type, 'end')
         await sent(two, 'a', 1)
         const next = open(t, transport, { node: two, channels: ['a'], from: first })
-        t.same(
+        t.strictSame(
           (await messages(next, 1)).map(({ n }) => n),
           [1],
         )
@@ -204,12 +204,12 @@ export const delivers = (ground: Ground): void => {
           const reading = open(t, transport, { node: one, channels: ['a'], from: 'now' })
           const at = await reading.items.find(({ type }) => type === 'at')
           await sent(one, 'a', 'after')
-          t.same(
+          t.strictSame(
             (await messages(reading, 1)).map(({ n }) => n),
             ['after'],
           )
           const again = open(t, transport, { node: two, channels: ['a'], from: at.type === 'at' ? at.cursor : '' })
-          t.same(
+          t.strictSame(
             (await messages(again, 1)).map(({ n }) => n),
             ['after'],
           )
@@ -242,6 +242,6 @@ export const delivers = (ground: Ground): void => {
     const all = await Promise.all([0, 1, 2, 3, 4].map(hopper))
     await publishing
     const order = (await idsOf(nodes[0] as NodeRuntime, ['a', 'b'])).slice(0, total)
-    for (const got of all) t.same(got, order)
+    for (const got of all) t.strictSame(got, order)
   })
 }

@@ -64,8 +64,12 @@ export const hasFeatures = (ground: Ground): void => {
     for (let n = 3; n < 12; n++) await send(node, ['a.busy'], n)
     for (const from of [cursor, 'earliest']) {
       const byName = await readAll(node, { channels: ['a.quiet', 'a.busy'], cursor: from, limit: 1 })
-      t.same(await readAll(node, { patterns: ['a.*'], cursor: from, limit: 1 }), byName)
-      t.same(byName.gaps, byName.numbers.length === 12 ? [] : [0], 'a loss is told on the first page, and only there')
+      t.strictSame(await readAll(node, { patterns: ['a.*'], cursor: from, limit: 1 }), byName)
+      t.strictSame(
+        byName.gaps,
+        byName.numbers.length === 12 ? [] : [0],
+        'a loss is told on the first page, and only there',
+      )
     }
   })
 
@@ -77,15 +81,15 @@ export const hasFeatures = (ground: Ground): void => {
     await until('the log has dropped them', async () => (await read()).gaps.length > 0, 30_000)
     t.match(await read(), { numbers: [3, 4], gaps: { length: 1, 0: 0 } })
     await send(node, ['new'])
-    t.same((await readAll(node, { channels: ['new'], cursor: 'earliest' })).gaps, [], 'other channels are whole')
+    t.strictSame((await readAll(node, { channels: ['new'], cursor: 'earliest' })).gaps, [], 'other channels are whole')
   })
 
   test('last, and retention by pattern', async (t) => {
     const node = await ground.alone(t, { retentionCount: 3, channelRetention: ['state:*=newest', 'long=100'] })
     const { cursor } = await poll(node, { channels: ['a'] })
     await send(node, ['a', 'b', 'a', 'a', 'state:x', 'state:y', 'state:x'])
-    t.same((await readAll(node, { channels: ['a', 'b'], cursor: 'last' })).numbers, [1, 3])
-    t.same((await readAll(node, { channels: ['a', 'b'], cursor: 'last:2' })).numbers, [1, 2, 3])
+    t.strictSame((await readAll(node, { channels: ['a', 'b'], cursor: 'last' })).numbers, [1, 3])
+    t.strictSame((await readAll(node, { channels: ['a', 'b'], cursor: 'last:2' })).numbers, [1, 2, 3])
     for (const from of [cursor, 'earliest', 'last:5'])
       t.match(await readAll(node, { patterns: ['state:*'], cursor: from }), { numbers: [5, 6], gaps: { length: 0 } })
     await send(node, times(50, 'long'))
@@ -97,9 +101,9 @@ export const hasFeatures = (ground: Ground): void => {
     await send(node, ['a.1', 'a.2'])
     await sleep(1100)
     const read = async (cursor: string) => (await readAll(node, { patterns: ['a.*'], cursor, limit: 2 })).numbers
-    t.same(await read('last:1s'), [])
+    t.strictSame(await read('last:1s'), [])
     await send(node, ['a.2', 'b', 'a.1'], 2)
-    t.same(await read('last:600s'), [0, 1, 2, 4])
+    t.strictSame(await read('last:600s'), [0, 1, 2, 4])
   })
 
   test('a message on several channels comes once, with the channels that the subscriber follows', async (t) => {
@@ -151,11 +155,11 @@ export const hasFeatures = (ground: Ground): void => {
       return messages[0]?.message['count'] === count ? messages[0].message : undefined
     }
     const both = await until('both are listed', () => listed(2), 30_000)
-    t.same(both['members'], [{ id: 'ann', info: { mood: 'fröhlich' } }, { id: 'bø' }])
+    t.strictSame(both['members'], [{ id: 'ann', info: { mood: 'fröhlich' } }, { id: 'bø' }])
     present.pop()
     t.match(await until('one has left', () => listed(1), 30_000), { members: [{ id: 'ann' }], left: ['bø'] })
     const all = await poll(nodes[1], { patterns: ['*'], cursor: 'earliest' })
-    t.same(
+    t.strictSame(
       all.messages.map(({ channel }) => channel),
       channels,
       'no pattern sees a lease',
@@ -194,7 +198,7 @@ export const hasFeatures = (ground: Ground): void => {
       const shown = (list as { state_version?: number }[]).flatMap(({ state_version }) => state_version ?? [])
       return shown.length === 2 && shown
     })
-    t.same(JSON.parse(text).message_ids.map(Number), versions)
+    t.strictSame(JSON.parse(text).message_ids.map(Number), versions)
   })
 
   test('a token with the claim sender names its subject on every transport, and nobody else can', async (t) => {

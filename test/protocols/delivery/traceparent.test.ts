@@ -44,24 +44,24 @@ test('a trace context arrives with its message on every node and transport', asy
   const traces = [trace(1), trace(1), trace(3), trace(4), undefined, undefined, trace(1), trace(8)]
   const { messages } = await poll(two, { channels: ['a'], cursor: 'earliest' })
   const given = messages as readonly { readonly traceparent?: string; readonly message: object }[]
-  t.same(
+  t.strictSame(
     given.map(({ traceparent }) => traceparent),
     traces,
     'poll',
   )
-  t.same(
+  t.strictSame(
     given.map(({ message }) => Object.keys(message)),
     traces.map(() => ['message_id', 'n']),
     'not in the message',
   )
   const [, ...shown] = await events.events.first(9)
-  t.same(
+  t.strictSame(
     shown.map(({ data }) => JSON.parse(data).traceparent),
     traces,
     'events',
   )
   const [, ...frames] = await socket.frames.first(9)
-  t.same(
+  t.strictSame(
     frames.map(({ traceparent }) => traceparent),
     traces,
     'frames',
@@ -74,7 +74,7 @@ test('a trace context arrives with its message on every node and transport', asy
   const three = await startNode(t, { name: 'node-3', secret, join: [one.address] })
   await agreed([one, two, three])
   const copied = (await poll(three, { channels: ['a'], cursor: 'earliest' })).messages
-  t.same(copied, messages, 'a node that joins is given them, too')
+  t.strictSame(copied, messages, 'a node that joins is given them, too')
 })
 
 test('the client library sends and returns trace contexts', async (t) => {
@@ -94,7 +94,7 @@ test('the client library sends and returns trace contexts', async (t) => {
       if (seen.length === 3) break
     }
     await bus.close()
-    t.same(
+    t.strictSame(
       seen.map((event) => [event.message.n, event.traceparent]),
       [
         [1, trace(1)],

@@ -13,7 +13,7 @@ test('a position comes first, then the messages', async (t) => {
   const reader = server.events('channel=a&channel=b')
   const position = await reader.events.nth(0)
   t.equal(position.type, 'position')
-  t.same(JSON.parse(position.data), { cursor: position.id })
+  t.strictSame(JSON.parse(position.data), { cursor: position.id })
   const head = await reader.head
   t.match(head, /^HTTP\/1\.1 200 OK/)
   t.match(head, /^Content-Type: text\/event-stream; charset=utf-8$/m)
@@ -21,7 +21,7 @@ test('a position comes first, then the messages', async (t) => {
   t.match(head, /^X-Accel-Buffering: no$/m)
   const id = await server.publish('b', '{ "text":"grüß",\r\n"more":[1.0,\n1e2] }')
   const event = await reader.events.nth(1)
-  t.same([event.type, event.id], ['message', id])
+  t.strictSame([event.type, event.id], ['message', id])
   t.equal(event.data, `{"channel":"b","message":{"message_id":"${id}", "text":"grüß",\n"more":[1.0,\n1e2] }}`)
 })
 
@@ -45,18 +45,18 @@ test('continues from any cursor; the header has priority over the query', async 
   const ids: string[] = []
   for (let n = 0; n < 5; n++) ids.push(await server.publish('a', { n }))
   const whole = await server.events('channel=a&from=earliest').events.first(6)
-  t.same(
+  t.strictSame(
     whole.map(({ type, id }) => (type === 'message' ? id : type)),
     ['position', ...ids],
   )
   t.equal(whole[0]?.id, 'earliest', 'who is cut off before the first message loses none')
   const rest = await server.events(`channel=a&from=${ids[0]}`).events.first(5)
-  t.same(
+  t.strictSame(
     rest.map(({ id }) => id),
     ids,
   )
   const last = await server.events('channel=a&from=now', [`Last-Event-ID: ${ids[2]}`]).events.first(3)
-  t.same(
+  t.strictSame(
     last.map(({ id }) => id),
     ids.slice(2),
   )
@@ -70,7 +70,7 @@ test('the last event id may stand in the query, as common polyfills write it', a
   /** The last two messages, for a stream that begins after the second. */
   const goesOn = async (query: string, headers: readonly string[] = []): Promise<void> => {
     const told = await server.events(query, headers).events.first(3)
-    t.same(
+    t.strictSame(
       told.map(({ id }) => id),
       [second, third, fourth],
       `${query} ${headers}`,
@@ -94,7 +94,7 @@ test('a heartbeat is no message, not even an empty one', async (t) => {
     await reader.comments.first(2)
     await server.publish('a', { n: 1 })
     await reader.events.first(2)
-    t.same(
+    t.strictSame(
       reader.events.items.map(({ type }) => type),
       ['position', 'message'],
     )
@@ -122,10 +122,10 @@ test('HEAD has the headers of GET', async (t) => {
 test('errors before the start of a stream are normal answers', async (t) => {
   const server = await StreamingNode.set(t, { maxStreams: 1 })
   const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`)
-  t.same([bad.status, await codeOf(bad)], [400, 'bad_cursor'])
+  t.strictSame([bad.status, await codeOf(bad)], [400, 'bad_cursor'])
   await server.events('channel=a').events.first(1)
   const full = await fetch(`${server.node.url}/main/bus/events?channel=a`)
-  t.same([full.status, await codeOf(full)], [503, 'overloaded'])
+  t.strictSame([full.status, await codeOf(full)], [503, 'overloaded'])
 })
 
 test('requests behind a stream are not read', async (t) => {
@@ -158,7 +158,7 @@ test('a closed stream leaves nothing behind', async (t) => {
   const server = await StreamingNode.set(t)
   const readers = Array.from({ length: 3 }, () => server.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
-  t.same([await server.count('streams'), await server.count('subscribers')], [3, 3])
+  t.strictSame([await server.count('streams'), await server.count('subscribers')], [3, 3])
   for (const reader of readers) reader.close()
   await until('all are gone', async () => (await server.count('streams')) === 0)
   t.equal(await server.count('subscribers'), 0)
@@ -210,7 +210,7 @@ test('a final refusal stays an error, also for an EventSource', async (t) => {
   const server = await StreamingNode.set(t)
   const headers = { Accept: 'text/event-stream' }
   const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`, { headers })
-  t.same([bad.status, await codeOf(bad)], [400, 'bad_cursor'])
+  t.strictSame([bad.status, await codeOf(bad)], [400, 'bad_cursor'])
 })
 
 test('a client that closes its sending side and does not read is disconnected', async (t) => {

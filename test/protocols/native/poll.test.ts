@@ -61,11 +61,11 @@ test('a Tryton poll treats an invalid id as none', (t) => {
     lenientMs: 5000,
   })
   for (const id of ['null', '7', '{}', '[""]', 'true', '1e400']) {
-    t.same(read(pollForTryton, `{"channels":["a"],"last_message":${id}}`).from, recent, id)
+    t.strictSame(read(pollForTryton, `{"channels":["a"],"last_message":${id}}`).from, recent, id)
   }
-  t.same(read(pollForTryton, '{"channels":["a"]}').from, recent)
-  t.same(read(pollForTryton, '{"channels":["a"],"last_message":""}').from, { cursor: '' })
-  t.same(read(pollForTryton, '{"channels":"a"}').channels, ['a'])
+  t.strictSame(read(pollForTryton, '{"channels":["a"]}').from, recent)
+  t.strictSame(read(pollForTryton, '{"channels":["a"],"last_message":""}').from, { cursor: '' })
+  t.strictSame(read(pollForTryton, '{"channels":"a"}').channels, ['a'])
   t.end()
 })
 

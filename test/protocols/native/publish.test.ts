@@ -106,11 +106,11 @@ test('terms of one publish and of many', (t) => {
   t.throws(() => read(one('{}', ',"ack":"local","min_copies":2')), { code: 'bad_request' })
   const many = read(`{"messages":[${one('{"n":1}', ',"key":"k1"')},${one('{"n":2}')}],"min_copies":2}`)
   t.match(many, { ack: 'all', minCopies: 2 })
-  t.same(
+  t.strictSame(
     many.messages.map((each) => each.claim?.key),
     ['k1', undefined],
   )
-  t.same(
+  t.strictSame(
     many.messages.map((each) => filled(each, 'i')),
     ['{"message_id":"i","n":1}', '{"message_id":"i","n":2}'],
   )

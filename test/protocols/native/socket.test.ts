@@ -17,12 +17,12 @@ test('subscriptions are answered by their number, and publishes by their id', as
   const published = both.find(({ type }) => type === 'published')
   t.match(published, { id: 'é', copies: 1 })
   const message = { message_id: published?.['message_id'], text: 'grüß' }
-  t.same(
+  t.strictSame(
     both.find(({ type }) => type === 'message'),
     { type: 'message', subscription: 1, channel: 'a', message },
   )
   await client.send({ type: 'unsubscribe', subscription: 1 })
-  t.same(await client.frames.nth(3), { type: 'unsubscribed', subscription: 1 })
+  t.strictSame(await client.frames.nth(3), { type: 'unsubscribed', subscription: 1 })
   await client.send({ type: 'publish', id: 4, messages: ['a', 'b'].map((channel) => ({ channel, message: {} })) })
   t.match(await client.frames.nth(4), { type: 'published', id: 4, message_ids: [String, String] })
 })
@@ -31,7 +31,7 @@ test('the channels may stand in the target', async (t) => {
   const server = await StreamingNode.set(t)
   const id = await server.publish('a', { n: 0 })
   const client = server.socket('?channel=a&from=earliest', { protocols: [] })
-  t.same(await client.frames.nth(0), { type: 'subscribed', channels: ['a'], cursor: 'earliest' })
+  t.strictSame(await client.frames.nth(0), { type: 'subscribed', channels: ['a'], cursor: 'earliest' })
   t.match(await client.frames.nth(1), { type: 'message', message: { message_id: id } })
 })
 

@@ -64,7 +64,7 @@ test('a subscription from earliest goes on after others have filled the socket',
     text += Buffer.from(chunk).toString().replace(/x+/g, '')
     if (ends().length === 30) break
   }
-  t.same(ends(), Array(30).fill('"type":"message"'))
+  t.strictSame(ends(), Array(30).fill('"type":"message"'))
 })
 
 test('a connection has limits of subscriptions and channels', async (t) => {
@@ -76,8 +76,8 @@ test('a connection has limits of subscriptions and channels', async (t) => {
     const frames = await pollOf(server, { subscriptions, timeout: 0 })
     return all.map((_, i) => frames.find((frame) => frame['subscription'] === i)?.type ?? '')
   }
-  t.same(await typesOf(['a'], ['b'], ['c']), ['heartbeat', 'heartbeat', 'error'])
-  t.same(await typesOf(['a', 'b'], ['c', 'd'], ['e']), ['heartbeat', 'error', 'heartbeat'])
+  t.strictSame(await typesOf(['a'], ['b'], ['c']), ['heartbeat', 'heartbeat', 'error'])
+  t.strictSame(await typesOf(['a', 'b'], ['c', 'd'], ['e']), ['heartbeat', 'error', 'heartbeat'])
 })
 
 test('a socket takes a new token of the same user, with its rights and its expiry', async (t) => {

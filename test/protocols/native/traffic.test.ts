@@ -63,7 +63,7 @@ test('every route is described, and nothing else', async (t) => {
     .flatMap(({ path, methods }) =>
       methods.filter((each) => each !== 'HEAD').map((each) => `${each.toLowerCase()} ${path}`),
     )
-  t.same(described.sort(), served.sort())
+  t.strictSame(described.sort(), served.sort())
 })
 
 test('the answers to an operator are as described', async (t) => {
@@ -86,7 +86,7 @@ test('the answers to an operator are as described', async (t) => {
 
 test('every reference is valid, and every schema compiles', (t) => {
   const refs = new Set(Array.from(text.matchAll(/\$ref: '#\/(.*?)'/g), ([, ref = '']) => ref))
-  t.same(
+  t.strictSame(
     [...refs].filter((ref) => !at(...ref.split('/'))),
     [],
   )
@@ -111,7 +111,7 @@ test('every field of a request is described, and nothing else', (t) => {
   ]
   for (const [schemas, fields] of cases) {
     const described = schemas.flatMap((name) => keysAt('components', 'schemas', name, 'properties'))
-    t.same(described.sort(), [...fields].sort(), schemas.join())
+    t.strictSame(described.sort(), [...fields].sort(), schemas.join())
   }
   t.end()
 })
@@ -204,7 +204,7 @@ test('events and frames match the OpenAPI document', async (t) => {
   for (const { type, data } of reader.events.items) t.equal(streamErrors('Event', type, JSON.parse(data)), null, data)
   const types = (items: readonly { readonly type: string }[]): string[] =>
     [...new Set(items.map(({ type }) => type))].sort()
-  t.same(types(client.frames.items), [
+  t.strictSame(types(client.frames.items), [
     'caught_up',
     'error',
     'gap',
@@ -216,5 +216,5 @@ test('events and frames match the OpenAPI document', async (t) => {
     'subscribed',
     'unsubscribed',
   ])
-  t.same(types(reader.events.items), ['caught_up', 'end', 'gap', 'heartbeat', 'message', 'position'])
+  t.strictSame(types(reader.events.items), ['caught_up', 'end', 'gap', 'heartbeat', 'message', 'position'])
 })

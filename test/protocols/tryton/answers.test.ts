@@ -126,7 +126,7 @@ test('a database that does not exist is the mistake of the client, whatever the 
     site.trytond.databases = new Set(['tryton'])
     for (const database of ['nope', 'ein%20Name', 'x'.repeat(80)])
       t.equal(await statusOf(site, session(), database), 401, `${version}: ${database}`)
-    t.same(site.trytond.log, [])
+    t.strictSame(site.trytond.log, [])
   }
 })
 
@@ -176,7 +176,7 @@ test('it is found out, too, where an answer does not say it in words that are kn
     t.equal(await statusOf(site, madeUp, 'nope'), 401, `${answer.status}`)
     site.trytond.isAway = true
     t.equal(await statusOf(site, madeUp, 'other'), 503, 'PostgreSQL may be away')
-    t.same(site.trytond.log, [])
+    t.strictSame(site.trytond.log, [])
   }
 })
 

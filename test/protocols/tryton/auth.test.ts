@@ -54,9 +54,13 @@ test('a session is accepted in both forms of the header', async (t) => {
     ['among others', `Cookie: a=1; tryton_session=admin:5:${key}; b=2`],
     ['quoted', `Cookie: tryton_session="\\303\\251 a\\054b:5:${key}"`],
   ]
-  for (const [name, header] of rows) t.same(await channelsOf(server, [header]), ['client:abc', 'user:5'], name)
+  for (const [name, header] of rows) t.strictSame(await channelsOf(server, [header]), ['client:abc', 'user:5'], name)
   const cookie = `Cookie: tryton_session=admin:5:${key}`
-  t.same(await channelsOf(server, [cookie, 'Authorization: Session nonsense']), ['client:abc', 'user:5'], 'cookie wins')
+  t.strictSame(
+    await channelsOf(server, [cookie, 'Authorization: Session nonsense']),
+    ['client:abc', 'user:5'],
+    'cookie wins',
+  )
   t.equal((await ask(server, ['Cookie: tryton_session=x', session()])).status, 401, 'also when it is wrong')
   t.equal(trytond.checks.at(-1)?.headers.cookie, `tryton_session="\\303\\251 a\\054b:5:${key}"`, 'as it came')
 })
@@ -75,9 +79,9 @@ test('users read their own channels only', async (t) => {
     ['client:b', ['client:b', 'user:5']],
   ]
   for (const [channels, read] of rows) {
-    t.same(await channelsOf(server, [session()], JSON.stringify({ channels })), read, JSON.stringify(channels))
+    t.strictSame(await channelsOf(server, [session()], JSON.stringify({ channels })), read, JSON.stringify(channels))
   }
-  t.same(await channelsOf(server, [session()], '{}'), ['user:5'])
+  t.strictSame(await channelsOf(server, [session()], '{}'), ['user:5'])
 })
 
 test('unknown users get the answer of trytond', async (t) => {
@@ -135,7 +139,7 @@ test('a session reads and does not publish; a server with the token does both', 
   )
   const second = await TestServer.set(t, {}, guard)
   t.equal((await second.post('/tryton/bus/publish', message, right)).status, 200)
-  t.same(await channelsOf(second, right, '{"channels":["user:1","user:2"]}'), ['user:1', 'user:2'])
+  t.strictSame(await channelsOf(second, right, '{"channels":["user:1","user:2"]}'), ['user:1', 'user:2'])
 })
 
 const crowd = async (server: TestServer, size: number, header: string): Promise<readonly RawConnection[]> => {
@@ -193,10 +197,10 @@ test('without trytond all sessions are refused, and the log says so once', async
     t.ok(reply.headers.get('retry-after'))
   }
   trytond.failure = undefined
-  t.same(await channelsOf(server, [session()]), ['client:abc', 'user:5'])
+  t.strictSame(await channelsOf(server, [session()]), ['client:abc', 'user:5'])
   await trytond.stop()
   t.equal((await ask(server, [session()])).status, 503)
-  t.same(
+  t.strictSame(
     reports.map(({ event }) => event),
     ['trytond_unavailable', 'trytond_available', 'trytond_unavailable'],
   )
@@ -209,8 +213,8 @@ test('a server that refuses every session alike is not trusted', async (t) => {
   t.match(reports[0]?.detail?.['why'], /refuses nobody/)
   trytond.failure = undefined
   trytond.sessions.add(`5:${key}`)
-  t.same(await channelsOf(server, [session()]), ['client:abc', 'user:5'], 'it is asked again')
-  t.same(trytond.log, [], 'the made-up session leaves no trace in its log')
+  t.strictSame(await channelsOf(server, [session()]), ['client:abc', 'user:5'], 'it is asked again')
+  t.strictSame(trytond.log, [], 'the made-up session leaves no trace in its log')
 })
 
 test('the path of version 8 is found and kept', async (t) => {

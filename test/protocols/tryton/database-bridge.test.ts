@@ -77,7 +77,7 @@ test('invalid notifications are skipped and reported once', async (t) => {
   }
   all.postgres.notify('a', { message_id: 'fine' })
   await until('all heard', () => all.feed.status.heard === 7)
-  t.same(keysOf(all), ['fine'])
+  t.strictSame(keysOf(all), ['fine'])
   t.equal(all.feed.status.refused, 6)
   t.equal(all.reports.filter(({ event }) => event === 'tryton_refused').length, 1)
 })
@@ -98,7 +98,7 @@ test('a lost connection is opened again', async (t) => {
     postgres.mood = 'fine'
   }
   await listening(all)
-  t.same(keysOf(all), ['m-1', 'm-2', 'm-3'])
+  t.strictSame(keysOf(all), ['m-1', 'm-2', 'm-3'])
   t.ok(feed.status.losses > 9)
   t.equal(reports.filter(({ event }) => event === 'tryton_lost').length, 3, 'each loss is told once')
   t.notMatch(JSON.stringify([reports, feed.status]), /secret/)

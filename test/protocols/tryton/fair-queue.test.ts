@@ -25,18 +25,18 @@ test('a group takes at most half of the places', async (t) => {
   const slow = [run('a1', 'a'), run('a2', 'a'), run('a3', 'a'), run('a4', 'a')]
   const other = run('b1', 'b')
   const both = run('c1', 'a', 'c')
-  t.same(tasks.started, ['a1', 'a2', 'b1'])
+  t.strictSame(tasks.started, ['a1', 'a2', 'b1'])
   tasks.end('b1')
   await other
-  t.same(tasks.started, ['a1', 'a2', 'b1'], 'the last places stay free for others')
+  t.strictSame(tasks.started, ['a1', 'a2', 'b1'], 'the last places stay free for others')
   tasks.end('a1')
   await slow[0]
-  t.same(tasks.started.slice(3), ['a3'], 'the task that waited longest is next')
+  t.strictSame(tasks.started.slice(3), ['a3'], 'the task that waited longest is next')
   for (const [name, end] of Object.entries({ a2: slow[1], a3: slow[2], a4: slow[3], c1: both })) {
     tasks.end(name)
     await end
   }
-  t.same(tasks.started.slice(3), ['a3', 'a4', 'c1'])
+  t.strictSame(tasks.started.slice(3), ['a3', 'a4', 'c1'])
 })
 
 test('a task that ends, fails or waits too long leaves its place', async (t) => {
@@ -51,7 +51,7 @@ test('a task that ends, fails or waits too long leaves its place', async (t) => 
   await t.rejects(waiting, { message: 'too late' })
   tasks.end('first')
   await first
-  t.same(tasks.started, ['first'])
+  t.strictSame(tasks.started, ['first'])
   t.equal(await queue.run(['a'], never(), async () => 5), 5)
 })
 
@@ -62,5 +62,5 @@ test('only half of the tasks may be of one group', async (t) => {
   const refused = { code: 'too_many_requests', limit: 'auth_connections' }
   await t.rejects(queue.run(['a'], never(), tasks.task('a5')), refused)
   void queue.run(['b'], never(), tasks.task('b1'))
-  t.same(tasks.started, ['a1', 'b1'])
+  t.strictSame(tasks.started, ['a1', 'b1'])
 })

@@ -49,7 +49,7 @@ test('desktop clients of all versions are served behind one and two proxies', as
     for (const proxies of [1, 2]) {
       const site = await siteOf(t, version, proxies)
       await isServed(t, site, version, `${version}, ${proxies} proxies`)
-      t.same(site.trytond.log, [], 'nothing looks like a failed login')
+      t.strictSame(site.trytond.log, [], 'nothing looks like a failed login')
     }
   }
 })

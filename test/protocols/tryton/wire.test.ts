@@ -111,7 +111,7 @@ test('both clients get a complete answer or none', async (t) => {
     t.equal(reply.headers.get('location'), undefined)
     const { channel, message }: Got = JSON.parse(reply.body)
     t.equal(channel, `client:${i}`)
-    t.same(Object.keys(message ?? {}).sort(), ['body', 'message_id', 'priority', 'title', 'type'])
+    t.strictSame(Object.keys(message ?? {}).sort(), ['body', 'message_id', 'priority', 'title', 'type'])
     t.match(message, { type: 'notification', title: 'é', body: null, priority: 1, message_id: /./ })
     if (headers === desktop) await connection.closed
     else t.equal((await connection.send('POST', '/tryton/bus', body, headers).reply()).status, 200)
@@ -122,7 +122,7 @@ test('an expired poll returns a complete empty answer', async (t) => {
   const meeting = await Meeting.at(t, { longPollTimeout: 0.1 })
   const reply = await meeting.ask({ channels: [], last_message: null }, desktop)
   t.equal(reply.status, 200)
-  t.same(JSON.parse(reply.body), { message: null, channel: null })
+  t.strictSame(JSON.parse(reply.body), { message: null, channel: null })
 })
 
 test('one message a poll: the oldest after the last one, over all channels that are asked for', async (t) => {
@@ -164,7 +164,7 @@ test('without an id, only recent messages are shown', async (t) => {
   const meeting = await Meeting.at(t, { limits: { http: { firstPollWindowMs: 0 } }, longPollTimeout: 0.1 })
   const id = await meeting.publish('client:a', { n: 0 })
   const next = await meeting.publish('client:a', { n: 1 })
-  t.same(await meeting.poll(['client:a']), { channel: null, message: null })
+  t.strictSame(await meeting.poll(['client:a']), { channel: null, message: null })
   t.match(await meeting.poll(['client:a'], id), { message: { n: 1, message_id: next } }, 'with one it is')
 })
 
@@ -227,7 +227,7 @@ test('a stopping node ends polls so that clients continue elsewhere, and never s
   for (const connection of wires) {
     const reply = await connection.reply()
     t.equal(reply.status, 200)
-    t.same(JSON.parse(reply.body), { channel: null, message: null })
+    t.strictSame(JSON.parse(reply.body), { channel: null, message: null })
   }
   const reply = await late
     .send('POST', '/tryton/bus', '{"channels":[]}', browser)
