@@ -9,11 +9,13 @@ export interface Issued {
   readonly atMs: number
 }
 
-/** The node and time of an answer. With a gap, also the messages that the node kept. */
+/** The node and time of an answer. With a gap or a hash of floors, also the messages that the node kept. */
 export interface Given {
   readonly by: NodeId
   readonly atMs: number
   readonly kept?: ReadonlySet<Attempt>
+  /** How far the node had committed, if `kept` is given. */
+  readonly tip?: Vector
 }
 
 /** Of an answer, the first `taken` messages were processed, and this cursor is kept. */
@@ -80,6 +82,8 @@ export class Chain {
   /** A gap has told it of the losses up to here, and its cursor remembers that. */
   #reported: Vector = new Map()
   #horizon = 0
+  /** What the node had already evicted when this chain began without a cursor. Any later eviction needs a gap. */
+  #goneAtStart: ReadonlySet<Attempt> = new Set()
   /** Origins that are no longer in its cursor. */
   readonly #leftOut = new Set<NodeId>()
   /** Skipped, as they repeat a key: then the one that has it must come. */
@@ -110,7 +114,7 @@ export class Chain {
     this.#basedMs = atMs
   }
 
-  accept(answer: Answer, { taken, cursor, by, atMs, kept }: Taken): void {
+  accept(answer: Answer, { taken, cursor, by, atMs, kept, tip }: Taken): void {
     this.answers++
     const { vector, time, reported, horizon } = vectorOf(cursor)
     if (this.#based && !answer.gap && horizon > Math.max(time, this.#horizon))
@@ -140,7 +144,11 @@ export class Chain {
     this.cursor = cursor
     this.#issuedMs = atMs
     this.#reach(time, atMs)
-    if (!this.#based) this.#rebase()
+    if (this.#based) return
+    const isGone = (attempt: Attempt): boolean =>
+      attempt.seq <= (tip?.get(attempt.origin as NodeId) ?? 0) && !kept?.has(attempt)
+    if (vectorOf(cursor).hasHash) this.#goneAtStart = new Set(this.#facts.truth.stamped().filter(isGone))
+    this.#rebase()
   }
 
   #noteEvicted(vector: Vector, kept: ReadonlySet<Attempt>): void {
@@ -230,7 +238,7 @@ export class Chain {
         if (!cause || !this.#channels.has(cause.payload.channel) || this.seen.has(cause)) continue
         // An observer may have come from the other side of a split, or all members have restarted.
         if (attempt.isForwarded && this.#facts.mayLose(cause.sentMs)) continue
-        if (i <= (this.#reported.get(origin) ?? 0)) continue
+        if (i <= (this.#reported.get(origin) ?? 0) || this.#goneAtStart.has(cause)) continue
         if (!this.#excused(cause) && !this.#mayForget(origin, i) && !this.#isDropped(cause))
           this.#fail('C4', `is given ${attempt} before ${cause}, which caused it`)
       }
@@ -300,7 +308,8 @@ export class Chain {
       // The origin was forgotten before the subscriber began. An observer that is behind still names it.
       if (from === 0 && this.#basedMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
       const isForgotten = attempt.time <= this.#horizon && this.#mayForget(origin, seq)
-      if (isForgotten || seq <= (this.#reported.get(origin) ?? 0)) this.#evicted.add(attempt)
+      if (isForgotten || this.#goneAtStart.has(attempt) || seq <= (this.#reported.get(origin) ?? 0))
+        this.#evicted.add(attempt)
       else if (this.#excused(attempt)) this.#repeats.push(attempt)
       else if (!this.#isDropped(attempt)) this.#fail('C2', `has lost ${attempt} without a word`)
     }

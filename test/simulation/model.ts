@@ -13,13 +13,19 @@ export type Vector = ReadonlyMap<NodeId, number>
 const originsMax = 1000
 
 /** A gap has reported the losses up to `reported`, and those of forgotten origins up to the time `horizon`. */
-export const vectorOf = (cursor: string): { vector: Vector; time: number; reported: Vector; horizon: number } => {
+export const vectorOf = (cursor: string) => {
   const parsed = parseCursor(cursor, originsMax)
   if (!parsed) throw new Violation('C5', `not a cursor: ${cursor}`)
   const toVector = (position?: Position): Vector =>
     new Map(position?.origins.map((origin, i) => [origin, position.seqs[i] ?? 0]))
   const { time, reported } = parsed
-  return { vector: toVector(parsed), time, reported: toVector(reported), horizon: reported?.time ?? 0 }
+  return {
+    vector: toVector(parsed),
+    time,
+    reported: toVector(reported),
+    horizon: reported?.time ?? 0,
+    hasHash: 'floorsHash' in parsed,
+  }
 }
 
 /** An idempotency key or a number of a producer, with everything that was ever published under it. */

@@ -238,10 +238,14 @@ export class Run {
       this.truth.show(attempt, life.id, this.world.nowMs)
     }
     const given = { by: life.id, atMs: this.world.nowMs }
-    if (!answer.gap) return given
+    if (!answer.gap && !vectorOf(answer.cursor).hasHash) return given
     // A stopping node answers waiting requests and accepts no new ones.
     if (life.engine.status(life.now(this.world.nowMs)).state !== 'ready') return given
-    return { ...given, kept: new Set(this.kept(life).map(({ attempt }) => attempt)) }
+    return {
+      ...given,
+      tip: vectorOf(this.tip(life)).vector,
+      kept: new Set(this.kept(life).map(({ attempt }) => attempt)),
+    }
   }
 
   /** The cursor of all that this life has shown. */

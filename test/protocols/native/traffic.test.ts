@@ -169,7 +169,13 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     t.equal(requestErrors(path, body) === null, status !== 400, `${name}: accepted if it matches the schema`)
   }
   for (const path of keysAt('paths').filter((each) => !each.startsWith('/{database}') && each !== '/cluster/members')) {
-    const reply = await ask(server.node.url, 'GET', `${path}?channel=a`, undefined, 20_000)
+    const reply = await ask(
+      server.node.url,
+      'GET',
+      path === '/revocations' ? path : `${path}?channel=a`,
+      undefined,
+      20_000,
+    )
     t.equal(reply.status, 200, path)
     t.equal(responseErrors(path, 'get', 200, reply.text), null, path)
   }
