@@ -25,7 +25,7 @@ export interface Comparison {
 /** The fewest runs from which the noise can be estimated. */
 export const runsMin = 2
 
-/** Ratios between two results. */
+/** The limits of a comparison, each as a ratio between a figure of one result and that of the other. */
 const ratios = {
   /** Even many runs may agree by chance, so the noise is taken to be at least this. */
   noiseMin: 1.08,
@@ -52,7 +52,7 @@ const estimateError = (values: readonly number[]): number =>
  * would hide the slowdown in a test on absolute values.
  *
  * The noise is the slowdown that chance exceeds in about one of a hundred comparisons, as in a t-test. Its factor
- * approximates Student's quantile: it is 3.7 for twice three runs, and approaches 2.4 with more.
+ * approximates Student's quantile: it is 3.7 for three runs on each side, and approaches 2.4 with more.
  */
 const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick<Comparison, 'noise' | 'verdict'> => {
   const rise = average(later) - average(earlier)

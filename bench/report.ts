@@ -141,7 +141,7 @@ const describeCopies = (steps: readonly Step[]): string => {
   return copies.length === 0 ? '' : `${fewest < most ? `${fewest} to ` : ''}${most} ${most > 1 ? 'copies' : 'copy'}`
 }
 
-/** Names the highest latency. With `--kill`, it sets apart the messages that had arrived before the node was killed. */
+/** Names the highest latency. With `--kill`, it names one for before the kill and one for after it. */
 const describePause = (steps: readonly Step[], { duration }: Settings): string => {
   const parts = steps.flatMap(({ course, killMs }) =>
     killMs ? course.map((ms, i) => ({ ms, isBefore: ((i + 1) * duration * 1000) / course.length + ms < killMs })) : [],

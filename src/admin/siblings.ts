@@ -17,8 +17,8 @@ export interface Siblings {
   readonly standing?: Standing
   /** Resolves with the process metrics of all processes, as one JSON text for each. */
   readonly collectMetrics: () => Promise<readonly string[]>
-  /** In the main process, has the workers disconnect this many subscribers. */
+  /** In the main process, tells the workers to disconnect this many subscribers. */
   readonly move?: (moves: Moves) => void
-  /** In a worker, has the main process make all nodes forget a crashed node. */
+  /** In a worker, asks the main process to make all nodes forget a crashed node. */
   readonly removeNode?: (id: NodeId) => void
 }

@@ -42,7 +42,7 @@ export const plant = (source: string, { start, end, text }: Mistake): string =>
 
 function* listChanges(node: ts.Node): Generator<readonly [Mistake['kind'], ts.Node, string]> {
   if (ts.isIfStatement(node)) {
-    // Without its condition, a guard never leaves, and any other branch always runs.
+    // Without its condition, an early exit is never taken, and any other branch always runs.
     yield ['condition removed', node.expression, leaves(node.thenStatement) ? 'Boolean(0)' : 'Boolean(1)']
     yield ['condition turned', node.expression, `!(${node.expression.getText()})`]
   }

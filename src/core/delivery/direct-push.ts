@@ -1,7 +1,7 @@
 // The short way from a commit to the subscribers of a small channel, such as the channel of one user.
 //
 // `Subscribers.wake` normally groups the subscribers by their changed channels, and gives each group a read position.
-// That pays for a broadcast, but not for a thousand users who each get a message of their own. This file builds the
+// That suits a broadcast, but not for a thousand users who each get a message of their own. This file builds the
 // same answer directly from the end of the channel's ring, and leaves every unusual case to the general way.
 
 import type { Channel, WaitingSubscription } from '../channels/channel.js'
