@@ -146,6 +146,10 @@ export class Inject {
     host.weakness = weakness
     this.#for(forMs, () => {
       host.weakness = undefined
+      // Frames that were sent over the narrow line still take their full time, and block those behind them.
+      const { schedule, nowMs } = this.#world
+      const ends = [...(host.life?.links.values() ?? [])].flatMap((link) => link.ends)
+      schedule.at(Math.max(nowMs, ...ends.map(({ freeMs }) => freeMs)), () => this.#world.changed())
     })
   }
 
