@@ -29,7 +29,7 @@ export const runsMin = 2
 const ratios = {
   /** Even many runs may agree by chance, so the noise is taken to be at least this. */
   noiseMin: 1.08,
-  /** If every run of one result is this far from every run of the other, they differ whatever their spread is. */
+  /** If every new run is this much worse than every old run, the result is slower whatever their spread is. */
   apart: 1.25,
   /** Runs that could hide a slowdown of this size are too noisy to compare. */
   hiddenMax: 2,
@@ -41,6 +41,9 @@ const ratios = {
  */
 const drift = 0.75
 
+/** Stands for a rate of 0 messages a second, which has no logarithm. */
+const stalledRate = 0.001
+
 const average = (values: readonly number[]): number => sum(values) / values.length
 
 /** Returns the squared standard error of the mean. */
@@ -48,8 +51,8 @@ const estimateError = (values: readonly number[]): number =>
   average(values.map((value) => (value - average(values)) ** 2)) / (values.length - 1)
 
 /**
- * Judges the logarithms of a cost, one for each run. Overload is uneven, so a slower build also has a wider spread, which
- * would hide the slowdown in a test on absolute values.
+ * Judges the logarithms of a cost, one for each run. Overload is uneven, so a slower build also has a wider spread,
+ * which would hide the slowdown in a test on absolute values.
  *
  * The noise is the slowdown that chance exceeds in about one of a hundred comparisons, as in a t-test. Its factor
  * approximates Student's quantile: it is 3.7 for three runs on each side, and approaches 2.4 with more.
@@ -59,7 +62,7 @@ const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick
   const error = Math.sqrt(estimateError(earlier) + estimateError(later))
   const floor = Math.max(ratios.noiseMin, 1 + drift / Math.min(earlier.length, later.length))
   const noise = Math.max(floor, Math.exp((2.4 + 4 / (earlier.length + later.length - 3)) * error))
-  const distance = Math.max(Math.min(...later) - Math.max(...earlier), Math.min(...earlier) - Math.max(...later))
+  const distance = Math.min(...later) - Math.max(...earlier)
   if (Math.exp(Math.abs(rise)) > noise || Math.exp(distance) >= ratios.apart)
     return { noise, verdict: rise > 0 ? 'slower' : 'faster' }
   const mayHide = Math.exp(rise + 2 * error) >= Math.max(ratios.hiddenMax, 1 + threshold / 100)
@@ -75,9 +78,10 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
   return selectRows(result).flatMap((steps, row) =>
     figures.flatMap((figure) => {
       const sign = figure === 'messages/s' ? -1 : 1
-      // A CPU time of 0 was too short to measure, and has no logarithm.
+      // A time of 0 was too short to measure, and is left out. A run without throughput must count as very slow.
+      const toCost = (value: number) => (value > 0 || sign < 0 ? sign * Math.log(value || stalledRate) : [])
       const [earlier = [], later = []] = [earlierRows[row] ?? [], steps].map((each) =>
-        collect(each, figure).flatMap((value) => (value > 0 ? sign * Math.log(value) : [])),
+        collect(each, figure).flatMap(toCost),
       )
       // The CPU time of given nodes includes their work for real users.
       const isForeign = figure === 'CPU µs' && result.settings.server.length > 0

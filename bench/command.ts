@@ -154,7 +154,10 @@ const isSameFile = async (...names: readonly (string | undefined)[]): Promise<bo
   return a !== undefined && a.ino === b?.ino && a.dev === b.dev
 }
 
-/** Fails unless the given nodes are ready and form one cluster. Otherwise the report would count nodes that took no part. */
+/**
+ * Fails unless the given nodes are ready and form one cluster. Otherwise the report would count nodes that took no
+ * part.
+ */
 const checkServers = async (urls: readonly string[]): Promise<void> => {
   const clusters = new Map<string, string>()
   for (const url of urls) {
@@ -267,9 +270,11 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   if (flags.html !== undefined) await writeFile(flags.html, renderPage(results, report))
   if (defect) throw new CommandError(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
   // Do not overwrite the baseline with a worse result, or the next run of a CI job would pass despite the regression.
-  // That includes a slowdown below the threshold, because several of them would add up unnoticed.
-  const mayBeWorse = regression || comparisons.some(({ verdict }) => verdict === 'slower')
-  if (mayBeWorse && (await isSameFile(flags.save, flags.baseline))) say('carillon: the baseline was not replaced')
+  // That includes a slowdown below the threshold or within the noise, because several would add up unnoticed.
+  const verdicts = comparisons.map(({ verdict }) => verdict)
+  const mayBeWorse = regression || verdicts.includes('slower') || !verdicts.includes('faster')
+  if (mayBeWorse && (await isSameFile(flags.save, flags.baseline)))
+    say('carillon: the baseline was not replaced, because this result is not better')
   else if (flags.save !== undefined) await writeFile(flags.save, `${json}\n`)
   if (regression) throw new CommandError(1, regression)
 }

@@ -61,8 +61,9 @@ const rotate = (urls: readonly string[], by: number): readonly string[] =>
   urls.map((_, i) => urls[(i + by) % urls.length] ?? '')
 
 /**
- * Generates an open-loop load: every operation has a planned time that does not depend on the responses, and its latency
- * counts from that time. A stalled cluster therefore cannot hide by slowing the load down (coordinated omission).
+ * Generates an open-loop load: every operation has a planned time that does not depend on the responses, and its
+ * latency counts from that time. A stalled cluster therefore cannot hide by slowing the load down (coordinated
+ * omission).
  */
 class LoadGenerator implements Calls {
   #job!: Job
@@ -146,8 +147,8 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Throws unless the nodes really lack messages that this subscriber is waiting for. A subscriber that merely cannot get
-   * through proves no loss, so a new one reads the history of the same channels.
+   * Throws unless the nodes really lack messages that this subscriber is waiting for. A subscriber that merely cannot
+   * get through proves no loss, so a new one reads the history of the same channels.
    */
   async #confirmLoss(waiting: BenchSubscriber, published: readonly number[]): Promise<void> {
     const id = this.#subscribers.indexOf(waiting) * this.#job.generators + this.#job.index
@@ -160,8 +161,8 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Creates a client that knows all nodes, because its node may be killed before it has discovered the others. It starts
-   * at the first of them, because a random choice would make runs differ.
+   * Creates a client that knows all nodes, because its node may be killed before it has discovered the others. It
+   * starts at the first of them, because a random choice would make runs differ.
    */
   #createClient(servers: readonly string[], token: string | undefined): Client {
     const { database, transport } = this.#job

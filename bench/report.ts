@@ -134,7 +134,9 @@ export const describeCheck = ({ runs }: BenchResult): string => {
   return `Read back ${formatCount(checked, 'message')}: ${found}.${gaps}${rest}`
 }
 
-/** Returns what the acknowledgements of these steps have confirmed, such as "2 to 3 copies", or '' if there were none. */
+/**
+ * Returns what the acknowledgements of these steps have confirmed, such as "2 to 3 copies", or '' if there were none.
+ */
 const describeCopies = (steps: readonly Step[]): string => {
   const copies = steps.flatMap((step) => step.copies)
   const [fewest, most] = [Math.min(...copies), Math.max(...copies)]

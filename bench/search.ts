@@ -16,7 +16,9 @@ export const searchLimits = {
   rateMax: 10_000_000,
 }
 
-/** Latency may rise by `share` of the duration of a step, and in any case by `floorMs`, before that counts as a backlog. */
+/**
+ * Latency may rise by `share` of the duration of a step, and in any case by `floorMs`, before that counts as a backlog.
+ */
 const growth = { share: 0.01, floorMs: 20 }
 
 /**

@@ -26,7 +26,9 @@ import { type Surveys, surveyLimits } from './inspect/surveys.js'
 /** How many times, and at what interval, a lagging node checks whether a revocation has arrived. */
 const arrival = { looks: 100, intervalMs: 20 }
 
-/** Revocations take turns at this many of a node's places for questions, because a backend may send hundreds at once. */
+/**
+ * Revocations take turns at this many of a node's places for questions, because a backend may send hundreds at once.
+ */
 const confirmingMax = surveyLimits.open / 2
 
 const unconfirmed = createErrorResponse(

@@ -1,6 +1,6 @@
 // The HTTP routes about the node itself: health checks, `/cluster`, `/metrics`, the operator's questions and the pages.
-// `ClientPort` mounts them on the client port and on the admin port. Only admins see the full state; other clients learn
-// at most the URLs of the nodes, and behind a proxy not even those.
+// `ClientPort` mounts them on the client port and on the admin port. Only admins see the full state; other clients
+// learn at most the URLs of the nodes, and behind a proxy not even those.
 import { BusError, type Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { ObserverStatus, Status } from '../core/status.js'
@@ -32,8 +32,8 @@ const forAdminsOnly =
 
 /**
  * Returns true if the client is an admin, who may see the node's full state. Returns false if the client may see only
- * the public part, and rejects if it may see nothing. With `needsKey`, reaching the admin port is not enough if the node
- * has access control.
+ * the public part, and rejects if it may see nothing. With `needsKey`, reaching the admin port is not enough if the
+ * node has access control.
  */
 type IsAdmin = (request: HttpRequest, needsKey?: boolean) => boolean | Promise<boolean>
 

@@ -13,7 +13,7 @@ export interface Siblings {
   readonly unready: Refusal | undefined
   /** In a worker, true if the main process has been silent for so long that the node needs a restart. */
   readonly isMainHung?: boolean
-  /** In a worker, the standing that the main process has found for the node. */
+  /** In a worker, whether the node is full or outvoted, which only the main process can tell. */
   readonly standing?: Standing
   /** Resolves with the process metrics of all processes, as one JSON text for each. */
   readonly collectMetrics: () => Promise<readonly string[]>

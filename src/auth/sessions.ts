@@ -22,8 +22,8 @@ export interface SessionRequest {
 }
 
 /**
- * Returns the claims of a client, which are read like those of a token, or nothing to refuse the client. If the function
- * throws or returns invalid claims, the node logs `authenticate_failed`, and the client tries again later.
+ * Returns the claims of a client, which are read like those of a token, or nothing to refuse the client. If the
+ * function throws or returns invalid claims, the node logs `authenticate_failed`, and the client tries again later.
  */
 export type Authenticate = (
   request: SessionRequest,

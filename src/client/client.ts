@@ -190,8 +190,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Subscribes to channels or to `{ channels, patterns }`, from now on or from a position in `options`. Read the result with `for await`, or pass a
-   * handler. An exception in the handler goes to `onError`, and the subscription goes on.
+   * Subscribes to channels or to `{ channels, patterns }`, from now on or from a position in `options`. Read the result
+   * with `for await`, or pass a handler. An exception in the handler goes to `onError`, and the subscription goes on.
    * `subscribe<Order>('orders')` sets the type of the messages.
    */
   subscribe<Name extends NameOf<Channels>>(
@@ -286,8 +286,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   /**
    * Ends a user's connections to this database at all nodes, and makes them refuse the tokens that were issued so far.
-   * `subject` is the claim `sub`. The client needs the right `admin`. Rejects with the same errors as `publish`, and may
-   * be repeated after any of them.
+   * `subject` is the claim `sub`. The client needs the right `admin`. Rejects with the same errors as `publish`, and
+   * may be repeated after any of them.
    */
   revoke(subject: string, options: RevokeOptions = {}): Promise<Revoked> {
     return this.#revoke({ subject, ban: options.ban }, options, ['ban', 'timeoutMs'])

@@ -65,7 +65,9 @@ class PublishConnection {
     this.#socket.on('error', (error) => this.#fail(error)).on('timeout', () => this.#listener ?? this.#close())
   }
 
-  /** The age counts by the wall clock, because no timer runs while a process is frozen, as between calls of a Lambda. */
+  /**
+   * The age counts by the wall clock, because no timer runs while a process is frozen, as between calls of a Lambda.
+   */
   serves({ origin }: URL): boolean {
     return origin === this.#origin && Date.now() - this.#idleWallMs < this.#keepMs
   }

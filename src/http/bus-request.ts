@@ -224,8 +224,8 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Logs that access was denied, and throws the error. A node with outvoted access settings throws a temporary error for
-   * credentials that it does not recognize, because clients and proxies take a 401 as the answer of all nodes.
+   * Logs that access was denied, and throws the error. A node with outvoted access settings throws a temporary error
+   * for credentials that it does not recognize, because clients and proxies take a 401 as the answer of all nodes.
    */
   deny(action: Right, error: unknown, channels?: readonly string[]): never {
     this.reportAccess(action, channels, error)

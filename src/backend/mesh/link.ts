@@ -51,7 +51,9 @@ const headerBytes = (bytes: number, isMasked: boolean): number =>
 /** Up to this size, copying a payload behind its header is cheaper than the two corked writes of `ws`. */
 export const shortFrameBytes = 4000
 
-/** Wraps a short payload in a binary frame (RFC 6455, section 5.2). The mask is zero, which leaves the payload as it is. */
+/**
+ * Wraps a short payload in a binary frame (RFC 6455, section 5.2). The mask is zero, which leaves the payload as it is.
+ */
 const createFrame = (payload: Uint8Array, isMasked: boolean): Buffer => {
   const { length } = payload
   const start = headerBytes(length, isMasked)

@@ -1,8 +1,8 @@
 // Writes and reads the values of which records and batches are made: integers, strings and blocks of bytes.
 //
 // An integer from 0 to 2^53 - 1 takes seven bits in each byte, lowest first, and the top bit says that another byte
-// follows (unsigned LEB128, as in Protocol Buffers). A block is its length followed by its bytes, and a string is a block
-// of UTF-8.
+// follows (unsigned LEB128, as in Protocol Buffers). A block is its length followed by its bytes, and a string is a
+// block of UTF-8.
 import { isUtf8 } from 'node:buffer'
 import { badFrame } from './peer-error.js'
 

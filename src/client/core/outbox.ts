@@ -377,7 +377,8 @@ export class Outbox {
     this.#requests = this.#requests.filter((each) => each !== request)
     this.#failover.worked(attempt.server)
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
-    // More bad messages may follow a refusal, and a request behind a refused one waits at the node for a second in vain.
+    // More bad messages may follow a refusal, and a request behind a refused one waits at the node for a second in
+    // vain.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
     const open = batch.map(({ publish }, i) => !faults.some(({ index }) => index === i) && this.#items.delete(publish))
     // In V8, each table that a Map has outgrown points to its successor. Once one of them is in the old generation, all
@@ -414,10 +415,11 @@ export class Outbox {
   }
 
   /**
-   * Switches to a new producer id, because a copy of this process may share the old one, or after giving up on a message
-   * that was sent with a sequence number and may have been stored. The application may retry that message much later,
-   * so the cluster must remember its number for deduplication. Further requests under the old id would let the cluster
-   * forget that number. The other pending messages get idempotency keys that encode their old producer id and number.
+   * Switches to a new producer id, because a copy of this process may share the old one, or after giving up on a
+   * message that was sent with a sequence number and may have been stored. The application may retry that message much
+   * later, so the cluster must remember its number for deduplication. Further requests under the old id would let the
+   * cluster forget that number. The other pending messages get idempotency keys that encode their old producer id and
+   * number.
    */
   #retireProducer(): void {
     for (const item of this.#items.values()) {

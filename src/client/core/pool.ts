@@ -8,8 +8,8 @@ export interface ReportedMember {
   readonly ready?: boolean
   readonly subscribers?: number
   /**
-   * The node's capacity for clients. A node's load is its subscribers divided by this weight. A node with weight 0 wants
-   * no more clients, because it is full or its access settings differ.
+   * The node's capacity for clients. A node's load is its subscribers divided by this weight. A node with weight 0
+   * wants no more clients, because it is full or its access settings differ.
    */
   readonly weight?: number
   /**
@@ -127,8 +127,9 @@ export class Pool {
   }
 
   /**
-   * Adds the cluster's id to the path of a request for a discovered node. If another cluster has taken over the address,
-   * its node then refuses the request. A URL that the application listed means whichever cluster answers there.
+   * Adds the cluster's id to the path of a request for a discovered node. If another cluster has taken over the
+   * address, its node then refuses the request. A URL that the application listed means whichever cluster answers
+   * there.
    */
   qualify(url: string, path: string): string {
     if (this.#cluster === undefined || this.#nodes.get(url)?.given) return path

@@ -75,7 +75,9 @@ export class Usage {
   readonly revocations: Revocations
   readonly subscribers: Quota<Holding>
   readonly holdings = new Holdings<Holding>()
-  /** Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited. */
+  /**
+   * Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited.
+   */
   readonly standing = new Holdings<Channel>()
   /** Shares the bytes of the messages that wait for confirmation. */
   readonly unconfirmed: Headroom

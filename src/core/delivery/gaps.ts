@@ -2,7 +2,8 @@
 //
 // A subscriber that reads history in pages can stay behind a floor for many pages, because a quiet channel keeps older
 // messages than a busy one. Its cursor prevents a gap on each page in one of two ways:
-// - After a gap, `reported` excuses all losses up to a position. The gap covers everything that was published before it.
+// - After a gap, `reported` excuses all losses up to a position. The gap covers everything that was published before
+//   it.
 // - A subscriber that started without a cursor has received no gap, so it must learn of every later loss. Its cursor
 //   excuses the floors that existed at its start only while their hash, `floorsHash`, stays the same.
 
@@ -52,8 +53,9 @@ export const hashFloors = (channels: readonly Channel[], reading: ReadPosition):
   for (const origin of reading.orderedLog.origins) {
     const floor = reading.mergedFloor(origin)
     if (!reading.lacks(origin, floor)) continue
-    // A merged floor need not change when a message below it is evicted, so it can be excused only if it covers a
-    // single message, which is still there. `Tombstones.forget` sets such floors.
+    // This floor stands for many channels, and stays the same when a further message below it is evicted. The hash
+    // would miss that loss. So the floor is excused only if the subscriber lacks just one message below it, and the
+    // node still has that message. This is the usual case after `Tombstones.forget`.
     if (reading.lacks(origin, floor - 1) || !origin.at(floor)?.kept) return 0
     sum += scramble(floor)
   }
@@ -81,12 +83,12 @@ export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPositi
 }
 
 /**
- * Returns the position up to which evictions cause no further gap for this subscriber. It covers everything before the
- * oldest ordinary message of each log, and if the answer has a gap, all that the channels have lost so far.
+ * Returns the value of `Cursor.reported` for a subscriber that starts to read in pages. It always covers the part of
+ * each log that is already evicted completely, except for lasting values. If the answer has a gap, it also covers all
+ * that the subscriber's channels have lost so far.
  *
- * A subscriber that reads old lasting values stays before those oldest messages for many pages, while the node merges
- * floors and forgets origins. Neither removes a message that the subscriber could still have received, so a store with
- * lasting values also excuses the origins that it has yet to forget.
+ * If the store has lasting values, the position's time is that of the oldest ordinary message. A subscriber may need
+ * many pages for the older values, and must not receive a gap because the node forgets their dead origins meanwhile.
  */
 export const excusedLosses = (
   channels: readonly Channel[],

@@ -320,7 +320,9 @@ export class Subscribers {
     return true
   }
 
-  /** Charges a subscriber's payer for an answer. Returns false if that payer had already used up its work in this step. */
+  /**
+   * Charges a subscriber's payer for an answer. Returns false if that payer had already used up its work in this step.
+   */
   #charge({ payer }: WaitingSubscription, work: number, { workByPayer }: Waking): boolean {
     if (payer === undefined) return true
     const spent = workByPayer.get(payer) ?? 0

@@ -29,7 +29,8 @@ export interface Cursor extends Position {
   readonly lastOrigin?: NodeId
   /**
    * A hash of the floors that lay ahead of a subscriber when it started without a cursor. They cause no gap as long as
-   * they stay the same. In the text, it is the time of the third position. See `delivery/gaps.ts`.
+   * they stay the same. See `delivery/gaps.ts`. In the text, the hash shares the part of `lastOrigin`, where it takes
+   * the place of the Lamport time.
    */
   readonly floorsHash?: number
 }
