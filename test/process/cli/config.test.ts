@@ -113,7 +113,7 @@ test('flags before variables before the file before defaults, and each value kno
 
 test('the defaults as a file change nothing, and name every option', (t) => {
   const text = defaultConfig()
-  t.strictSame(parse(text), {})
+  t.strictSame(Object.keys(parse(text)), [])
   const all = readConfig(fileWith(t, 'all.toml', text.replace(/^# ([a-z-]+ = )/gm, '$1')))
   const open = optionNames.filter((name) => !specOf(name).secret)
   t.strictSame(Object.keys(all), open)
