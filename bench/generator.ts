@@ -7,7 +7,7 @@ import { Client } from '../src/client/client.js'
 import { messageOf } from '../src/client/core/failure.js'
 import { optionNames } from '../src/config/options.js'
 import { kebab, toVariableName } from '../src/config/sources.js'
-import { type Calls, type Counts, type Offer, type Reply, slices } from './generators.js'
+import { type Calls, type Counts, type GeneratorReply, type Offer, slices } from './generators.js'
 import { histogram, pack, record } from './histogram.js'
 import { clock, createMessage, noFaults, SequenceCheck } from './message.js'
 import { createNetwork, type Trouble } from './network.js'
@@ -44,7 +44,7 @@ const checkMs = 10
 /** Time for the history of `catch-up` to reach observers and workers, which acknowledgements do not wait for. */
 const spreadMs = 500
 
-const send = (reply: Reply): void => void process.send?.(reply)
+const send = (reply: GeneratorReply): void => void process.send?.(reply)
 const fail = (error: unknown): void => send({ error: messageOf(error) })
 
 const createTally = (offer: Offer) => ({
@@ -135,7 +135,7 @@ class LoadGenerator implements Calls {
     await this.#waitUntil(isDrained, limits.patienceMs - limits.stallMs)
     const waiting = behind.find(({ check }) => !check.hasGap)
     if (waiting) await this.#confirmLoss(waiting, published)
-    for (const { check } of this.#subscribers) check.settle(published)
+    for (const { check } of this.#subscribers) check.countMissing(published)
     const { counts, copies, latency, acknowledgement, cpu } = this.#tally
     const { user, system } = process.cpuUsage(cpu)
     const times = { latency: pack(latency), acknowledgement: pack(acknowledgement) }
@@ -219,7 +219,7 @@ class LoadGenerator implements Calls {
     // Count an empty history as evicted. A node reports no gap for a channel whose last message expired several
     // retention times ago.
     if (read === 0 && this.#job.workload === 'catch-up') this.#faults.evicted += historyLength
-    else subscriber.check.settle(this.#published)
+    else subscriber.check.countMissing(this.#published)
     if (this.#job.workload === 'connect') counts.delivered++
     this.#countLatency(plannedAt)
   }

@@ -49,7 +49,7 @@ export interface Calls {
 }
 
 /** A generator answers each call with its result. It may send an error at any time, which ends the benchmark. */
-export type Reply = { readonly result: unknown } | { readonly error: string }
+export type GeneratorReply = { readonly result: unknown } | { readonly error: string }
 
 type ResultOf<Name extends keyof Calls> = Awaited<ReturnType<Calls[Name]>>
 
@@ -72,7 +72,7 @@ export class Generators {
     const plan = { name: 'generator', command: process.execPath, args, env: process.env }
     this.#processes = Array.from({ length: count }, (_, i) => {
       const onMessage = (message: unknown): void => {
-        const reply = message as Reply
+        const reply = message as GeneratorReply
         if ('error' in reply) this.#fail(new CommandError(1, reply.error))
         else this.#waiting[i]?.(reply.result)
       }

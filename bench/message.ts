@@ -57,7 +57,7 @@ export const sumFaults = (all: readonly DeliveryFaults[]): DeliveryFaults => {
 
 /** Checks what one subscriber receives, and counts what is wrong in `faults`. */
 export class SequenceCheck {
-  /** Set when the subscriber receives a gap. Until `settle`, missing messages then count as evicted. */
+  /** Set when the subscriber receives a gap. Until `countMissing`, missing messages then count as evicted. */
   hasGap = false
   /** The highest number received, by lane. */
   readonly #seen: Map<number, number>
@@ -82,7 +82,7 @@ export class SequenceCheck {
   }
 
   /** Gives up on the messages that have not arrived yet, and counts them. */
-  settle(published: ArrayLike<number>): void {
+  countMissing(published: ArrayLike<number>): void {
     for (const [lane, last] of this.#seen) {
       const n = published[lane] ?? 0
       if (n > last) this.#advance(lane, n, n - last)

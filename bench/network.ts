@@ -4,7 +4,7 @@
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls, TLSSocket } from 'node:tls'
 import { type Failure, parseErrorFrame, parseErrorReply } from '../src/client/core/failure.js'
-import { type Connect, type Fetch, type Io, type Open, subprotocol, type Tell } from '../src/client/io.js'
+import { type Connect, type FetchEffect, type Io, type Open, subprotocol, type Tell } from '../src/client/io.js'
 import { describeNetworkError } from '../src/client/node-errors.js'
 
 /** A request or stream that has failed. `limit` is set if a node has refused it because of that limit. */
@@ -32,7 +32,7 @@ export const createNetwork = (onTrouble: (trouble: Trouble) => void): Open => {
 
 /** One request and the part of its response that has been read. */
 interface OpenRequest {
-  readonly effect: Fetch | Connect
+  readonly effect: FetchEffect | Connect
   readonly tell: Tell
   /** Empty until the head is complete. */
   head: string
@@ -75,7 +75,7 @@ class LeanConnection {
     this.#socket.on('error', (error) => this.#fail(error)).on('close', () => this.#fail('the connection was closed'))
   }
 
-  request(effect: Fetch | Connect, path: string, tell: Tell): Io {
+  request(effect: FetchEffect | Connect, path: string, tell: Tell): Io {
     const exchange = { effect, tell, head: '', status: 0, length: undefined, body: '' }
     this.#exchange = exchange
     const { method, headers, body = '' } = effect.type === 'fetch' ? effect : describeUpgrade(effect)
@@ -199,7 +199,7 @@ class LeanConnection {
 }
 
 /** Returns the request that opens a WebSocket. As in browsers, the token travels as a subprotocol. */
-const describeUpgrade = ({ token }: Connect): Pick<Fetch, 'method' | 'headers' | 'body'> => {
+const describeUpgrade = ({ token }: Connect): Pick<FetchEffect, 'method' | 'headers' | 'body'> => {
   const credentials = token && `, carillon.token.${Buffer.from(token).toString('base64url')}`
   const headers = {
     connection: 'Upgrade',

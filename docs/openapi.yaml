@@ -51,7 +51,7 @@ paths:
         - $ref: '#/components/parameters/channel'
         - $ref: '#/components/parameters/pattern'
         - $ref: '#/components/parameters/member'
-        - $ref: '#/components/parameters/session'
+        - $ref: '#/components/parameters/visit'
         - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
@@ -100,7 +100,7 @@ paths:
         - $ref: '#/components/parameters/channel'
         - $ref: '#/components/parameters/pattern'
         - $ref: '#/components/parameters/member'
-        - $ref: '#/components/parameters/session'
+        - $ref: '#/components/parameters/visit'
         - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
@@ -317,8 +317,8 @@ components:
       { name: pattern, in: query, schema: { $ref: '#/components/schemas/Patterns' }, description: Once for each pattern. }
     member:
       { name: member, in: query, schema: { $ref: '#/components/schemas/Member' } }
-    session:
-      { name: session, in: query, schema: { $ref: '#/components/schemas/Session' } }
+    visit:
+      { name: visit, in: query, schema: { $ref: '#/components/schemas/Visit' } }
     info:
       { name: info, in: query, content: { application/json: { schema: { $ref: '#/components/schemas/Info' } } } }
     from:
@@ -400,7 +400,7 @@ components:
       type: string
       minLength: 1
       maxLength: 128
-    Session: { type: string, pattern: '^[A-Za-z0-9_-]{1,64}$', description: 'A random id for one stay of a member, which `leave` ends.' }
+    Visit: { type: string, pattern: '^[A-Za-z0-9_-]{1,64}$', description: 'A random id for one stay of a member, which `leave` ends.' }
     Info: { type: object, description: 'What lists show about the member, at most 512 bytes. With a token, its claim `info`.' }
     From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*s?$' }, { $ref: '#/components/schemas/Cursor' }] }
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
@@ -411,7 +411,7 @@ components:
     NewMessage:
       type: object
       oneOf: [{ required: [channel] }, { required: [channels] }]
-      anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, session, leave] }]
+      anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, visit, leave] }]
       properties:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
@@ -420,10 +420,10 @@ components:
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
         member: { $ref: '#/components/schemas/Member', description: The member whose state or leave this is. }
-        session: { $ref: '#/components/schemas/Session' }
+        visit: { $ref: '#/components/schemas/Visit' }
         state_version: { type: integer, minimum: 0, description: 'With `state`: repeats the update that had this version, without replacing a later one.' }
         state: { type: object, description: 'In place of `message` on a `presence:` channel: what lists show of the member, at most 512 bytes.' }
-        leave: { const: true, description: 'In place of `message` on a `presence:` channel: ends the session immediately.' }
+        leave: { const: true, description: 'In place of `message` on a `presence:` channel: ends the visit immediately.' }
     Batch:
       type: object
       required: [messages]
@@ -492,7 +492,7 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
-        session: { $ref: '#/components/schemas/Session' }
+        visit: { $ref: '#/components/schemas/Visit' }
         info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
     Subscriptions:
@@ -508,7 +508,7 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
-        session: { $ref: '#/components/schemas/Session' }
+        visit: { $ref: '#/components/schemas/Visit' }
         info: { $ref: '#/components/schemas/Info' }
         cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
         limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
@@ -577,7 +577,7 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
-        session: { $ref: '#/components/schemas/Session' }
+        visit: { $ref: '#/components/schemas/Visit' }
         info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
     UnsubscribeFrame:

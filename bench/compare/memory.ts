@@ -1,7 +1,7 @@
 // Measures the constants in `src/core/channels/usage.ts`.
 import { randomUUID } from 'node:crypto'
 import { formatTable } from '../../src/cli/terminal.js'
-import { ownerCost } from '../../src/core/channels/claim-budget.js'
+import { accountCost } from '../../src/core/channels/claim-budget.js'
 import { costs } from '../../src/core/channels/usage.js'
 import { Engine } from '../../src/core/engine.js'
 import type { NewMessage } from '../../src/core/log/record.js'
@@ -66,7 +66,7 @@ const rows = [
   [
     'producer with a subject of its own, likewise',
     measureHeap(() => claiming(randomUUID()), 1),
-    costs.key * (1 + ownerCost),
+    costs.key * (1 + accountCost),
   ],
   ['subscriber, without its connection', subscriber, costs.subscriber],
   ['subscription', Math.round((measureHeap(() => poll([...hundred])) - subscriber) / 99), costs.subscription],

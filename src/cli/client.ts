@@ -8,7 +8,7 @@ import {
   type ConnectOptions,
   connect,
   RefusedError,
-  type Status,
+  type SubscriptionStatus,
   UnreachableError,
 } from '../client/index.js'
 import { CommandError, say } from './terminal.js'
@@ -68,7 +68,7 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
  * Returns a status listener that prints which server the subscription uses. It reports an outage only if the first
  * attempt to reconnect has failed, too.
  */
-export const statusReporter = (channels: readonly string[]): ((status: Status) => void) => {
+export const statusReporter = (channels: readonly string[]): ((status: SubscriptionStatus) => void) => {
   let at = ''
   let waits = 0
   return (status) => {

@@ -80,7 +80,7 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
 
 type ReportedNode = Pick<Status['members'][number], 'id' | 'name' | 'url' | 'address' | 'state' | 'ready'>
 
-type SurveyAnswer = DoctorReport | CarillonError
+type ClusterAnswer = DoctorReport | CarillonError
 
 const withheld = new CarillonError(
   'forbidden',
@@ -92,7 +92,7 @@ const withheld = new CarillonError(
  * node was discovered. If that URL is HTTPS and the node's is plain HTTP, the node is not asked, so as not to expose
  * the token.
  */
-const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<SurveyAnswer> => {
+const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<ClusterAnswer> => {
   if (tokenOfUser() && namedBy.startsWith('https:') && !url.startsWith('https:')) return withheld
   try {
     return JSON.parse((await askCluster([url], timeoutMs)).text)
@@ -102,12 +102,12 @@ const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Pro
 }
 
 /** True if the node answers, but shows its state to admins only. */
-const isHidden = (answer: SurveyAnswer): boolean =>
+const isHidden = (answer: ClusterAnswer): boolean =>
   answer instanceof CarillonError
     ? answer.code === 'unauthorized' || answer.code === 'forbidden'
     : answer.counters === undefined
 
-const isReport = (answer: SurveyAnswer): answer is DoctorReport =>
+const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
   !(answer instanceof CarillonError) && !isHidden(answer)
 
 const remedyFor = ({ message }: CarillonError, url: string): string =>
@@ -119,7 +119,7 @@ const remedyFor = ({ message }: CarillonError, url: string): string =>
  * Returns the findings about one node. `answer` is undefined if the node has no client URL to ask, as with an embedded
  * node.
  */
-const checkMember = (member: ReportedNode, answer: SurveyAnswer | undefined): readonly DoctorFinding[] => {
+const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): readonly DoctorFinding[] => {
   const { name, url, state } = member
   const cutOff = wrong(`${name} runs, but is cut off from the others. Its log says why.`)
   if (answer && isHidden(answer) && state === 'down') return [cutOff]
@@ -208,14 +208,14 @@ const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: Doct
 }
 
 /** The answers to `/cluster`, by URL. A URL has several answers if it is a proxy in front of several nodes. */
-type Survey = Map<string, readonly SurveyAnswer[]>
+type ClusterAnswers = Map<string, readonly ClusterAnswer[]>
 
 /** The number of concurrent requests sent to each given URL, so that they reach several nodes if the URL is a proxy. */
 const probes = 8
 
 /** Asks every given URL, and every node that an answer names. */
-const survey = async (given: readonly string[], timeoutMs: number): Promise<Survey> => {
-  const answers: Survey = new Map(given.map((url) => [url, []]))
+const survey = async (given: readonly string[], timeoutMs: number): Promise<ClusterAnswers> => {
+  const answers: ClusterAnswers = new Map(given.map((url) => [url, []]))
   const visit = async (url: string, namedBy: string, count: number): Promise<void> => {
     answers.set(url, [])
     const own = await Promise.all(Array.from({ length: count }, () => fetchReport(url, namedBy, timeoutMs)))
@@ -231,7 +231,7 @@ const survey = async (given: readonly string[], timeoutMs: number): Promise<Surv
  * Reports ready nodes that disagree about the cluster's membership. Such nodes form separate clusters, and do not see
  * each other's messages.
  */
-const checkClusters = (answers: Survey): readonly DoctorFinding[] => {
+const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
   const clusters = new Map<string, string>()
   for (const [url, own] of answers)
     for (const answer of own) {
@@ -246,7 +246,7 @@ const checkClusters = (answers: Survey): readonly DoctorFinding[] => {
 }
 
 /** Checks every node that any report mentions, using the node's own report where one was received. */
-const checkNodes = (reports: readonly DoctorReport[], answers: Survey): readonly DoctorFinding[] => {
+const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): readonly DoctorFinding[] => {
   // Collect the nodes of all reports, and keep the first description of each. Two descriptions match by name and URL,
   // or by id, because a dead node's URL is not always known.
   const all = reports.flatMap(nodesNamedBy)
@@ -266,7 +266,7 @@ const checkNodes = (reports: readonly DoctorReport[], answers: Survey): readonly
 const checkReach = (
   given: readonly string[],
   reports: readonly DoctorReport[],
-  answers: Survey,
+  answers: ClusterAnswers,
 ): readonly DoctorFinding[] => {
   const known = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
   const failures = given.flatMap((url) => (known.has(url) ? [] : (answers.get(url) ?? [])))

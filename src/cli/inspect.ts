@@ -1,6 +1,6 @@
 // What `carillon clients`, `top` and `history` share: asking an operator's route, and printing its answer.
 import { type Command, Option } from 'commander'
-import { describeMissing, type Table } from '../admin/page/tables.js'
+import { describeMissing, type PageTable } from '../admin/page/tables.js'
 import { askAnyNode } from '../client/ask-node.js'
 import type { Coverage } from '../core/inspection.js'
 import { awaitOutcome, tokenOfUser } from './client.js'
@@ -28,7 +28,7 @@ export const inspect = async <T>(route: string, flags: InspectFlags, more: objec
 }
 
 /** Returns the lines of a table and a blank line, or nothing if the table has no rows. */
-export const tableLines = ({ head, rows }: Table): readonly string[] => {
+export const tableLines = ({ head, rows }: PageTable): readonly string[] => {
   const titles = head.map((title) => title.toLowerCase())
   return rows.length === 0 ? [] : [...formatTable(titles, rows), '']
 }

@@ -15,7 +15,7 @@ import { CommandError, say } from './terminal.js'
 export const host = '127.0.0.1'
 
 export interface Layout {
-  /** The number of cluster members, not counting observers (read-only replicas). */
+  /** The number of cluster members, not counting observers. */
   readonly nodes: number
   readonly observers?: number
   /**

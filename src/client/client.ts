@@ -12,7 +12,7 @@ import { type ConnectOptions, checkOptions, withDefaults } from './core/options.
 import { checkJson, encodeMessage, type PublishCall, type Published, type PublishOptions } from './core/outbox.js'
 import type { Revoked } from './core/revoke-call.js'
 import type { Io, Open } from './io.js'
-import { Presence, type PresenceOptions, type Session } from './presence.js'
+import { Presence, type PresenceOptions, type Visit } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
 /** The type of the messages of each channel, as in `{ orders: Order; [user: `user:${string}`]: Note }`. */
@@ -107,8 +107,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   readonly #owner: Owner
   readonly #open = new Map<number, Io>()
   readonly #subscriptions = new Set<Pick<Subscription, 'close'>>()
-  /** The presence sessions that this client has open, by channel and member id. */
-  readonly #sessions = new Map<string, Session>()
+  /** The presence visits that this client has open, by channel and member id. */
+  readonly #visits = new Map<string, Visit>()
   readonly #closed = new AbortController()
   #timer: ReturnType<typeof setTimeout> | undefined
   #timerAt = Number.POSITIVE_INFINITY
@@ -278,10 +278,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     if (info !== undefined && (typeof info !== 'object' || info === null || Array.isArray(info)))
       throw new TypeError('info must be an object')
     const channel = `presence:${room}`
-    const session = member === undefined ? undefined : this.#enter(channel, member)
-    const interest = { channels: [channel], member, session: session?.id, info, isState: true } as const
+    const visit = member === undefined ? undefined : this.#enter(channel, member)
+    const interest = { channels: [channel], member, visit: visit?.id, info, isState: true } as const
     const subscribe = (handler: Handler, terms: SubscribeOptions) => this.#subscribe(interest, handler, terms)
-    return this.#track(new Presence(this.#owner, subscribe, options, session))
+    return this.#track(new Presence(this.#owner, subscribe, options, visit))
   }
 
   /**
@@ -308,17 +308,17 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     })
   }
 
-  #enter(channel: string, member: string): Session {
+  #enter(channel: string, member: string): Visit {
     const key = `${channel}\0${member}`
-    const session: Session = this.#sessions.get(key) ?? {
+    const visit: Visit = this.#visits.get(key) ?? {
       id: randomText(),
       users: 0,
       send: (field, json, options, version) =>
-        this.#publish(channel, () => json, options, { field, member, session: session.id, state_version: version }),
-      forget: () => this.#sessions.delete(key),
+        this.#publish(channel, () => json, options, { field, member, visit: visit.id, state_version: version }),
+      forget: () => this.#visits.delete(key),
     }
-    this.#sessions.set(key, session)
-    return session
+    this.#visits.set(key, visit)
+    return visit
   }
 
   #subscribe<Events>(

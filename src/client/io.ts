@@ -31,14 +31,14 @@ export interface Io {
 }
 
 export type Tell = (input: NetworkInput) => void
-export type Fetch = Extract<ClientEffect, { type: 'fetch' }>
+export type FetchEffect = Extract<ClientEffect, { type: 'fetch' }>
 export type Connect = Extract<ClientEffect, { type: 'connect' }>
 
 /**
  * A function that opens a request or a socket, and reports its events to the callback `tell`. The function must not
  * call `tell` synchronously.
  */
-export type Open = (effect: Fetch | Connect, tell: Tell) => Io
+export type Open = (effect: FetchEffect | Connect, tell: Tell) => Io
 
 export const subprotocol = 'carillon.v1'
 
@@ -102,7 +102,7 @@ const isMoveToHttps = (from: string, { redirected, url }: Response): boolean => 
   return before.hostname === after.hostname && before.pathname + before.search === after.pathname + after.search
 }
 
-const responseTo = async ({ url, method, headers, body }: Fetch, signal: AbortSignal): Promise<Response> => {
+const responseTo = async ({ url, method, headers, body }: FetchEffect, signal: AbortSignal): Promise<Response> => {
   const request = { method, headers, body: body ?? null, signal }
   const response = await fetch(url, request)
   if (response.ok || !isMoveToHttps(url, response)) return response
@@ -151,7 +151,7 @@ const readEvents = (response: Response, received: (texts: string[]) => void): Pr
  * Sends an HTTP request. Event streams also use `fetch`, because an EventSource can send neither an Authorization
  * header nor a body.
  */
-const request = (effect: Fetch, platform: Platform, tell: Tell): Io => {
+const request = (effect: FetchEffect, platform: Platform, tell: Tell): Io => {
   const { io, url, isStream } = effect
   const controller = new AbortController()
   let isDone = false

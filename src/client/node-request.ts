@@ -7,7 +7,7 @@ import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import type { HttpReply } from './core/failure.js'
-import { type Fetch, type Io, type Open, responseMax } from './io.js'
+import { type FetchEffect, type Io, type Open, responseMax } from './io.js'
 import { describeNetworkError } from './node-errors.js'
 
 /** Returns an `Open` function that sends publishes itself if it may, and leaves everything else to `open`. */
@@ -73,7 +73,7 @@ class PublishConnection {
   }
 
   /** Sends a request. `URL` has escaped the path and `Tokens` has checked the token, so neither holds a line break. */
-  send({ host, pathname, search }: URL, { method, headers, body = '' }: Fetch, listener: ReplyListener): Io {
+  send({ host, pathname, search }: URL, { method, headers, body = '' }: FetchEffect, listener: ReplyListener): Io {
     // Some firewalls refuse a request without Accept or User-Agent, which `fetch` also sends.
     let head = `${method} ${pathname}${search} HTTP/1.1\r\nhost: ${host}\r\naccept: */*\r\nuser-agent: node\r\n`
     // Without this header, a proxy may compress the response (RFC 9110, section 12.5.3).

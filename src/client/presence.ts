@@ -71,13 +71,13 @@ const leaveDelayMs = 100
 const leaveTimeoutMs = 3000
 
 /**
- * One stay of a member in a room, which may span several connections and nodes. Each stay has its own session id, and a
+ * One stay of a member in a room, which may span several connections and nodes. Each visit has its own id, and a
  * request to leave carries that id. So a delayed request can neither end a later stay nor affect another browser tab.
  */
-export interface Session {
+export interface Visit {
   readonly id: string
   /**
-   * The number of open `Presence` objects that share this session. Once it reaches zero, the session is never used
+   * The number of open `Presence` objects that share this visit. Once it reaches zero, the visit is never used
    * again.
    */
   users: number
@@ -92,7 +92,7 @@ export interface Session {
 export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   readonly #owner: Owner
   readonly #options: PresenceOptions<Info>
-  readonly #session: Session | undefined
+  readonly #visit: Visit | undefined
   readonly #ready = deferred()
   readonly #done = deferred()
   readonly #subscription: Subscription
@@ -113,11 +113,11 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   #hasGrace = false
 
   /** Use `Client.presence` to create a `Presence`. */
-  constructor(owner: Owner, subscribe: SubscribeFunction, options: PresenceOptions<Info>, session?: Session) {
+  constructor(owner: Owner, subscribe: SubscribeFunction, options: PresenceOptions<Info>, visit?: Visit) {
     const { signal, connectMs, onStatus, onError } = options
     this.#owner = owner
     this.#options = options
-    this.#session = session
+    this.#visit = visit
     // Show each member list that arrives. A gap event without `oldest` means that the node has no list for this room,
     // so show the room as empty.
     const handler = (event: Event): void => {
@@ -126,12 +126,12 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     }
     const end = async (error?: unknown): Promise<void> => {
       this.#isClosed = true
-      if (session) await this.#release(session, error === undefined && !this.#hasGrace)
+      if (visit) await this.#release(visit, error === undefined && !this.#hasGrace)
       for (const each of [this.#ready, this.#done]) each.settle(error)
     }
     this.#subscription = subscribe(handler, { from: 'last', signal, connectMs, onStatus, onError })
     this.#subscription.done.then(end, end)
-    if (session) session.users++
+    if (visit) visit.users++
   }
 
   /** The current members. The array never changes: a change replaces it. */
@@ -162,11 +162,11 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
    * Rejects like `Client.publish`.
    */
   async update(state: object): Promise<void> {
-    if (!this.#session) throw new TypeError('update needs the option member')
+    if (!this.#visit) throw new TypeError('update needs the option member')
     if (this.#isClosed) throw new ClosedError('this room is closed')
     if (Object(state) !== state) throw new TypeError('state must be an object')
     const json = encodeMessage(state)
-    const version = Number((await this.#session.send('state', json, {})).message_id)
+    const version = Number((await this.#visit.send('state', json, {})).message_id)
     if (version >= (this.#state?.version ?? 0)) this.#state = { json, version }
   }
 
@@ -186,11 +186,11 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     return this.close()
   }
 
-  async #release(session: Session, leaves: boolean): Promise<void> {
+  async #release(visit: Visit, leaves: boolean): Promise<void> {
     await new Promise((resolve) => setTimeout(resolve, leaveDelayMs))
-    if (--session.users > 0) return
-    session.forget()
-    if (leaves) await session.send('leave', 'true', { timeoutMs: leaveTimeoutMs }).catch(() => {})
+    if (--visit.users > 0) return
+    visit.forget()
+    if (leaves) await visit.send('leave', 'true', { timeoutMs: leaveTimeoutMs }).catch(() => {})
   }
 
   #show({ count, members }: ListMessage<Info>): void {
@@ -222,7 +222,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     const latest = this.#state
     if (!latest || version >= latest.version || json === latest.json) this.#state = own.state && { json, version }
     // Send the state again and ignore a failure, because the next member list triggers another attempt.
-    else this.#session?.send('state', latest.json, {}, latest.version).catch(() => {})
+    else this.#visit?.send('state', latest.json, {}, latest.version).catch(() => {})
   }
 
   /**

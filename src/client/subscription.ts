@@ -5,7 +5,7 @@ import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Event } from './core/event.js'
 import { messageOf } from './core/failure.js'
-import type { FeedSubscriber, Status, SubscriptionInterest } from './core/feed.js'
+import type { FeedSubscriber, SubscriptionInterest, SubscriptionStatus } from './core/feed.js'
 import type { ClientInput } from './core/machine.js'
 
 /** Stores a cursor, so that a subscription continues where it stopped before a restart. */
@@ -39,7 +39,7 @@ export interface SubscribeOptions {
   /** How long the first connection may take, in milliseconds, before the subscription fails. Default: no limit. */
   readonly connectMs?: number | undefined
   /** Called when the subscription is connected, waits for a node, or has ended. */
-  readonly onStatus?: ((status: Status) => unknown) | undefined
+  readonly onStatus?: ((status: SubscriptionStatus) => unknown) | undefined
   /**
    * Called once, when all replayed (historical) events have been processed, and before the first live event is
    * delivered.
@@ -206,7 +206,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
       this.#wake()
       this.#save()
     }
-    const changed = (status: Status): void => this.#changed(status)
+    const changed = (status: SubscriptionStatus): void => this.#changed(status)
     this.#subscriber = { ...interest, backlog: this.#backlog, withText: text, connectMs, received, changed }
     this.#owner.step({ type: 'subscribe', subscriber: this.#subscriber })
   }
@@ -251,7 +251,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     this.#onProcessed()
   }
 
-  #changed(status: Status): void {
+  #changed(status: SubscriptionStatus): void {
     if (this.#state !== 'open') return
     if (status.type === 'connected') this.#ready.settle()
     this.#tell(status)
@@ -267,7 +267,7 @@ export class Subscription<Events = Event> implements AsyncIterable<Events>, Asyn
     if (!this.#isRead) void this.close()
   }
 
-  #tell(status: Status): void {
+  #tell(status: SubscriptionStatus): void {
     this.#notify('onStatus', () => this.#options.onStatus?.(status))
   }
 

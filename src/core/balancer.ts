@@ -42,7 +42,7 @@ export const balancerLimits = {
    * How long an imbalance must last before a node acts on it. The subscriber counts that other nodes report can be a
    * few seconds old, so a short imbalance may not be real.
    */
-  settleMs: 4000,
+  debounceMs: 4000,
   /**
    * How long balancing pauses after a node has joined or left. In a rolling restart, the next node is about to
    * disconnect its clients, which changes the load again.
@@ -158,7 +158,7 @@ export class Balancer {
 
   /** Returns how many subscribers `own`, which is one of `loads`, should move in this second. */
   check(own: Load, loads: readonly Load[], nowMs: number): number {
-    const { startSkew, stopSkew, settleMs, roundMs, movesPerSecond, forgetMs, allowance } = balancerLimits
+    const { startSkew, stopSkew, debounceMs, roundMs, movesPerSecond, forgetMs, allowance } = balancerLimits
     const ids = String(loads.map(({ id }) => id).sort())
     if (ids !== this.#ids) this.#pausedUntilMs = nowMs + balancerLimits.afterChangeMs
     this.#spent *= ids === this.#ids ? 0.5 ** (1000 / allowance.halfLifeMs) : 0
@@ -168,7 +168,7 @@ export class Balancer {
     if (this.#isUneven) this.#unevenMs = nowMs
     else this.#evenMs = nowMs
     const excess = own.subscribers - shareOf(own, loads)
-    if (excess < 1 || nowMs < Math.max(this.#evenMs + settleMs, this.#pausedUntilMs)) return 0
+    if (excess < 1 || nowMs < Math.max(this.#evenMs + debounceMs, this.#pausedUntilMs)) return 0
     if (this.#spent >= allowance.shares * shareOf(own, loads)) return 0
     this.#round ??= { endMs: nowMs + roundMs, loads, budget: Math.ceil(own.subscribers * this.#part), moved: 0 }
     const { budget, moved } = this.#round

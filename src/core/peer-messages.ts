@@ -121,8 +121,8 @@ export interface MemberState extends KnownMember {
 }
 
 /**
- * A low-water mark: `channel` has evicted its messages from one origin node up to sequence number `seq`. A subscriber
- * whose cursor is below the mark is told that it has missed messages.
+ * A floor: `channel` has evicted its messages from one origin node up to sequence number `seq`. A subscriber
+ * whose cursor is below the floor is told that it has missed messages.
  */
 export interface Floor {
   readonly database: string
@@ -314,7 +314,7 @@ export interface Page {
   readonly previous: number
   /** How many sequence numbers the stream has still to cover. */
   readonly remaining: number
-  /** True if the stream has now carried all that its sender has for it: every record, and every eviction mark. */
+  /** True if the stream has now carried all that its sender has for it: every record, and every floor. */
   readonly isComplete: boolean
   readonly parts: readonly PagePart[]
 }

@@ -60,10 +60,10 @@ export interface Membership {
   readonly channel: string
   readonly id: string
   /**
-   * Identifies one session of the user in the room, such as a browser tab, across reconnects. All of a user's clients
-   * that give no session count as one session.
+   * Identifies one visit of the user in the room, such as a browser tab, across reconnects. All of a user's clients
+   * that give no visit count as one visit.
    */
-  readonly session?: string | undefined
+  readonly visit?: string | undefined
   /**
    * The JSON object that represents this user in the room's member list, as a latin1 string (one character per byte).
    */

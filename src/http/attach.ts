@@ -1,13 +1,13 @@
 // Serves the node's client API below a path of the HTTP server of a program that embeds the node.
 //
 // The program's server keeps its connections and parses their requests. Each request for the node is passed, already
-// parsed, to an `HttpSession`, which treats it like any other request. For a WebSocket, the node takes over the whole
+// parsed, to an `HttpProtocol`, which treats it like any other request. For a WebSocket, the node takes over the whole
 // socket.
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { Duplex } from 'node:stream'
+import type { HttpProtocol } from './protocol.js'
 import type { HttpServer } from './server.js'
-import type { HttpSession } from './session.js'
 
 /** Headers about one connection (RFC 9110, section 7.6.1). The program's server writes its own. */
 const hopByHop = new Set(['Connection', 'Keep-Alive'])
@@ -31,8 +31,8 @@ const parseHead = (text: string): typeof lastHead => {
  * to it, and it parses them and sends them through that server's `ServerResponse`. It serves one request at a time.
  */
 class ResponseRelay extends Duplex {
-  /** The session that handles this relay's requests. Undefined if the node has refused the connection. */
-  session: HttpSession | undefined
+  /** The handler of this relay's requests. Undefined if the node has refused the connection. */
+  protocol: HttpProtocol | undefined
   /** The response to the request in progress. Undefined once that response is complete. */
   response: ServerResponse | undefined
 
@@ -41,7 +41,7 @@ class ResponseRelay extends Duplex {
   }
 
   get isIdle(): boolean {
-    return !this.response && this.session?.isIdle === true && !this.session.connection.ended
+    return !this.response && this.protocol?.isIdle === true && !this.protocol.connection.ended
   }
 
   override _read(): void {}
@@ -137,7 +137,7 @@ const servePort = (port: HttpServer): Serve => {
     if (!relaysBySocket.has(socket)) socket.once('close', () => relays.forEach((each) => void each.destroy()))
     const relay = Object.assign(new ResponseRelay(), { response })
     relaysBySocket.set(socket, relays.add(relay.once('close', () => relays.delete(relay))))
-    relay.session = port.adopt(relay as Duplex as Socket, addressOf(socket))
+    relay.protocol = port.adopt(relay as Duplex as Socket, addressOf(socket))
     return relay
   }
   return (incoming, output, rest) => {
@@ -153,7 +153,7 @@ const servePort = (port: HttpServer): Serve => {
       // Remove the `Upgrade` header, because no WebSocket can be opened: the program's server has not handed over the
       // socket, for example because of its `shouldUpgradeCallback`.
       if (headers.upgrade) delete headers.upgrade
-      openRelay(socket, output as ServerResponse).session?.take(incoming)
+      openRelay(socket, output as ServerResponse).protocol?.take(incoming)
     }
   }
 }

@@ -100,7 +100,7 @@ export abstract class BusRequest implements ResultHandler {
    * The account that is charged for this request's CPU time: the user that its token names, or else the client's
    * address.
    */
-  get client(): string {
+  get payer(): string {
     return this.identity.payer ?? addressKey(this.clientAddress)
   }
 
@@ -108,8 +108,8 @@ export abstract class BusRequest implements ResultHandler {
    * The account that is charged for this request's memory. Undefined for API keys, which are trusted. Also undefined
    * without access control, because many users may then share one address.
    */
-  get payer(): string | undefined {
-    return isUnnamed(this.identity) ? undefined : this.client
+  get memoryPayer(): string | undefined {
+    return isUnnamed(this.identity) ? undefined : this.payer
   }
 
   /**
@@ -117,9 +117,9 @@ export abstract class BusRequest implements ResultHandler {
    * the one that is charged for the connection's further input.
    */
   tryNow(work: () => void): boolean {
-    const { client } = this
-    this.connection.client = client
-    return this.context.workQueue.tryNow(client, work)
+    const { payer } = this
+    this.connection.payer = payer
+    return this.context.workQueue.tryNow(payer, work)
   }
 
   /** Authenticates the client and sets `identity`. Throws or rejects with a BusError if the client lacks this right. */
@@ -201,7 +201,7 @@ export abstract class BusRequest implements ResultHandler {
     if (authenticator) this.#authorizePublish(messages)
     if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages))
     this.#format = format
-    bus.step({ type: 'publish', publisher: this, messages, ack, minCopies, payer: this.payer })
+    bus.step({ type: 'publish', publisher: this, messages, ack, minCopies, payer: this.memoryPayer })
   }
 
   /**

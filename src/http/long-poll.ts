@@ -63,8 +63,8 @@ export abstract class LongPoll<Wanted extends Asked> {
     const { request } = this
     const { connections, workQueue } = request.context
     request.stream = this
-    if (request.session) request.session.hasPolled = true
-    if (workQueue.isBusy && connections.isBacklogged(request.client)) request.refuse(backlogged)
+    if (request.reader) request.reader.hasPolled = true
+    if (workQueue.isBusy && connections.isBacklogged(request.payer)) request.refuse(backlogged)
     else this.#send(this.terms.waitMs)
     // Let the connection check its input. If the client has already closed its sending side, that check ends the poll.
     request.connection.proceed()
@@ -103,7 +103,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     this.request.context.workQueue.defer(() => {
       this.#isScheduled = false
       this.#send(Math.max(0, Math.round(this.#untilMs - performance.now())))
-    }, this.request.client)
+    }, this.request.payer)
   }
 
   /**
@@ -221,7 +221,7 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
     readonly headBytes: number,
   ) {
     this.from = wanted.from
-    this.payer = poll.request.payer
+    this.payer = poll.request.memoryPayer
   }
 
   get subscription(): object | undefined {

@@ -70,7 +70,7 @@ interface WaitingRequest {
 
 /**
  * The part of `HttpSession` that a request needs. Requests from a client in the same process use a stub instead of a
- * session.
+ * connection.
  */
 interface RequestReader {
   readonly connection: Connection
@@ -96,7 +96,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   /** The stream or long poll that waits for messages on behalf of this request. */
   stream: WaitingRequest | undefined
   /** Undefined once a stream has taken over the connection. */
-  session: RequestReader | undefined
+  reader: RequestReader | undefined
   #target: RouteMatch<Route> | undefined
   #body: RequestBody | undefined
   #isAuthenticating = false
@@ -107,11 +107,11 @@ export class HttpRequest extends BusRequest implements PendingWrite {
 
   constructor(
     context: RequestContext,
-    session: RequestReader,
+    reader: RequestReader,
     public head: RequestHead,
   ) {
-    super(context, session.connection, head.headers)
-    this.session = session
+    super(context, reader.connection, head.headers)
+    this.reader = reader
     this.missingBytes = head.length
   }
 
@@ -228,7 +228,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   }
 
   /**
-   * Frees the URL, the headers and the HTTP session of a request whose stream has begun, and may stay open for days.
+   * Frees the URL, the headers and the reader of a request whose stream has begun, and may stay open for days.
    * The headers stay if the client's credentials have to be read from them again. Otherwise only `X-Forwarded-For`
    * stays, as a copy, because a substring would keep the text of the whole head in memory.
    */
@@ -239,7 +239,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     const { method, isHttp10, isLast, length, size } = this.head
     this.head = { method, url: '', headers: this.headers, isHttp10, isLast, length, size }
     this.#target &&= { route: this.#target.route, database: this.database, query: '' }
-    this.session = undefined
+    this.reader = undefined
   }
 
   /** Takes the next part of the request's body: the bytes from index `from` up to `end`. */
@@ -274,7 +274,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.#handle(bytes, 0, bytes.length)
       this.#dropBody()
     }
-    if (!this.tryNow(handle)) this.context.workQueue.defer(handle, this.client)
+    if (!this.tryNow(handle)) this.context.workQueue.defer(handle, this.payer)
   }
 
   #handle(bytes: Buffer, from: number, end: number): void {
@@ -415,7 +415,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   }
 
   #finishIfDue(nowMs: number): void {
-    if (this.#isSent && this.missingBytes === 0) this.session?.finished(nowMs)
+    if (this.#isSent && this.missingBytes === 0) this.reader?.finished(nowMs)
   }
 }
 

@@ -27,10 +27,10 @@ import { createErrorResponse, type ErrorResponse, toErrorResponse } from './erro
 import { FastPath } from './fast-path.js'
 import type { HttpOptions } from './limits.js'
 import { createParserServer } from './parser.js'
+import { HttpProtocol, type ProtocolContext } from './protocol.js'
 import type { HttpRequest, RequestContext } from './request.js'
 import { json, Responses } from './response.js'
 import { Router } from './router.js'
-import { HttpSession, type SessionContext } from './session.js'
 import { type Stream, Streams } from './stream.js'
 
 export interface HttpServerOptions {
@@ -66,7 +66,7 @@ export class HttpServer {
   readonly #server: Server
   /** Further servers for the other IP addresses of the host name. They pass their connections to `#server`. */
   #otherServers: readonly Server[] = []
-  readonly #sessions: SessionContext
+  readonly #protocolContext: ProtocolContext
   readonly #handshakes: Handshakes | undefined
   /**
    * The number of connections that were refused because of a limit, but must finish their TLS handshake before they can
@@ -101,7 +101,11 @@ export class HttpServer {
     }
     this.context = context
     this.streams = new Streams(context)
-    this.#sessions = { requests: context, fastPath: new FastPath(context), parserServer: createParserServer(options) }
+    this.#protocolContext = {
+      requests: context,
+      fastPath: new FastPath(context),
+      parserServer: createParserServer(options),
+    }
     if (tls)
       this.#handshakes = new Handshakes(tls, options.headerTimeoutMs, (address) => counters.cutOff('tls', address))
     else if (!options.standardSockets) this.#socketOf = (handle) => createBufferedSocket(handle, options.keepAliveMs)
@@ -138,9 +142,9 @@ export class HttpServer {
 
   /**
    * Serves a connection that another server has accepted. That server has also handled TLS, if any. Returns the
-   * connection's session, or undefined if a connection limit is reached.
+   * connection's handler, or undefined if a connection limit is reached.
    */
-  adopt(socket: Socket, address = socket.remoteAddress): HttpSession | undefined {
+  adopt(socket: Socket, address = socket.remoteAddress): HttpProtocol | undefined {
     return this.#accept(socket, undefined, address)
   }
 
@@ -164,9 +168,9 @@ export class HttpServer {
     return undefined
   }
 
-  #open(socket: Socket, address: string): HttpSession {
-    const create = (connection: Connection): HttpSession => new HttpSession(this.#sessions, connection)
-    return this.connections.open(socket, address, create).protocol as HttpSession
+  #open(socket: Socket, address: string): HttpProtocol {
+    const create = (connection: Connection): HttpProtocol => new HttpProtocol(this.#protocolContext, connection)
+    return this.connections.open(socket, address, create).protocol as HttpProtocol
   }
 
   #refuse(socket: Socket, address: string, refusal: ErrorResponse, handshakes: Handshakes | undefined): void {
@@ -224,7 +228,7 @@ export class HttpServer {
     for (const stream of this.streams.all.filter(({ request }) => isAffected(request)))
       workQueue.defer(() => void confirm(stream.request, (refusal) => stream.isClosed || stream.end(refusal)))
     for (const { protocol } of this.connections) {
-      const request = protocol instanceof HttpSession ? protocol.request : undefined
+      const request = protocol instanceof HttpProtocol ? protocol.request : undefined
       if (request && request.identity !== anonymous && isAffected(request))
         workQueue.defer(() => void confirm(request, (refusal) => request.revoke(refusal)))
     }
@@ -245,10 +249,10 @@ export class HttpServer {
     return this.streams.connections + Math.max(0, ...this.#pollCounts.map(({ count }) => count))
   }
 
-  #polling(): readonly HttpSession[] {
+  #polling(): readonly HttpProtocol[] {
     const nowMs = performance.now()
-    const sessions = Array.from(this.connections, ({ protocol, ended }) => (ended ? undefined : protocol))
-    return sessions.filter((each): each is HttpSession => each instanceof HttpSession && each.isPolling(nowMs))
+    const protocols = Array.from(this.connections, ({ protocol, ended }) => (ended ? undefined : protocol))
+    return protocols.filter((each): each is HttpProtocol => each instanceof HttpProtocol && each.isPolling(nowMs))
   }
 
   /**
@@ -261,11 +265,11 @@ export class HttpServer {
     if (leaving.length === 0) return
     // A browser reconnects on an idle connection if it has one, such as that of its last publish. A TCP balancer would
     // then have no chance to choose another node.
-    for (const { protocol } of this.connections) if (protocol instanceof HttpSession) protocol.closeIfSpare()
+    for (const { protocol } of this.connections) if (protocol instanceof HttpProtocol) protocol.closeIfSpare()
     for (const subscriber of leaving) {
       subscriber.move()
       this.moved++
-      if (subscriber instanceof HttpSession) for (const recent of this.#pollCounts) recent.count--
+      if (subscriber instanceof HttpProtocol) for (const recent of this.#pollCounts) recent.count--
     }
   }
 
@@ -274,7 +278,7 @@ export class HttpServer {
     const { context } = this
     Object.assign(context.options, options)
     context.cors.applyConfig(context.options.corsOrigins)
-    this.#sessions.fastPath.forget()
+    this.#protocolContext.fastPath.forget()
     if (tls) this.#handshakes?.applyConfig(tls)
   }
 
@@ -295,7 +299,7 @@ export class HttpServer {
   }
 }
 
-const pickOldest = (subscribers: readonly (Stream | HttpSession)[], count: number) => {
+const pickOldest = (subscribers: readonly (Stream | HttpProtocol)[], count: number) => {
   const movable = subscribers.filter(({ canMove }) => canMove)
   return movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)
 }

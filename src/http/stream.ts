@@ -126,7 +126,7 @@ export class Stream implements ResultHandler {
     this.#counts = owner.counts
     this.#streams = streams
     this.request = request
-    this.payer = request.payer
+    this.payer = request.memoryPayer
     this.owner = owner
     this.parent = parent
     if (parent) {
@@ -413,7 +413,7 @@ export class Streams {
   }
 
   /** Throws BusError if this database or this subject has too many streams. */
-  checkRoom({ database, payer }: HttpRequest): void {
+  checkRoom({ database, memoryPayer: payer }: HttpRequest): void {
     if (!this.#quota.admits(database, 1, payer))
       throw new BusError('overloaded', `too many streams are open; ${shareHint}`, { limit: 'streams' })
   }
@@ -453,7 +453,7 @@ export class Streams {
   /** True if this stream's client has too many unread bytes, summed over all of its connections. */
   isBacklogged({ request }: Stream): boolean {
     const { connections } = this.context
-    return connections.unsent.used > 0 && connections.isBacklogged(request.client)
+    return connections.unsent.used > 0 && connections.isBacklogged(request.payer)
   }
 
   /** Lets the stream read one page of missed messages soon. Other work runs between two pages. */
@@ -464,7 +464,7 @@ export class Streams {
       stream.isDue = false
       if (!this.isBacklogged(stream)) stream.resume()
       else if (!stream.isClosed) this.#postponed.add(stream)
-    }, stream.request.client)
+    }, stream.request.payer)
   }
 
   check(ms: number): void {

@@ -40,7 +40,7 @@ export interface Interest {
   readonly channels?: readonly string[] | undefined
   readonly patterns?: readonly string[] | undefined
   readonly member?: string | undefined
-  readonly session?: string | undefined
+  readonly visit?: string | undefined
   /** The member's profile that other members of the room see, such as a display name, as the text of a JSON object. */
   readonly info?: string | undefined
 }
@@ -56,7 +56,7 @@ export const readObjectText = (reader: JsonReader, name: string): string => {
 export const interestReaders = {
   patterns: (reader: JsonReader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
   member: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'member')),
-  session: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'session')),
+  visit: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'visit')),
   info: (reader: JsonReader) => (isNull(reader) ? undefined : readObjectText(reader, 'info')),
 }
 
@@ -79,10 +79,10 @@ const parseInfo = (text: string): unknown => {
   }
 }
 
-/** Throws BusError if a room member's id or session id is invalid. */
-export const checkMember = (id: string, session: string | undefined, { memberBytes }: HttpOptions): void => {
+/** Throws BusError if a room member's id or visit id is invalid. */
+export const checkMember = (id: string, visit: string | undefined, { memberBytes }: HttpOptions): void => {
   if (!fits(id, memberBytes)) refuse(`member is 1 to ${memberBytes} bytes without control characters`)
-  if (session !== undefined && !/^[\w-]{1,64}$/.test(session)) refuse('session is 1 to 64 letters, digits, - or _')
+  if (visit !== undefined && !/^[\w-]{1,64}$/.test(visit)) refuse('visit is 1 to 64 letters, digits, - or _')
 }
 
 /**
@@ -103,15 +103,15 @@ const encodeMember = (id: string, given: string | undefined, { identity, context
 
 const createMemberships = (
   request: BusRequest,
-  { channels = [], member, session, info }: Interest,
+  { channels = [], member, visit, info }: Interest,
 ): readonly Membership[] | undefined => {
   if (member === undefined)
-    return (info ?? session) === undefined ? undefined : refuse(`${info ? 'info' : 'session'} needs member`)
-  checkMember(member, session, request.context.options)
+    return (info ?? visit) === undefined ? undefined : refuse(`${info ? 'info' : 'visit'} needs member`)
+  checkMember(member, visit, request.context.options)
   const entry = encodeMember(member, info, request)
   const rooms = channels.filter(isPresenceName)
   if (rooms.length === 0) refuse('member needs a channel that begins with presence:')
-  return rooms.map((channel) => ({ channel, id: member, session, entry }))
+  return rooms.map((channel) => ({ channel, id: member, visit, entry }))
 }
 
 /**

@@ -12,7 +12,7 @@ type Work = () => void
 
 /** A client that has work waiting in the queue. */
 interface WorkAccount {
-  readonly client: string
+  readonly payer: string
   readonly tasks: Queue<Work>
   /** How much more time this client has used than the other waiting clients. */
   debtMs: number
@@ -98,9 +98,9 @@ export class WorkQueue {
    * Runs a client's work immediately and returns true, if there is time left in this turn of the event loop. If it
    * returns false, the caller must pass the work to `defer`.
    */
-  tryNow(client: string, work: Work): boolean {
-    if (client === this.#running) work()
-    else if (this.#spentMs >= immediateMs || (this.isBusy && this.#accounts.has(client))) return false
+  tryNow(payer: string, work: Work): boolean {
+    if (payer === this.#running) work()
+    else if (this.#spentMs >= immediateMs || (this.isBusy && this.#accounts.has(payer))) return false
     else {
       const startMs = this.#now()
       work()
@@ -116,11 +116,11 @@ export class WorkQueue {
     this.#spentMs = 0
   }
 
-  defer(work: Work, client = ownWork.node): void {
-    let account = this.#accounts.get(client)
+  defer(work: Work, payer = ownWork.node): void {
+    let account = this.#accounts.get(payer)
     if (!account) {
-      account = { client, tasks: new Queue(), debtMs: 0 }
-      this.#accounts.set(client, account)
+      account = { payer, tasks: new Queue(), debtMs: 0 }
+      this.#accounts.set(payer, account)
       this.#round.add(account)
     }
     account.tasks.add(work)
@@ -171,13 +171,13 @@ export class WorkQueue {
     const account = this.#next()
     if (!account) return startMs
     this.#waiting--
-    this.#running = account.client
+    this.#running = account.payer
     try {
       account.tasks.take()?.()
     } finally {
       this.#running = undefined
       if (account.tasks.length === 0) {
-        this.#accounts.delete(account.client)
+        this.#accounts.delete(account.payer)
         this.#current = undefined
       }
     }

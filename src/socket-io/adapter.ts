@@ -7,8 +7,8 @@ import {
   type AdapterEntry,
   type BroadcastTarget,
   decode,
+  type EntryContent,
   encode,
-  type Fields,
   isTarget,
   offsetEvent,
   type Packet,
@@ -17,14 +17,14 @@ import {
 import { historyLimits, type RecoveryHistory, type Replay } from './history.js'
 import { type Log, noOffset, type Returned } from './log.js'
 import type { Peers } from './peers.js'
-import type { Held, Sessions } from './sessions.js'
-import { type Namespace, packetTypes, type Socket, type Writer } from './writer.js'
+import type { HeldSession, Sessions } from './sessions.js'
+import { type Namespace, type PacketWriter, packetTypes, type Socket } from './writer.js'
 
 /** The objects that all namespaces of one Socket.IO server share. */
 export interface Shared {
   readonly log: Log
   readonly peers: Peers
-  readonly writer: Writer
+  readonly writer: PacketWriter
   /** `history` and `sessions` are undefined unless the server has the option `connectionStateRecovery`. */
   readonly history: RecoveryHistory | undefined
   readonly sessions: Sessions | undefined
@@ -40,7 +40,7 @@ type Owed = (socket: Socket) => void
 /** The adapter's record of a socket that is connected to this server. */
 interface Local {
   readonly socket: Socket
-  readonly held: Held
+  readonly held: HeldSession
   /** The packets that the program has emitted to this client and that have not been sent yet, in order. */
   readonly owed: Set<Owed>
   timer?: NodeJS.Timeout
@@ -260,7 +260,7 @@ export class CarillonAdapter extends Adapter {
    * Writes an entry to the log, and returns the entry's JSON. Pending changes of sockets' rooms are written first.
    * Throws if the entry cannot be encoded.
    */
-  #append(fields: Fields, returned?: Returned): string {
+  #append(fields: EntryContent, returned?: Returned): string {
     this.#storeChanged()
     return this.#shared.log.append(this.nsp.name, fields, returned)
   }
@@ -273,12 +273,12 @@ export class CarillonAdapter extends Adapter {
    * Applies a join, leave or disconnect on all servers. This server's sockets are changed immediately, so that the
    * program's next `emit` finds them in their new rooms.
    */
-  #applyEverywhere(call: Fields & { type: 'join' | 'leave' | 'disconnect' }): void {
+  #applyEverywhere(call: EntryContent & { type: 'join' | 'leave' | 'disconnect' }): void {
     if (!call.opts.flags.local) this.#append(call)
     this.#applyToSockets(call)
   }
 
-  #applyToSockets(call: Fields & { type: 'join' | 'leave' | 'disconnect' }): void {
+  #applyToSockets(call: EntryContent & { type: 'join' | 'leave' | 'disconnect' }): void {
     // Discard the queued events of already disconnected sockets that this join, leave or disconnect targets, because
     // their recorded rooms are now out of date. Their clients receive the remaining events when they recover.
     for (const [{ owed }, rooms] of this.#leaving) if (isTarget(call.opts, rooms)) owed.clear()

@@ -36,7 +36,7 @@ export interface SessionFields {
 }
 
 /** The content of a log entry. An entry with a `request` id expects a `reply` from each of the other servers. */
-export type Fields =
+export type EntryContent =
   | {
       readonly type: 'event'
       readonly opts: BroadcastTarget
@@ -61,7 +61,7 @@ export type Fields =
  * An entry in the log that all Socket.IO servers share. `uid` identifies the server that wrote it, and `nsp` is the
  * namespace.
  */
-export type AdapterEntry<Type = Fields['type']> = Fields & {
+export type AdapterEntry<Type = EntryContent['type']> = EntryContent & {
   readonly type: Type
   readonly uid: string
   readonly nsp: string

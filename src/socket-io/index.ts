@@ -11,7 +11,7 @@ import { RecoveryHistory } from './history.js'
 import { Log } from './log.js'
 import { Peers } from './peers.js'
 import { Sessions } from './sessions.js'
-import { type Namespace, Writer } from './writer.js'
+import { type Namespace, PacketWriter } from './writer.js'
 
 export interface AdapterOptions {
   /** The channel that all servers of one application share. Default: `socket.io`. */
@@ -38,7 +38,7 @@ const closeMs = 5000
 class SocketIoServer implements Shared {
   readonly log: Log
   readonly peers: Peers
-  readonly writer: Writer
+  readonly writer: PacketWriter
   readonly history: RecoveryHistory | undefined
   readonly sessions: Sessions | undefined
   readonly adapters = new Map<string, CarillonAdapter>()
@@ -74,7 +74,7 @@ class SocketIoServer implements Shared {
       },
     )
     this.peers = new Peers(this.log)
-    this.writer = new Writer(io)
+    this.writer = new PacketWriter(io)
     this.history = awayMs === undefined ? undefined : new RecoveryHistory(awayMs)
     this.sessions = awayMs === undefined ? undefined : new Sessions(this.log, awayMs, onError)
     // Listen for nodes that leave the cluster, but only if the embedded node talks to its peers directly (it has a peer

@@ -5,7 +5,7 @@
 import { randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Bus, Event, Subscription } from '../client/public.js'
-import { type AdapterEntry, decode, encode, type Fields, randomId } from './entry.js'
+import { type AdapterEntry, decode, type EntryContent, encode, randomId } from './entry.js'
 
 /**
  * One message on the channel: a batch of one server's entries, or a part of a batch that is too large for one message.
@@ -151,7 +151,7 @@ export class Log {
   }
 
   /** Queues an entry for the next batch, and returns its JSON. Throws if it cannot be encoded. */
-  append(nsp: string, fields: Fields, returned: Returned = () => {}): string {
+  append(nsp: string, fields: EntryContent, returned: Returned = () => {}): string {
     const text = encode({ uid: this.uid, nsp, ...fields })
     this.#unsent.push(text)
     this.#pending.set(this.#written++, returned)

@@ -32,7 +32,7 @@ interface Peer {
 }
 
 /** What the servers have replied. After a timeout, `error` says how many replies are missing. */
-interface Outcome {
+interface ServerReplies {
   readonly values: unknown[]
   readonly error?: Error
 }
@@ -85,7 +85,7 @@ export class Peers {
    */
   open(timeoutMs: number, onAck?: Request['onAck']) {
     const [id, values] = [randomId(), [] as unknown[]]
-    const outcome = new Promise<Outcome>((resolve) => {
+    const outcome = new Promise<ServerReplies>((resolve) => {
       const finish = (error?: Error): void => {
         resolve(error ? { values, error } : { values })
         if (onAck && !error) return

@@ -15,7 +15,7 @@ export const sessionLimits = {
 }
 
 /** A session for which this server is responsible. */
-export interface Held extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'> {
+export interface HeldSession extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'> {
   readonly nsp: string
   /** The socket. After a disconnect it is replaced by an object with only its data, so that the socket can be freed. */
   source: { readonly data: unknown }
@@ -29,7 +29,7 @@ export interface Held extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'> {
 }
 
 export class Sessions {
-  readonly #all = new Map<string, Held>()
+  readonly #all = new Map<string, HeldSession>()
 
   /** `awayMs` is how long a client may be disconnected and still recover. */
   constructor(
@@ -42,7 +42,7 @@ export class Sessions {
    * Starts checking a session's data for changes periodically. Each session gets its own timer, so that the checks of
    * many sessions are spread over time.
    */
-  hold(held: Held): void {
+  hold(held: HeldSession): void {
     this.#drop(this.#all.get(sessionKey(held)))
     this.#all.set(sessionKey(held), held)
     held.timer = setInterval(() => this.#check(held), sessionLimits.checkMs).unref()
@@ -52,7 +52,7 @@ export class Sessions {
    * Writes a session to the log. If the session's data cannot be encoded, the session is marked as ended, so that a
    * client cannot recover it with outdated data.
    */
-  write(held: Held, state: SessionFields['state'], rooms?: readonly Room[], returned?: Returned): void {
+  write(held: HeldSession, state: SessionFields['state'], rooms?: readonly Room[], returned?: Returned): void {
     const { nsp, sid, pid, epoch, source, isSpoilt } = held
     const head = { type: 'session', sid, pid, epoch } as const
     held.snapshot = takeSnapshot(held)
@@ -90,18 +90,18 @@ export class Sessions {
     for (const held of this.#all.values()) held.isSpoilt = true
   }
 
-  #check(held: Held): void {
+  #check(held: HeldSession): void {
     if (takeSnapshot(held) !== held.snapshot) this.write(held, 'changed')
     if (held.expiresAt && held.expiresAt < Date.now()) this.#drop(held)
   }
 
-  #drop(held: Held | undefined): void {
+  #drop(held: HeldSession | undefined): void {
     clearInterval(held?.timer)
     if (held) this.#all.delete(sessionKey(held))
   }
 }
 
-const takeSnapshot = ({ source: { data }, isSpoilt }: Held): string => {
+const takeSnapshot = ({ source: { data }, isSpoilt }: HeldSession): string => {
   try {
     return encode({ data, isSpoilt }, () => 'bytes:')
   } catch {

@@ -8,7 +8,7 @@ import { Adapter, type BroadcastFlags, type Room } from 'socket.io-adapter'
 import type { Packet } from './entry.js'
 
 /** A connection of Engine.IO. The sockets of several namespaces may share it. */
-interface Connection extends EventEmitter {
+interface EngineConnection extends EventEmitter {
   readonly transport: { readonly writable: boolean; readonly socket?: { readonly _socket?: Writable } }
   close(): void
 }
@@ -22,7 +22,7 @@ export interface Socket {
   readonly rooms: ReadonlySet<Room>
   readonly data: unknown
   readonly handshake: object
-  readonly conn: Connection
+  readonly conn: EngineConnection
   readonly pid: string
   readonly acks: Map<number, (response: unknown) => void>
   readonly client: { writeToEngine(chunks: unknown[], options: object): void }
@@ -57,14 +57,14 @@ export const packetTypes = { connect: 0, disconnect: 1, event: 2 }
 const encodeOnce: (packet: Packet, options: object) => unknown[] = Object(Adapter.prototype)._encode
 
 /** Encodes packets and writes them to the clients of one Socket.IO server. */
-export class Writer {
+export class PacketWriter {
   /** The connections that have accepted packets during the current turn of the event loop. */
-  readonly #flushed = new Set<Connection>()
-  readonly #watched = new WeakSet<Connection>()
+  readonly #flushed = new Set<EngineConnection>()
+  readonly #watched = new WeakSet<EngineConnection>()
 
   constructor(private readonly server: Namespace['server']) {}
 
-  watch(connection: Connection): void {
+  watch(connection: EngineConnection): void {
     if (this.#watched.has(connection)) return
     this.#watched.add(connection)
     connection.on('flush', (packets: readonly unknown[]) => {

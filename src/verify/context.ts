@@ -46,7 +46,7 @@ export interface VerifiedNode {
   /** URL for the full status of the node, if it differs from `url`. */
   readonly adminUrl?: string
   /**
-   * True if the node is an observer: a read-only replica that copies the cluster's messages without being a cluster
+   * True if the node is an observer: a node that copies the cluster's messages without being a cluster
    * member.
    */
   readonly observes?: boolean

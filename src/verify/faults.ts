@@ -106,7 +106,7 @@ export class FaultInjector {
   }
 
   /**
-   * Plans additional faults for observers (read-only replicas). All observers may fail at once, because the cluster's
+   * Plans additional faults for observers. All observers may fail at once, because the cluster's
    * members still have every message.
    */
   #observerFaults(): readonly PlannedFault<SupervisedProcess>[] {

@@ -29,7 +29,7 @@ const withPattern = (channels: readonly string[], context: RunContext, random: P
     : { channels: channels.slice(1), ending: random.pick(context.channels).slice(-1) }
 
 /** All publishers and subscribers of a run. */
-export class Workload {
+export class RunClients {
   published = 0
   delivered = 0
   readonly #options: LoadOptions

@@ -1,6 +1,6 @@
 // The presence workload of `carillon verify`: members that come and go, and watchers that record the lists.
 import { once } from 'node:events'
-import { type Client, connect, type Presence, type Status, type TransportName } from '../client/index.js'
+import { type Client, connect, type Presence, type SubscriptionStatus, type TransportName } from '../client/index.js'
 import { presenceTimes } from './checker/presence.js'
 import { attemptMs, type RunContext, sleep } from './context.js'
 import type { Prng } from './prng.js'
@@ -45,7 +45,7 @@ export class CheckedRoom {
   ) {}
 
   /**
-   * Starts the watchers and the members. No member leaves in the last seconds of `durationMs`, so that `settle` seldom
+   * Starts the watchers and the members. No member leaves in the last seconds of `durationMs`, so that `converge` seldom
    * has to wait for the member lists to catch up.
    */
   start(durationMs: number): void {
@@ -66,7 +66,7 @@ export class CheckedRoom {
    * Waits until every watcher's list shows exactly the members that are present, or until the checker's time limit for
    * that has passed.
    */
-  async settle(signal: AbortSignal): Promise<void> {
+  async converge(signal: AbortSignal): Promise<void> {
     this.#stop.abort()
     await this.#seated
     const present = this.#present
@@ -125,7 +125,7 @@ export class CheckedRoom {
       transport,
     )
     const servers = new Set<string>()
-    const onStatus = (status: Status): unknown => status.type !== 'ended' && servers.add(status.server)
+    const onStatus = (status: SubscriptionStatus): unknown => status.type !== 'ended' && servers.add(status.server)
     const room = client.presence(this.context.room, { member, onStatus })
     const connected = room.ready.then(() => {
       this.#present.add(member)

@@ -12,7 +12,7 @@ import { judge, type Verdict } from './checker/verdict.js'
 import { attemptMs, Recorder, type RunContext, sleep, UnavailableError, type VerifiedNode } from './context.js'
 import type { FaultyNetwork } from './fault-network.js'
 import { FaultInjector, type FaultKind } from './faults.js'
-import { Workload } from './load.js'
+import { RunClients } from './load.js'
 import { Prng } from './prng.js'
 import { CheckedRoom } from './room.js'
 import { ViewMonitor } from './view-monitor.js'
@@ -70,7 +70,7 @@ class Verification {
   readonly #cluster: LocalCluster | undefined
   readonly #network: FaultyNetwork | undefined
   readonly #viewMonitor: ViewMonitor
-  readonly #load: Workload
+  readonly #load: RunClients
   /**
    * The presence workload. It runs only if this run has started the nodes itself, because the checker's time limits for
    * presence assume the default node options.
@@ -118,7 +118,7 @@ class Verification {
       hasMajority: this.#hasMajority,
       channels,
     })
-    this.#load = new Workload({ ...options, context: this.#context, random: this.#random })
+    this.#load = new RunClients({ ...options, context: this.#context, random: this.#random })
   }
 
   get #hasMajority(): boolean {
@@ -210,7 +210,7 @@ class Verification {
     if (signal.aborted) return undefined
     const apart = await this.#viewMonitor.waitForOneView(this.#cluster ? formMs : durationMs, signal)
     const unread = await this.#load.end(signal)
-    await this.#room?.settle(signal)
+    await this.#room?.converge(signal)
     return this.#faults?.stuck ?? apart ?? unread
   }
 

@@ -2,7 +2,7 @@
 import type { Message } from '../client/core/event.js'
 import type { TransportName } from '../client/core/options.js'
 import { messageOf } from '../runtime/error-message.js'
-import type { Read } from './checker/history.js'
+import type { ReadStart } from './checker/history.js'
 import { computeChecksum, lastOf, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
 import { type Reading, type ReceivedEntry, transports } from './transports.js'
@@ -33,7 +33,7 @@ interface Stay {
   readonly ms: number
 }
 
-type SubscriberPlace = Pick<Read, 'subscriber' | 'node' | 'transport'>
+type SubscriberPlace = Pick<ReadStart, 'subscriber' | 'node' | 'transport'>
 
 const pauseMs = { least: 10, most: 60 }
 

@@ -90,9 +90,9 @@ test('the check tells lost messages from evicted, repeated and reordered ones', 
   t.strictSame([check.isComplete([4, 0]), check.isComplete([4, 2])], [true, false])
   check.hasGap = true
   check.take([0, 10, 0])
-  check.settle([10, 2])
+  check.countMissing([10, 2])
   t.match(faults, { lost: 1, evicted: 7 })
-  check.settle([11, 2])
+  check.countMissing([11, 2])
   t.match(faults, { lost: 2, evicted: 7 }, 'a gap excuses nothing in later steps, and a missing last message counts')
   t.end()
 })

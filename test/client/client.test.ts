@@ -7,8 +7,8 @@ import {
   type ConnectOptions,
   connect,
   type Event,
-  type Status,
   type Subscription,
+  type SubscriptionStatus,
 } from '../../src/client/index.js'
 import { type Options, signToken } from '../../src/index.js'
 import { embed, serve } from '../support/embedded.js'
@@ -56,11 +56,11 @@ for (const transport of ['ws', 'sse', 'poll'] as const) {
     }
     const bus = open(t, { servers: [node.url], transport, token })
     const all: number[][] = []
-    const statuses: Status[] = []
+    const statuses: SubscriptionStatus[] = []
     let count = 0
     for (; calls < 4; count++) {
       const got: number[] = []
-      const onStatus = (status: Status) => statuses.push(status)
+      const onStatus = (status: SubscriptionStatus) => statuses.push(status)
       if (count < 30) {
         all.push(got)
         bus.subscribe('a', ({ message }) => got.push(message?.['n']), { from: 'earliest', onStatus })

@@ -1,7 +1,13 @@
 // The trouble of one subscription or publish must not touch the others of its client, or a token that is still good.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
-import { type Client, type ConnectOptions, connect, type Room, type Status } from '../../src/client/index.js'
+import {
+  type Client,
+  type ConnectOptions,
+  connect,
+  type Room,
+  type SubscriptionStatus,
+} from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
 import { Inbox } from '../support/stream-clients.js'
 import { startNode } from '../support/test-nodes.js'
@@ -16,7 +22,7 @@ const open = (t: Test, options: ConnectOptions): Client => {
 
 /** Subscribes to `news`. The result checks that this subscription still works, and was never told to wait. */
 const addBystander = async (t: Test, bus: Client): Promise<() => Promise<void>> => {
-  const [news, statuses] = [new Inbox<unknown>(), [] as Status['type'][]]
+  const [news, statuses] = [new Inbox<unknown>(), [] as SubscriptionStatus['type'][]]
   await bus.subscribe('news', ({ id }) => news.put(id), { onStatus: ({ type }) => statuses.push(type) }).ready
   return async () => {
     const { message_id: id } = await bus.publish('news', {})

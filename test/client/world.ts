@@ -2,7 +2,7 @@ import { Backlog } from '../../src/client/core/backlog.js'
 import type { CarillonError } from '../../src/client/core/errors.js'
 import type { Event } from '../../src/client/core/event.js'
 import type { HttpReply } from '../../src/client/core/failure.js'
-import type { FeedSubscriber, Status } from '../../src/client/core/feed.js'
+import type { FeedSubscriber, SubscriptionStatus } from '../../src/client/core/feed.js'
 import { type ClientInput, ClientMachine } from '../../src/client/core/machine.js'
 import type { ClientEffect } from '../../src/client/core/network.js'
 import { type ConnectOptions, type TransportName, withDefaults } from '../../src/client/core/options.js'
@@ -61,7 +61,7 @@ export class Consumer implements FeedSubscriber {
   readonly backlog: Backlog
   readonly withText = false
   readonly events: Event[] = []
-  readonly statuses: Status[] = []
+  readonly statuses: SubscriptionStatus[] = []
   member: string | undefined
   isClosed = false
   #isBusy = false
@@ -81,7 +81,7 @@ export class Consumer implements FeedSubscriber {
     return this.events.map((event) => event.message?.['n'] ?? 'gap')
   }
 
-  changed(status: Status): void {
+  changed(status: SubscriptionStatus): void {
     this.statuses.push(status)
   }
 

@@ -63,7 +63,7 @@ test('a database and a subject leave inbound bytes to others, but the largest re
   const sender = (database: string, subject: string) => ({
     database,
     identity: { ...anonymous, subject },
-    client: `${database} ${subject}`,
+    payer: `${database} ${subject}`,
   })
   const take = (database: string, subject: string): number => {
     const hold = inbound.openAccount(sender(database, subject), () => hold(0))

@@ -21,7 +21,7 @@ const rateOf = (publishRate: number, publishBurst: number, more = {}) => {
   const rate = new PublishRate(options, new TrustedProxies(options), () => clock.ms)
   const charge = (messages: number, address = '10.0.0.1', identity: Identity = anonymous): number | undefined => {
     try {
-      rate.charge(messages, { identity, client: identity.subject ?? address })
+      rate.charge(messages, { identity, payer: identity.subject ?? address })
       return undefined
     } catch (error) {
       return (error as { retryAfterSeconds: number }).retryAfterSeconds

@@ -4,7 +4,7 @@ import { type AddressInfo, connect as connectTcp, createServer, type Socket } fr
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
-import { type Client, connect, type PresenceOptions, type Status } from '../../src/client/index.js'
+import { type Client, connect, type PresenceOptions, type SubscriptionStatus } from '../../src/client/index.js'
 import { freePort, host } from '../support/free-port.js'
 import { clientAt, startWays } from '../support/kinds-of-nodes.js'
 import { TestProcesses } from '../support/node-processes.js'
@@ -263,10 +263,10 @@ test('invalid states and leaves are explained, and valid ones count towards the 
     [{ ...ann, channel: 'room', state: {} }, /begins with presence:/],
     [{ ...ann, message: {}, state_version: 1 }, /needs state/],
     [{ ...ann, state: {}, ttl: 1 }, /neither channels nor ttl/],
-    [{ ...ann, state: {}, session: 'a', leave: true }, /one of state, leave and message/],
-    [{ ...ann, leave: true }, /leave needs the session/],
-    [{ ...ann, session: 'a b', leave: true }, /session is 1 to 64/],
-    [{ ...ann, session: 'a', leave: false }, /leave must be true/],
+    [{ ...ann, state: {}, visit: 'a', leave: true }, /one of state, leave and message/],
+    [{ ...ann, leave: true }, /leave needs the visit/],
+    [{ ...ann, visit: 'a b', leave: true }, /visit is 1 to 64/],
+    [{ ...ann, visit: 'a', leave: false }, /leave must be true/],
     [
       {
         messages: [
@@ -280,7 +280,7 @@ test('invalid states and leaves are explained, and valid ones count towards the 
   for (const [body, rule] of invalid) t.match(await send(body, other.url), { status: 400, text: rule }, `${rule}`)
   const valid = [
     { ...ann, state: { text: 'ä'.repeat(250) } },
-    { ...ann, session: 'a', leave: true },
+    { ...ann, visit: 'a', leave: true },
   ]
   t.equal((await send({ messages: Array(150).fill(valid).flat() })).status, 200)
   t.equal((await send({ ...ann, state: {} })).status, 429)
@@ -308,7 +308,7 @@ test('a member stays when its node is killed', async (t) => {
 test('a member does not notice that its event stream is ended now and then', async (t) => {
   const node = await startNode(t, { presenceTimeout: 3, streamHeartbeat: 2 })
   const statuses: string[] = []
-  const onStatus = ({ type }: Status) => statuses.push(type)
+  const onStatus = ({ type }: SubscriptionStatus) => statuses.push(type)
   const member = watch(open(t, [node.url], { transport: 'sse' }), 'room', { member: 'ann', onStatus })
   const opened = async () => ((await statusOf(node)).counters['streams_opened'] ?? 0) >= 3
   await until('a third stream', opened, patienceMs)

@@ -31,7 +31,7 @@ export const mutants = {
     caughtBy: 'wrongClock',
   },
   /** R2: a record is committed once all members have confirmed it. */
-  possession: {
+  posvisit: {
     edits: [[`origin.received >= seq && ${allHold}`, 'true']],
     caughtBy: ['crashes', 1, 'I4'],
   },
@@ -693,14 +693,14 @@ export const mutants = {
   },
   /** An announcer that was paused removes nobody at first. */
   cautiousAnnouncer: {
-    edits: [['if (nowMs - awakeMs > settleMs)', 'if (false)']],
+    edits: [['if (nowMs - awakeMs > recoveryMs)', 'if (false)']],
     caughtBy: 'announcerIsPaused',
   },
   /** An outage spares only the leases that were running when it began. */
   outagesDoNotAddUp: {
     edits: [
       ['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs'],
-      ['Math.min(presenceGraceMs, nowMs - awakeMs + settleMs)', 'presenceGraceMs'],
+      ['Math.min(presenceGraceMs, nowMs - awakeMs + recoveryMs)', 'presenceGraceMs'],
     ],
     caughtBy: 'pausesInARow',
   },
@@ -714,7 +714,7 @@ export const mutants = {
     edits: [['if (this.mayBeOutdated(nowMs))', 'if (false)']],
     caughtBy: 'oldPollWakesUp',
   },
-  /** A node stops renewing the lease of a session that has left. */
+  /** A node stops renewing the lease of a visit that has left. */
   leaveEndsRenewals: {
     edits: [['if (this.hasLeft(seat))', 'if (false)']],
     caughtBy: 'leaveBehindProxy',

@@ -48,7 +48,7 @@ class Tab {
   /** Since when a node has served it without a break, and when one last did. */
   servedSinceMs = notYet
   servedMs = never
-  /** When each of its sessions ends at the latest, as `docs/presence.md` promises. The last is the current one. */
+  /** When each of its visits ends at the latest, as `docs/presence.md` promises. The last is the current one. */
   readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Life }[] = []
   isOpen = true
   #life: Life | undefined
@@ -65,17 +65,17 @@ class Tab {
     this.#connect()
   }
 
-  get #session(): string {
+  get #visit(): string {
     return `${this.name}-${this.ends.length}`
   }
 
   get #memberships(): readonly Membership[] {
-    return [{ channel, id: this.id, session: this.#session, entry: JSON.stringify({ id: this.id }) }]
+    return [{ channel, id: this.id, visit: this.#visit, entry: JSON.stringify({ id: this.id }) }]
   }
 
   /** A client with polls just stops, as a phone does that loses its network. */
   close(): void {
-    this.#endSession()
+    this.#endVisit()
     this.isOpen = false
     this.subscription?.cut()
   }
@@ -83,7 +83,7 @@ class Tab {
   /** Calls `room.close()`. A proxy may hide from the node that the connection has ended. */
   leave(): void {
     const { world, prng, timeoutMs } = this.presence
-    const name = joinPresenceName(channel, this.id, this.#session, 'left')
+    const name = joinPresenceName(channel, this.id, this.#visit, 'left')
     const hiddenMs = prng.chance(0.4) ? prng.between(0, timeoutMs) : 0
     const end = { closedMs: world.nowMs + hiddenMs, isNoticed: false, leftMs: notYet }
     this.ends.push(end)
@@ -100,7 +100,7 @@ class Tab {
     if (!this.isOpen || !this.subscription) return
     // A visit that ends before the node has written its first lease is never listed.
     if (this.presence.world.nowMs - this.servedSinceMs < 2 * checkMs) this.servedMs = never
-    this.#endSession()
+    this.#endVisit()
     this.#update = undefined
     this.#again(this.subscription, this.presence.prng.between(0, 3000))
   }
@@ -135,7 +135,7 @@ class Tab {
     })
   }
 
-  #endSession(): void {
+  #endVisit(): void {
     const { isCalm, world } = this.presence
     const isNoticed = this.subscription !== undefined && this.#life !== undefined && isCalm
     this.ends.push({ closedMs: world.nowMs, isNoticed, leftMs: notYet })

@@ -45,8 +45,8 @@ const attacks: { readonly [user: string]: readonly [number, (n: number) => reado
   reader: [220, (n) => ['poll', { channels: range(1000).map((i) => `metric:${n}:${i}`) }]],
   matcher: [40, (n) => ['poll', { patterns: range(32).map((i) => `metric:${n}:${i}:*`) }]],
   typist: [1, () => ['publish', { channel: 'typing', message: { text: 'x'.repeat(1_000_000) } }]],
-  joiner: [4, (n) => ['poll', { channels: ['presence:chat'], member: 'joiner', session: `s${n}`, timeout: 0 }]],
-  leaver: [4, (n) => ['publish', { channel: 'presence:chat', member: 'leaver', session: `s${n}`, leave: true }]],
+  joiner: [4, (n) => ['poll', { channels: ['presence:chat'], member: 'joiner', visit: `s${n}`, timeout: 0 }]],
+  leaver: [4, (n) => ['publish', { channel: 'presence:chat', member: 'leaver', visit: `s${n}`, leave: true }]],
 }
 
 test('hostile users get nobody refused, and cost nobody their history', { timeout: 590_000 }, async (t) => {

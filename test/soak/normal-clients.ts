@@ -73,7 +73,7 @@ export class NormalClients {
 
   /** Messages that have not arrived by now count as lost. `errors` counts failed requests and broken streams. */
   get faults(): DeliveryFaults & { readonly errors: number } {
-    for (const { check } of this.#subscribers) check.settle(this.#published)
+    for (const { check } of this.#subscribers) check.countMissing(this.#published)
     return { ...this.#faults, errors: this.#errors }
   }
 

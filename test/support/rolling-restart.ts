@@ -1,6 +1,12 @@
 import type { Test } from 'tap'
 import type { TransportName } from '../../src/client/core/options.js'
-import { type Client, type ConnectOptions, connect, type Event, type Status } from '../../src/client/index.js'
+import {
+  type Client,
+  type ConnectOptions,
+  connect,
+  type Event,
+  type SubscriptionStatus,
+} from '../../src/client/index.js'
 import type { TestProcesses } from './node-processes.js'
 import { until } from './until.js'
 
@@ -19,7 +25,7 @@ export interface Plan {
 export interface Subscriber {
   readonly transport: TransportName
   readonly seen: string[]
-  readonly statuses: Status[]
+  readonly statuses: SubscriptionStatus[]
   gaps: number
   /** The error that ended it, if any. */
   error: unknown
@@ -80,7 +86,7 @@ const take = (subscriber: Subscriber, event: Event): void => {
 
 const start = async (client: Client, transport: TransportName): Promise<Subscriber> => {
   const subscriber: Subscriber = { transport, seen: [], statuses: [], gaps: 0, error: undefined }
-  const onStatus = (status: Status): void => void subscriber.statuses.push(status)
+  const onStatus = (status: SubscriptionStatus): void => void subscriber.statuses.push(status)
   const subscription = client.subscribe(channels, (event) => take(subscriber, event), { onStatus })
   subscription.done.catch((error) => {
     subscriber.error = error

@@ -2,9 +2,9 @@
 import { Glob } from '../../core/channels/glob.js'
 import { isPatternName, plainName } from '../../core/channels/names.js'
 import type { ClientList, ConnectedClient } from '../../core/inspection.js'
+import { HttpProtocol } from '../../http/protocol.js'
 import type { HttpRequest } from '../../http/request.js'
 import type { HttpServer } from '../../http/server.js'
-import { HttpSession } from '../../http/session.js'
 import type { Stream } from '../../http/stream.js'
 import type { Surveys } from './surveys.js'
 
@@ -19,26 +19,26 @@ export interface Filter {
   readonly limit: number
 }
 
-interface Client {
+interface OpenClient {
   readonly request: HttpRequest
   readonly openedMs: number
   readonly subscriptions: readonly { readonly channels: readonly string[] }[]
   readonly stream?: Stream
 }
 
-function* listAll({ streams, connections }: HttpServer): Generator<Client | undefined> {
+function* listAll({ streams, connections }: HttpServer): Generator<OpenClient | undefined> {
   for (const stream of streams) {
     const { parent, request, openedMs } = stream
     yield parent ? undefined : { request, openedMs, subscriptions: stream.family, stream }
   }
   for (const { protocol } of connections) {
-    const { request, openedMs = 0 } = protocol instanceof HttpSession ? protocol : {}
+    const { request, openedMs = 0 } = protocol instanceof HttpProtocol ? protocol : {}
     yield request?.poll && { request, openedMs, subscriptions: request.poll.subscriptions }
   }
 }
 
 /** Calls `take` for each matching client of this process. It yields wherever the caller may pause. */
-export function* visitClients(server: HttpServer, filter: Filter, take: (client: Client) => void): Generator<void> {
+export function* visitClients(server: HttpServer, filter: Filter, take: (client: OpenClient) => void): Generator<void> {
   const { user, database, channel = '' } = filter
   const glob = new Glob(channel)
   const matches = (name: string): boolean =>
@@ -57,7 +57,7 @@ const latestMs = 8.64e15
 const toTime = (monotonicMs: number): string =>
   new Date(Math.min(latestMs, Date.now() - performance.now() + monotonicMs)).toISOString()
 
-const describe = ({ streams }: HttpServer, node: string, client: Client): ConnectedClient => {
+const describe = ({ streams }: HttpServer, node: string, client: OpenClient): ConnectedClient => {
   const { request, stream, subscriptions, openedMs } = client
   const { publisher: subject, untilMs = Number.POSITIVE_INFINITY } = request.identity
   const family = stream?.family ?? []
@@ -85,7 +85,7 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
     const node = surveys.ownName
     const clients: ConnectedClient[] = []
     let [total, bytes] = [0, 0]
-    const take = (client: Client): void => {
+    const take = (client: OpenClient): void => {
       if (++total > filter.limit || bytes > clientLimits.bytes) return
       const described = describe(server, node, client)
       bytes += Buffer.byteLength(JSON.stringify(described))

@@ -5,9 +5,9 @@ import type { Answer, Poll } from '../../core/step.js'
 import type { ResultHandler } from '../../http/bus.js'
 import type { BusContext } from '../../http/bus-request.js'
 
-type Read = Pick<Poll, 'database' | 'channels' | 'from' | 'limit'>
+type HistoryQuery = Pick<Poll, 'database' | 'channels' | 'from' | 'limit'>
 
-const read = ({ bus, workQueue }: BusContext, wanted: Read): Promise<Answer> =>
+const read = ({ bus, workQueue }: BusContext, wanted: HistoryQuery): Promise<Answer> =>
   new Promise((resolve, reject) => {
     const poll = (from: Poll['from']): void =>
       bus.step({ type: 'poll', subscriber, ...wanted, from, waitMs: 0, showsProvenance: true })
@@ -23,7 +23,7 @@ const read = ({ bus, workQueue }: BusContext, wanted: Read): Promise<Answer> =>
   })
 
 /** Reads one page. Rejects with BusError if the cursor is invalid, or if the node is not ready. */
-export const readHistory = async (context: BusContext, node: string, wanted: Read): Promise<HistoryPage> => {
+export const readHistory = async (context: BusContext, node: string, wanted: HistoryQuery): Promise<HistoryPage> => {
   const { messages, gap, more, cursor } = await read(context, wanted)
   const nowMs = Date.now()
   return {

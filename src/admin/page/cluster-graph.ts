@@ -1,13 +1,13 @@
 // Draws the nodes of the cluster and the links between them on the status page.
 import { elementById, Keyed, setAttributes, setText, svg } from './dom.js'
-import { type Standing, sentence, shortened, standings } from './format.js'
+import { type NodePhase, sentence, shortened, standings } from './format.js'
 import { between, layout, type Spot } from './layout.js'
 import type { LinkModel, Model, NodeModel } from './model.js'
 
 /**
  * An SVG symbol for each state of a node, so that states are not told by colour alone. Each fits a circle of radius 10.
  */
-const glyphs: { readonly [S in Standing]: string } = {
+const glyphs: { readonly [S in NodePhase]: string } = {
   ready: 'M-4.5 0.500L-1.3 3.700L4.7-3.5',
   changing: 'M-4.5-1.500A5 5 0 0 1 4.5-1.500M4.5-5V-1.500H1M4.5 1.500A5 5 0 0 1-4.5 1.500M-4.5 5V1.500H-1',
   joining: 'M-5 0H4M0.5-3.800L4.3 0L0.5 3.8',

@@ -2,7 +2,7 @@
 import type { Attributes } from './chart.js'
 import type { Tone } from './format.js'
 import type { PollerPorts } from './poller.js'
-import type { Table } from './tables.js'
+import type { PageTable } from './tables.js'
 
 type Child = Node | string
 
@@ -67,7 +67,7 @@ export const setCells = (row: HTMLTableRowElement, texts: readonly string[]): vo
 }
 
 /** Returns a table element, or the empty string if there are no rows. The first cell of each row is its heading. */
-export const drawTable = (caption: string, { head, rows }: Table): Child => {
+export const drawTable = (caption: string, { head, rows }: PageTable): Child => {
   const drawCell = (text: string, i: number): Child =>
     i === 0 ? el('th', { scope: 'row' }, text) : el('td', { 'data-title': head[i] }, text)
   const titles = el('thead', {}, el('tr', {}, ...head.map((title) => el('th', { scope: 'col' }, title))))
@@ -85,13 +85,13 @@ export const browserPorts = (token: () => string): PollerPorts => ({
 })
 
 /** What shows one item of a list: a DOM element, or an object that owns one. */
-type View = Element | { readonly root: Element }
+type ItemElement = Element | { readonly root: Element }
 
 /**
  * Keeps a parent element's children in step with a list of items. Elements are reused by key, which preserves focus and
  * animations.
  */
-export class Keyed<Item, V extends View> {
+export class Keyed<Item, V extends ItemElement> {
   readonly #parent: Element
   readonly #make: (item: Item) => V
   readonly #all = new Map<string, V>()
@@ -119,4 +119,4 @@ export class Keyed<Item, V extends View> {
   }
 }
 
-const createRoot = (view: View): Element => (view instanceof Element ? view : view.root)
+const createRoot = (view: ItemElement): Element => (view instanceof Element ? view : view.root)

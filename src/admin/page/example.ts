@@ -1,7 +1,7 @@
 // The script of the example page at `/example`: a chat between Ann and Ben, who use the client library at different
 // nodes. In a trial cluster, buttons stop nodes, and the page shows that no message is lost or duplicated.
 import { type Client, connect } from '../../client/browser.js'
-import type { Event, Presence, Status } from '../../client/public.js'
+import type { Event, Presence, SubscriptionStatus } from '../../client/public.js'
 import { browserPorts, el, elementById, Keyed, setMessage, setText, setTone } from './dom.js'
 import { describeTally, duration, standings } from './format.js'
 import { createModel, type NodeModel } from './model.js'
@@ -129,7 +129,7 @@ class Person {
     text.addEventListener('input', () => this.#company.signal())
     const parts = [head, this.#messages, this.#company.root, form]
     this.root = el('section', { class: 'card person', 'aria-label': name }, ...parts)
-    const onStatus = (status: Status): void => this.#showStatus(status)
+    const onStatus = (status: SubscriptionStatus): void => this.#showStatus(status)
     const { done } = this.#client.subscribe(channel, (event) => this.#receive(event), { from: 'earliest', onStatus })
     done.catch((error) => setMessage(this.#state, `Refused: ${error.message}`, 'bad'))
   }
@@ -159,7 +159,7 @@ class Person {
     showTally()
   }
 
-  #showStatus(status: Status): void {
+  #showStatus(status: SubscriptionStatus): void {
     if (status.type === 'ended') return
     const name = poller.nameOf(status.server)
     if (status.type === 'waiting') {

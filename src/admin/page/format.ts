@@ -58,12 +58,12 @@ export type Tone = 'good' | 'warn' | 'bad' | ''
  * The state that the page shows for a node. It combines the node's own report with what the currently polled node says
  * about it.
  */
-export type Standing = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'apart' | 'down' | 'left'
+export type NodePhase = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'apart' | 'down' | 'left'
 
 export const describeStanding = (
   { state, ready, inView }: Pick<MemberStatus, 'state' | 'ready' | 'inView'>,
   own: Status['state'] | undefined,
-): Standing => {
+): NodePhase => {
   // Show a node that is separate from the cluster and not yet ready as joining rather than as split off, because every
   // new node starts out on its own.
   if (state === 'apart' && !ready) return 'joining'
@@ -73,7 +73,7 @@ export const describeStanding = (
   return own === 'frozen' ? 'changing' : 'ready'
 }
 
-export const standings: { readonly [S in Standing]: { readonly is: string; readonly tone: Tone } } = {
+export const standings: { readonly [S in NodePhase]: { readonly is: string; readonly tone: Tone } } = {
   ready: { is: 'ready', tone: 'good' },
   changing: { is: 'updating its members', tone: 'warn' },
   joining: { is: 'joining', tone: 'warn' },
@@ -94,7 +94,7 @@ export const jetstreamState = ({ log }: Pick<Status, 'log'>): string => {
 
 interface NodeStanding {
   readonly name: string
-  readonly standing: Standing
+  readonly standing: NodePhase
   readonly isObserver?: boolean
 }
 

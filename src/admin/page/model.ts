@@ -1,6 +1,6 @@
 // Combines the reports of all nodes into the data that the status page shows.
 import type { MemberStatus } from '../../core/status.js'
-import { describeStanding, type Standing } from './format.js'
+import { describeStanding, type NodePhase } from './format.js'
 import type { NodeReport, Poller } from './poller.js'
 import type { Point } from './rates.js'
 
@@ -43,7 +43,7 @@ export interface NodeModel {
   /** The node's name, abbreviated but still unique. */
   readonly label: string
   readonly url: string
-  readonly standing: Standing
+  readonly standing: NodePhase
   readonly isObserver: boolean
   /** True if the browser cannot reach this node, although the other nodes may be able to. */
   readonly isHidden: boolean

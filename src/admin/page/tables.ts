@@ -2,13 +2,13 @@
 import type { ClientList, Coverage, TopRow, TopRows } from '../../core/inspection.js'
 import { bytes, formatCount, visible, whole } from './format.js'
 
-export interface Table {
+export interface PageTable {
   readonly head: readonly string[]
   readonly rows: readonly (readonly string[])[]
 }
 
 /** Escapes every cell, because clients choose the names in them. */
-const createTable = (head: Table['head'], rows: Table['rows']): Table => ({
+const createTable = (head: PageTable['head'], rows: PageTable['rows']): PageTable => ({
   head,
   rows: rows.map((row) => row.map((cell) => visible(cell).replace(/[\t\n]/g, ' '))),
 })
@@ -17,7 +17,7 @@ const toSecond = (time = '-'): string => time.replace(/\.\d+Z$/, 'Z')
 
 const noChannels = '(none: unsubscribed, or paused by a slow handler)'
 
-export const clientTable = ({ clients }: ClientList): Table =>
+export const clientTable = ({ clients }: ClientList): PageTable =>
   createTable(
     ['Node', 'Subject', 'Address', 'Database', 'Transport', 'Since', 'Behind', 'Token ends', 'Channels'],
     clients.map(({ node, subject = '-', address, database, transport, channels, channelCount, ...client }) => {
@@ -38,7 +38,7 @@ export const clientTable = ({ clients }: ClientList): Table =>
     }),
   )
 
-export const eventTable = ({ events }: ClientList): Table =>
+export const eventTable = ({ events }: ClientList): PageTable =>
   createTable(
     ['Time', 'Node', 'Subject', 'Address', 'Database', 'Event', 'Count', 'Reason'],
     events.map(({ time, node, subject = '(unknown)', address, database, type, count, reason }) => {
@@ -55,7 +55,7 @@ export const figuresOf = (row: TopRow): readonly string[] => [
   whole(row.subscribers),
 ]
 
-export const topTable = (top: TopRows, kind: keyof TopRows): Table => {
+export const topTable = (top: TopRows, kind: keyof TopRows): PageTable => {
   const titles = { channels: ['Channel'], subjects: ['Subject'], databases: [] }[kind]
   const rows = top[kind].map((row) => [...titles.map(() => row.name || '-'), row.database, ...figuresOf(row)])
   return createTable([...titles, 'Database', ...figureTitles], rows)

@@ -1,6 +1,6 @@
 // The part of the status page that shows the messages of a channel as they arrive.
 import { type Client, connect, RefusedError } from '../../client/browser.js'
-import type { Event, Status } from '../../client/public.js'
+import type { Event, SubscriptionStatus } from '../../client/public.js'
 import { el, elementById, setMessage, setText } from './dom.js'
 import { bytes, visible } from './format.js'
 import type { Poller } from './poller.js'
@@ -98,7 +98,7 @@ export class Tail {
     while (this.#list.children.length > linesMax) this.#list.lastElementChild?.remove()
   }
 
-  #showStatus(status: Status): void {
+  #showStatus(status: SubscriptionStatus): void {
     if (status.type === 'connected') setMessage(this.#news, `Connected to ${this.poller.nameOf(status.server)}`, 'good')
     else if (status.type === 'waiting') setMessage(this.#news, `${status.why}; trying another node`, 'warn')
   }

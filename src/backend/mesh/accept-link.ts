@@ -7,7 +7,7 @@ import { closeCodes, describeCloseCode, isAnswer, PeerError } from '../wire/peer
 import { agree, type Protocols } from '../wire/versions.js'
 import { type DialFailure, dial } from './dial.js'
 import type { DialOutcome } from './dialer.js'
-import { HandshakeSession, type Hello, nonceBytes, PeerHandshake, type Role } from './handshake.js'
+import { HandshakeExchange, type Hello, nonceBytes, PeerHandshake, type Role } from './handshake.js'
 import type { PeerOptions } from './limits.js'
 import type { Link, LinkSockets, PeerInfo } from './link.js'
 import type { UnauthenticatedPeer } from './listener.js'
@@ -65,7 +65,7 @@ export class LinkAcceptor {
     const agreed = agree(protocols, announced)
     const protocol = agreed instanceof PeerError ? protocols.max : agreed
     const handshake = this.#handshake('accept', protocol)
-    const greeting = new HandshakeSession({
+    const greeting = new HandshakeExchange({
       socket,
       raw,
       handshake,

@@ -11,7 +11,7 @@ import { formatDay, peerDial } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
 import { isAnswer, PeerError, tooSlow } from '../wire/peer-error.js'
 import { agree, announce, type Protocols, protocolHeader } from '../wire/versions.js'
-import { HandshakeSession, type Hello, type PeerHandshake } from './handshake.js'
+import { HandshakeExchange, type Hello, type PeerHandshake } from './handshake.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 import type { LinkSockets } from './link.js'
 
@@ -60,7 +60,7 @@ class Dial {
   readonly #socket: WebSocket
   #raw: Socket | undefined
   #announced: unknown
-  #greeting: HandshakeSession | undefined
+  #greeting: HandshakeExchange | undefined
   #failure: DialFailure | undefined
   /**
    * True once our side of the TLS handshake is done. With TLS 1.3 the peer checks our certificate only afterwards, so a
@@ -161,7 +161,7 @@ class Dial {
       this.#socket.close(protocol.code)
       return
     }
-    this.#greeting = new HandshakeSession({
+    this.#greeting = new HandshakeExchange({
       socket: this.#socket,
       raw,
       handshake: handshake(protocol),

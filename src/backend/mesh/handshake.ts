@@ -1,7 +1,7 @@
 // The handshake by which two nodes prove to each other that they know the cluster's secret, without revealing it.
 //
 // It is a mutual challenge-response with HMAC-SHA256. `PeerHandshake` computes and checks the frames, and
-// `HandshakeSession` exchanges them on a WebSocket. The socket is used for cluster traffic only after both nodes are
+// `HandshakeExchange` exchanges them on a WebSocket. The socket is used for cluster traffic only after both nodes are
 // authenticated. Until then, a peer may send only a few kilobytes.
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { Socket } from 'node:net'
@@ -117,7 +117,7 @@ const isSame = (a: Uint8Array, b: Uint8Array): boolean => a.length === b.length 
 
 const tooManyBytes = (): PeerError => badFrame('too many bytes before authentication')
 
-export interface HandshakeSessionEvents {
+export interface HandshakeEvents {
   /** Called when the peer has sent its hello, which is not verified yet. Returning an error ends the handshake. */
   met(hello: Hello): PeerError | undefined
   /**
@@ -131,12 +131,12 @@ export interface HandshakeSessionEvents {
   refused(refusal: PeerError): void
 }
 
-interface HandshakeSessionOptions {
+interface HandshakeExchangeOptions {
   readonly socket: WebSocket
   readonly raw: Socket
   readonly handshake: PeerHandshake
   readonly options: PeerOptions
-  readonly on: HandshakeSessionEvents
+  readonly on: HandshakeEvents
 }
 
 /**
@@ -144,8 +144,8 @@ interface HandshakeSessionOptions {
  * underlying TCP socket. The WebSocket's own size limit does not help, because it is set for the large frames of
  * authenticated peers.
  */
-export class HandshakeSession {
-  readonly #dependencies: HandshakeSessionOptions
+export class HandshakeExchange {
+  readonly #dependencies: HandshakeExchangeOptions
   #hello: Hello | undefined
   #isDeciding = false
   #isOver = false
@@ -154,7 +154,7 @@ export class HandshakeSession {
   readonly #onFrame = (data: RawData, isBinary: boolean): void => this.#receive(readFrame(data, isBinary))
   readonly #onData = (chunk: Buffer): void => this.#count(chunk.length)
 
-  constructor(dependencies: HandshakeSessionOptions) {
+  constructor(dependencies: HandshakeExchangeOptions) {
     this.#dependencies = dependencies
     dependencies.socket.on('message', this.#onFrame)
     // Count the received bytes. This listener must run after the WebSocket's own, so that bytes that arrive together

@@ -12,7 +12,7 @@ import { type TransportName, transportsFor } from './options.js'
 import type { Tokens } from './tokens.js'
 
 /** The state of a subscription. */
-export type Status =
+export type SubscriptionStatus =
   /** The subscription is established at `server`, and will miss no message from now on. */
   | { readonly type: 'connected'; readonly server: string; readonly transport: TransportName }
   /** The node or the token function has failed. The client tries again after `ms` milliseconds. */
@@ -26,7 +26,7 @@ export interface SubscriptionInterest {
   readonly patterns?: readonly string[] | undefined
   /** The id under which the client is a member of the subscribed rooms, for as long as the subscription is active. */
   readonly member?: string | undefined
-  readonly session?: string | undefined
+  readonly visit?: string | undefined
   readonly info?: unknown
   /**
    * True if only the channel's newest message matters, as for a room's member list. Each new connection then asks for
@@ -56,7 +56,7 @@ export interface FeedSubscriber extends SubscriptionInterest {
   readonly connectMs: number | undefined
   /** Called when the backlog has received new events or a new cursor. */
   received(): void
-  changed(status: Status): void
+  changed(status: SubscriptionStatus): void
 }
 
 interface FeedEntry {
@@ -270,7 +270,7 @@ export class Feed {
 
   /**
    * Closes the connection if it goes to this server. Called when the server has failed, or to move the client to an
-   * observer (a read-only replica node).
+   * observer.
    */
   leave(server: string, failure?: Failure): void {
     if (this.#connection?.server !== server) return
@@ -392,7 +392,7 @@ export class Feed {
    * previous number are ignored.
    */
   #request(connection: Pick<FeedConnection, 'entries' | 'numbers'>, entry: FeedEntry): object {
-    const { channels, patterns, member, session, info, isState, backlog } = entry.subscriber
+    const { channels, patterns, member, visit, info, isState, backlog } = entry.subscriber
     const { now, options } = this.network
     // A subscription that tracks only a channel's newest message must fetch that message again periodically, because
     // behind a proxy each poll may reach a different node. Doing so on every poll would be a busy loop, because such a
@@ -405,7 +405,7 @@ export class Feed {
     connection.entries.set(subscription, entry)
     entry.number = subscription
     entry.state = 'pending'
-    return { subscription, channels, patterns, member, session, info, from: entry.awaitsState ? 'last' : backlog.end }
+    return { subscription, channels, patterns, member, visit, info, from: entry.awaitsState ? 'last' : backlog.end }
   }
 
   /**
@@ -716,7 +716,7 @@ export class Feed {
     this.#tell(entry, { type: 'ended', error })
   }
 
-  #tell({ subscriber }: FeedEntry, status: Status): void {
+  #tell({ subscriber }: FeedEntry, status: SubscriptionStatus): void {
     this.network.notify(() => subscriber.changed(status))
   }
 }

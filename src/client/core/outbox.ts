@@ -61,7 +61,7 @@ export interface PublishCall {
     | {
         readonly field: 'state' | 'leave'
         readonly member: string
-        readonly session: string
+        readonly visit: string
         readonly state_version?: number | undefined
       }
     | undefined

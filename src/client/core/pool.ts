@@ -13,7 +13,7 @@ export interface ReportedMember {
    */
   readonly weight?: number
   /**
-   * True if the node is an observer (a read-only replica). Subscribers prefer observers, which leaves the other nodes
+   * True if the node is an observer. Subscribers prefer observers, which leaves the other nodes
    * more time for publishes.
    */
   readonly observes?: boolean
@@ -240,7 +240,7 @@ export class Pool {
   }
 
   /**
-   * True if the client should move from the node at this URL to an observer (a read-only replica): this node is not an
+   * True if the client should move from the node at this URL to an observer: this node is not an
    * observer, and a usable observer exists.
    */
   hasObserverFor(url: string, nowMs: number): boolean {

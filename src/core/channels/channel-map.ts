@@ -20,7 +20,7 @@ class DatabaseChannels {
   /** All channels of this database by name, including its patterns. */
   readonly channels = new Map<string, Channel>()
   /**
-   * A sorted index of the channels that have messages or eviction marks, in which a new pattern subscription searches
+   * A sorted index of the channels that have messages or floors, in which a new pattern subscription searches
    * for matches. It is undefined for the internal presence database, which has no pattern subscriptions.
    */
   readonly names: NameIndex<Channel> | undefined
@@ -45,7 +45,7 @@ export abstract class ChannelMap {
     this.retentionOf = createRetentionLookup(options)
   }
 
-  /** Charges heap memory to this channel and its owner, or releases it if `bytes` is negative. */
+  /** Charges heap memory to this channel and its payer, or releases it if `bytes` is negative. */
   protected abstract addHeap(channel: Channel, bytes: number): void
 
   *all(): IterableIterator<Channel> {
@@ -112,7 +112,7 @@ export abstract class ChannelMap {
   }
 
   /**
-   * Links a channel to the patterns that match it, when the channel gets its first message or eviction mark. Its name
+   * Links a channel to the patterns that match it, when the channel gets its first message or floor. Its name
    * is thus matched once, instead of for every message.
    */
   protected index(channel: Channel): void {

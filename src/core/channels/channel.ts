@@ -83,7 +83,7 @@ export class Ring {
 }
 
 /**
- * An eviction mark: `seq` is the highest sequence number of one origin node that the channel has evicted. `first`
+ * A floor: `seq` is the highest sequence number of one origin node that the channel has evicted. `first`
  * is the lowest evicted sequence number that this node knows of, and `atMs` is the time of the last eviction.
  */
 interface LocalFloor {
@@ -97,7 +97,7 @@ const noFloors = new Map<OriginLog, LocalFloor>()
 
 const noPatterns: readonly Pattern[] = []
 
-/** One channel: its kept messages, the marks of what it has evicted, and its waiting subscribers. */
+/** One channel: its kept messages, its floors, and its waiting subscribers. */
 export class Channel implements ChannelRef {
   readonly ring: Ring
   floors = noFloors
@@ -109,7 +109,7 @@ export class Channel implements ChannelRef {
   changedIn = 0
   /**
    * True while the channel counts towards the node's limit on channels: from its first message until it has neither
-   * messages nor eviction marks.
+   * messages nor floors.
    */
   isCounted = false
   /**
@@ -121,11 +121,11 @@ export class Channel implements ChannelRef {
   gone = false
   /**
    * The subscription patterns that match this channel. The list is filled only while the channel has messages or
-   * eviction marks, and may still contain patterns that were removed.
+   * floors, and may still contain patterns that were removed.
    */
   patterns = noPatterns
   /** The user whose request created this channel, and who is charged its `heapBytes`. See `Usage`. */
-  owner: string | undefined
+  payer: string | undefined
   heapBytes = 0
   /** The publisher in whose account this channel is. See `Accounts`. */
   publisher: string | undefined
@@ -147,7 +147,7 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * The eviction marks that subscribers are checked against to detect missed messages. A channel that keeps only its
+   * The floors that subscribers are checked against to detect missed messages. A channel that keeps only its
    * newest message reports none while it has a message. It still records them in `floors`, because other nodes may have
    * different retention rules.
    */
@@ -219,8 +219,8 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * Removes this channel's eviction marks that are older than `atMs`, and raises each origin's `evictedUpTo` instead,
-   * which is one mark for all channels. This frees memory. It may cause false reports of missed messages, but never
+   * Removes this channel's floors that are older than `atMs`, and raises each origin's `evictedUpTo` instead,
+   * which is one floor for all channels. This frees memory. It may cause false reports of missed messages, but never
    * hides a real loss.
    */
   mergeFloors(atMs: number): void {
@@ -242,7 +242,7 @@ export class Channel implements ChannelRef {
     value.origin.evictedUpTo = Math.max(value.origin.evictedUpTo, value.seq)
   }
 
-  /** Removes this channel's eviction mark for an origin. */
+  /** Removes this channel's floor for an origin. */
   forget(origin: OriginLog): void {
     this.floors.delete(origin)
     if (this.floors.size === 0) this.floors = noFloors
@@ -251,12 +251,12 @@ export class Channel implements ChannelRef {
 
 /**
  * A subscription pattern such as `orders.*`, represented as a channel without messages. It has its own subscribers, and
- * takes over the eviction marks of the channels that it matches. So waiting, quotas and the detection of missed
+ * takes over the floors of the channels that it matches. So waiting, quotas and the detection of missed
  * messages use the same code as for plain channels.
  */
 export class Pattern extends Channel {
   readonly glob: Glob
-  /** The channels that this pattern matches, among those that have messages or eviction marks. */
+  /** The channels that this pattern matches, among those that have messages or floors. */
   readonly channels = new Set<Channel>()
   /**
    * The name at which the search for matching channels continues in the next step. Undefined once the search is
@@ -273,7 +273,7 @@ export class Pattern extends Channel {
   }
 
   /**
-   * Copies the eviction marks of a matching channel to this pattern, so that the pattern's subscribers learn when they
+   * Copies the floors of a matching channel to this pattern, so that the pattern's subscribers learn when they
    * have missed messages on that channel.
    */
   cover({ losses }: Channel): void {

@@ -1,6 +1,6 @@
 // Retention: which committed messages each channel keeps, and when they are evicted. The message store adds messages
 // here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor, a low-water
-// mark for each origin, so that a subscriber behind it receives a gap and never a silent loss.
+// floor for each origin, so that a subscriber behind it receives a gap and never a silent loss.
 
 import { overBudget, type Refusal } from '../errors.js'
 import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'
@@ -20,8 +20,8 @@ import { revocationDatabase } from './revocations.js'
 import { costs, Usage } from './usage.js'
 
 /**
- * A channel's eviction marks (floors) are kept for this many retention periods. After that, they are merged into
- * `OriginLog.evictedUpTo`, a coarser mark that covers all channels.
+ * A channel's floors are kept for this many retention periods. After that, they are merged into
+ * `OriginLog.evictedUpTo`, a coarser floor that covers all channels.
  */
 const floorLives = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
@@ -77,12 +77,12 @@ export class Channels extends ChannelMap {
   #sweepLeft = 0
   #interrupted: Channel | undefined
   readonly #accounts: Accounts
-  /** Learns of each eviction mark that rises, so that it can pass the mark on to nodes that copy from this one. */
+  /** Learns of each floor that rises, so that it can pass the floor on to nodes that copy from this one. */
   floorListener: { raised(channel: Channel, origin: OriginLog, seq: number): void } | undefined
   /** Functions that see each new message, while an operator measures rates. */
   readonly taps: ((entry: Entry) => void)[] = []
   count = 0
-  /** The number of channels that have messages or eviction marks. Only these count towards the limit on channels. */
+  /** The number of channels that have messages or floors. Only these count towards the limit on channels. */
   size = 0
 
   constructor(
@@ -131,8 +131,8 @@ export class Channels extends ChannelMap {
     for (const name of names) {
       const channel = this.open(database, name)
       channel.reservedUntilMs = Math.ceil(nowMs + (isPatternName(name) ? patternIdleMs : options.publishTimeoutMs))
-      if (channel.owner !== undefined) continue
-      channel.owner = payer
+      if (channel.payer !== undefined) continue
+      channel.payer = payer
       usage.memory.add(channel.database, 0, payer, channel.heapBytes)
       usage.channels.add(channel.database, 0, payer, 1)
       if (isStanding) usage.standing.hold(payer, channel)
@@ -163,7 +163,7 @@ export class Channels extends ChannelMap {
 
   protected addHeap(channel: Channel, bytes: number): void {
     channel.heapBytes += bytes
-    this.usage.memory.add(channel.database, bytes, channel.owner)
+    this.usage.memory.add(channel.database, bytes, channel.payer)
   }
 
   open(database: string, name: string): Channel {
@@ -185,7 +185,7 @@ export class Channels extends ChannelMap {
 
   /**
    * Starts counting a channel towards the limit on channels. A channel counts from its first message until its eviction
-   * marks have expired, but not if it only has subscribers.
+   * floors have expired, but not if it only has subscribers.
    */
   #count(channel: Channel): void {
     if (channel.isCounted) return
@@ -211,7 +211,7 @@ export class Channels extends ChannelMap {
   /** Removes a channel or pattern now, unless it is in use, because another user needs its memory. */
   takeBack(channel: Channel): void {
     if (channel instanceof Pattern && channel.subscribers.length === 0) channel.reservedUntilMs = 0
-    this.#settle(channel)
+    this.#dropIfUnused(channel)
   }
 
   /**
@@ -223,15 +223,15 @@ export class Channels extends ChannelMap {
       const channel = this.#released.pop()
       if (!channel) return
       channel.isReleased = false
-      this.#settle(channel)
+      this.#dropIfUnused(channel)
     }
   }
 
   /**
-   * Cleans up a channel that has no messages or eviction marks left: it stops counting towards the limit on channels,
+   * Cleans up a channel that has no messages or floors left: it stops counting towards the limit on channels,
    * and is deleted if it has no subscribers either.
    */
-  #settle(channel: Channel): void {
+  #dropIfUnused(channel: Channel): void {
     const hasContent = !(channel.isEmpty || channel instanceof Pattern)
     if (hasContent || this.#nowMs < channel.reservedUntilMs || channel.gone) return
     if (channel.isCounted) {
@@ -248,20 +248,20 @@ export class Channels extends ChannelMap {
     this.#giveBack(channel)
   }
 
-  /** Removes a channel without messages before its time, and keeps its eviction marks in a coarser form. */
+  /** Removes a channel without messages before its time, and keeps its floors in a coarser form. */
   #drop(channel: Channel): void {
     for (const [origin, { seq }] of channel.floors) {
       origin.prefixFloors.add(channel.database, channel.name, seq, origin.evictedUpTo)
       channel.forget(origin)
     }
     channel.reservedUntilMs = 0
-    this.#settle(channel)
+    this.#dropIfUnused(channel)
   }
 
   #giveBack(channel: Channel): void {
-    this.usage.standing.release(channel.owner, channel)
-    this.usage.holdings.release(channel.owner, channel)
-    this.usage.channels.add(channel.database, 0, channel.owner, -1)
+    this.usage.standing.release(channel.payer, channel)
+    this.usage.holdings.release(channel.payer, channel)
+    this.usage.channels.add(channel.database, 0, channel.payer, -1)
     this.addHeap(channel, -channel.heapBytes)
   }
 
@@ -438,8 +438,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Removes a message from one channel, and raises the channel's eviction mark, so that subscribers who missed the
-   * message get a gap event. The mark is not raised for a message with a time to live that has expired or has been
+   * Removes a message from one channel, and raises the channel's floor, so that subscribers who missed the
+   * message get a gap event. The floor is not raised for a message with a time to live that has expired or has been
    * replaced by a newer message.
    */
   #evictFrom(channel: Channel, entry: Entry): void {
@@ -489,7 +489,7 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Applies an eviction mark received from another node, which says that a channel has evicted this origin's messages
+   * Applies a floor received from another node, which says that a channel has evicted this origin's messages
    * up to `floor.seq`.
    */
   raise(origin: OriginLog, floor: Floor, nowMs: number): void {
@@ -512,7 +512,7 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Cleans up the next few channels: removes their expired messages, merges their old eviction marks into the mark for
+   * Cleans up the next few channels: removes their expired messages, merges their old floors into the floor for
    * all channels, and removes idle channels. With `isNew` false, it only finishes what the last sweep has left.
    */
   sweep(nowMs: number, isNew = true): void {
@@ -537,7 +537,7 @@ export class Channels extends ChannelMap {
       if (!this.#dropExpired(channel, nowMs)) this.#interrupted = channel
       channel.mergeFloors(atMs)
       channel.markOldValue(atMs - this.options.retentionMs)
-      this.#settle(channel)
+      this.#dropIfUnused(channel)
     }
   }
 
@@ -559,7 +559,7 @@ export class Channels extends ChannelMap {
 
   /**
    * Removes the messages and idempotency keys of one node's log, up to `seq`, because the cluster has agreed to discard
-   * that log. Later steps remove what this one has no time for, and the sweep removes the log's eviction marks.
+   * that log. Later steps remove what this one has no time for, and the sweep removes the log's floors.
    */
   forget(origin: OriginLog, seq = Number.POSITIVE_INFINITY): void {
     // Drop uncommitted records directly from the log, because no channel holds them yet.

@@ -13,10 +13,10 @@ export type Holders = number | number[]
 
 /**
  * The idempotency keys or producers of one token subject in one database. All publishers without a subject share one
- * owner.
+ * account.
  */
-export interface ClaimOwner {
-  /** The key of this owner in its budget: the database, a null character and the subject. */
+export interface ClaimAccount {
+  /** The key of this account in its budget: the database, a null character and the subject. */
   readonly name: string
   readonly subject: string
   readonly budget: ClaimBudget
@@ -27,8 +27,8 @@ export interface ClaimOwner {
   size: number
 }
 
-/** The memory overhead of one `ClaimOwner`, in multiples of the memory of one idempotency key. */
-export const ownerCost = 1.25
+/** The memory overhead of one `ClaimAccount`, in multiples of the memory of one idempotency key. */
+export const accountCost = 1.25
 /**
  * Once the budget is exceeded, keys are evicted until this fraction of it is free. Evicting in bulk is cheaper, because
  * each round has to sort all users by their usage.
@@ -38,7 +38,7 @@ const freedShare = 0.01
 const reportMs = 60_000
 
 export class ClaimBudget {
-  readonly owners = new Map<string, ClaimOwner>()
+  readonly accounts = new Map<string, ClaimAccount>()
   holders = 0
   /** The number of keys or producers that were forgotten before their time because the budget was full. */
   evicted = 0
@@ -55,34 +55,34 @@ export class ClaimBudget {
    * publisher can use the whole limit.
    */
   get used(): number {
-    return this.holders + ownerCost * Math.max(0, this.owners.size - 1)
+    return this.holders + accountCost * Math.max(0, this.accounts.size - 1)
   }
 
   /**
    * Adds `count` to the number of records kept for this user's keys or producers. `count` is negative when records are
    * released.
    */
-  add(owner: ClaimOwner, count: number): void {
-    if (owner.size === 0) this.owners.set(owner.name, owner)
-    owner.size += count
+  add(account: ClaimAccount, count: number): void {
+    if (account.size === 0) this.accounts.set(account.name, account)
+    account.size += count
     this.holders += count
-    if (owner.size === 0) this.owners.delete(owner.name)
+    if (account.size === 0) this.accounts.delete(account.name)
   }
 
   /** If the budget is exceeded, forgets the least recently used keys or producers of the users who have the most. */
   enforce(results: Pick<Results, 'nowMs' | 'report'>): void {
     if (this.used <= this.max) return
-    const largestFirst = [...this.owners.values()].sort((a, b) => b.size - a.size)
+    const largestFirst = [...this.accounts.values()].sort((a, b) => b.size - a.size)
     const [database, subject] = largestFirst[0]?.name.split('\0') ?? []
     // Keep one Map iterator for each user throughout the loop. A new iterator would have to skip over all the entries
     // that were just deleted.
     const queues: Iterator<Holders>[] = []
     const target = Math.ceil(this.max * (1 - freedShare))
     for (let level = largestFirst[0]?.size ?? missing(), i = 0; level > 0 && this.used > target; i++) {
-      const owner = largestFirst[i]
-      if (owner && owner.size >= level) {
-        queues[i] ??= owner.claims.values()
-        owner.store.releaseAll(queues[i]?.next().value)
+      const account = largestFirst[i]
+      if (account && account.size >= level) {
+        queues[i] ??= account.claims.values()
+        account.store.releaseAll(queues[i]?.next().value)
         this.evicted++
       } else {
         level--

@@ -19,7 +19,7 @@ import { missing } from '../log/missing.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Claim, NewMessage } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
-import type { ClaimBudget, ClaimOwner, Holders } from './claim-budget.js'
+import type { ClaimAccount, ClaimBudget, Holders } from './claim-budget.js'
 import type { Eviction } from './eviction.js'
 
 /**
@@ -69,10 +69,10 @@ export class Claims {
    */
   readonly #expiredUpTo = new WeakMap<OriginLog, number>()
   /**
-   * Caches the last result of `#findOwner`. A producer's messages in one request share one `Claim` object, so the
+   * Caches the last result of `#findAccount`. A producer's messages in one request share one `Claim` object, so the
    * lookup runs once per request.
    */
-  #recent: { readonly claim: Claim; readonly owner: ClaimOwner } | undefined
+  #recent: { readonly claim: Claim; readonly account: ClaimAccount } | undefined
   /**
    * The producer `Claim` object from the last call of `hold`. All messages of a request share that object, so a
    * different object means that a new request begins.
@@ -118,7 +118,7 @@ export class Claims {
     const { database, number = 0 } = message
     if (claim.digest !== undefined)
       return { id: formatId(holder), conflict: claim.digest === holder.claim?.digest ? undefined : keyConflict }
-    const cells = listCells(this.#findOwner(database, claim).claims.get(claim.key))
+    const cells = listCells(this.#findAccount(database, claim).claims.get(claim.key))
     const from = this.#search(cells, number)
     for (const cell of cells.slice(from, from + searchedMax)) {
       const later = this.#entry(cell)
@@ -148,8 +148,8 @@ export class Claims {
     const isNewRequest = this.#lastHeld !== claim
     if (claim.digest === undefined) this.#lastHeld = claim
     if (!isNewRequest && this.#extend(entry, claim)) return
-    const owner = this.#findOwner(database, claim)
-    const cells = listCells(owner.claims.get(claim.key))
+    const account = this.#findAccount(database, claim)
+    const cells = listCells(account.claims.get(claim.key))
     const index = this.#search(cells, number)
     const previous = this.#entryOrNone(cells[index - 1])
     const next = this.#entryOrNone(cells[index])
@@ -170,14 +170,14 @@ export class Claims {
     // For an idempotency key, store a slimmer object that omits `keyCheckedUpTo` and shares the user's subject string.
     // This matters because there may be a million keys.
     if (claim.digest !== undefined)
-      entry.claim = { subject: owner.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
+      entry.claim = { subject: account.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
     const settled = isNewRequest && claim.settled ? this.#takeSettled(cells, claim.settled) : []
     if (cells.length > holdersMax) settled.push(...cells.splice(cells[0] === entry.cell ? 1 : 0, 1))
-    if (isNewRequest) owner.claims.delete(claim.key)
-    owner.claims.set(claim.key, cells.length === 1 ? (cells[0] as number) : cells)
+    if (isNewRequest) account.claims.delete(claim.key)
+    account.claims.set(claim.key, cells.length === 1 ? (cells[0] as number) : cells)
     for (const cell of settled) letGo(this.#entry(cell))
     if (rival) letGo(rival)
-    owner.budget.add(owner, (rival ? 0 : 1) - settled.length)
+    account.budget.add(account, (rival ? 0 : 1) - settled.length)
   }
 
   /**
@@ -186,7 +186,7 @@ export class Claims {
    * one.
    */
   #extend(entry: Entry, claim: Claim): boolean {
-    const { claims } = this.#findOwner(entry.database, claim)
+    const { claims } = this.#findAccount(entry.database, claim)
     const holders = claims.get(claim.key)
     const previous = this.#entryOrNone(typeof holders === 'number' ? holders : holders?.[holders.length - 1])
     if (!previous || !continues(previous, entry)) return false
@@ -253,12 +253,12 @@ export class Claims {
   release(entry: Entry): void {
     const { database, claim } = entry
     if (!entry.isHolder || !claim) return
-    const owner = this.#findOwner(database, claim)
-    const cells = listCells(owner.claims.get(claim.key))
+    const account = this.#findAccount(database, claim)
+    const cells = listCells(account.claims.get(claim.key))
     cells.splice(this.#search(cells, entry.number), 1)
-    if (cells.length === 0) owner.claims.delete(claim.key)
+    if (cells.length === 0) account.claims.delete(claim.key)
     letGo(entry)
-    owner.budget.add(owner, -1)
+    account.budget.add(account, -1)
   }
 
   releaseAll(holders: Holders): void {
@@ -266,17 +266,17 @@ export class Claims {
   }
 
   /**
-   * Returns the `ClaimOwner` that holds this user's keys or producers, or a new empty one. A new owner is registered in
+   * Returns the `ClaimAccount` that holds this user's keys or producers, or a new empty one. A new account is registered in
    * the budget only when its first record is added.
    */
-  #findOwner(database: string, claim: Claim): ClaimOwner {
-    if (this.#recent?.claim === claim && this.#recent.owner.size > 0) return this.#recent.owner
+  #findAccount(database: string, claim: Claim): ClaimAccount {
+    if (this.#recent?.claim === claim && this.#recent.account.size > 0) return this.#recent.account
     const { subject, digest } = claim
     const budget = this.#context.budgets[digest === undefined ? 'producers' : 'keys']
     const name = `${database}\0${subject}`
-    const owner = budget.owners.get(name) ?? { name, subject, budget, store: this, claims: new Map(), size: 0 }
-    this.#recent = { claim, owner }
-    return owner
+    const account = budget.accounts.get(name) ?? { name, subject, budget, store: this, claims: new Map(), size: 0 }
+    this.#recent = { claim, account }
+    return account
   }
 
   /**
@@ -284,7 +284,7 @@ export class Claims {
    * if there is none. For an idempotency key, `number` is always 0.
    */
   #cover(database: string, claim: Claim, number: number): Entry | undefined {
-    const cells = listCells(this.#findOwner(database, claim).claims.get(claim.key))
+    const cells = listCells(this.#findAccount(database, claim).claims.get(claim.key))
     const holder = this.#entryOrNone(cells[this.#search(cells, number)])
     return holder && holder.since <= number ? holder : undefined
   }

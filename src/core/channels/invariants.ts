@@ -35,7 +35,7 @@ export const auditMemory = ({ orderedLog, forgetting }: Channels): string[] => {
 }
 
 /**
- * Checks the eviction marks and the order of every channel (invariants I7 and I9), and the totals of messages and
+ * Checks the floors and the order of every channel (invariants I7 and I9), and the totals of messages and
  * bytes.
  */
 export const auditChannels = (channels: Channels): string[] => {
@@ -91,7 +91,7 @@ const auditOrigin = (origin: OriginLog): string[] => {
 }
 
 /**
- * Checks that each holder of a key or producer is listed by its owner, in the order of their numbers, and that the
+ * Checks that each holder of a key or producer is listed by its account, in the order of their numbers, and that the
  * budgets count exactly these holders (invariant I11).
  */
 export const auditHolders = (stores: readonly Channels[], { budgets }: Usage): string[] => {
@@ -101,7 +101,9 @@ export const auditHolders = (stores: readonly Channels[], { budgets }: Usage): s
     for (const origin of new Set([...orderedLog.origins, ...forgetting.keys()]))
       for (const { isHolder } of origin.between(0)) if (isHolder) unlisted++
   if (unlisted !== budgets.keys.holders + budgets.producers.holders) broken.push('I11: the budgets are off')
-  for (const { store, claims, size, subject } of Object.values(budgets).flatMap(({ owners }) => [...owners.values()])) {
+  for (const { store, claims, size, subject } of Object.values(budgets).flatMap(({ accounts }) => [
+    ...accounts.values(),
+  ])) {
     const records = stores.find((each) => each.claims === store)?.orderedLog.records
     for (const [key, cells] of claims) {
       const holders = [cells].flat().map((cell) => records?.entry(cell))
@@ -112,7 +114,7 @@ export const auditHolders = (stores: readonly Channels[], { budgets }: Usage): s
     if ([...claims.values()].flat().length !== size) broken.push(`I11: the holders of "${subject}" are miscounted`)
     unlisted -= size
   }
-  return unlisted === 0 ? broken : [...broken, `I11: ${unlisted} holders have no owner`]
+  return unlisted === 0 ? broken : [...broken, `I11: ${unlisted} holders have no account`]
 }
 
 /** Checks that each payer is charged for exactly its channels and waiting subscribers (invariant I12). */
@@ -122,7 +124,7 @@ export const auditPayers = (stores: readonly Channels[], usage: Usage): string[]
   const check = (name: QuotaName, ofChannel: (each: Channel) => number, ofWaiting: typeof chargeOf): string[] => {
     const excess = new Map(usage[name].holdings.payers.map((payer) => [payer, usage[name].heldBy(payer)]))
     const deduct = (payer: string | undefined, due: number) => excess.set(payer, (excess.get(payer) ?? 0) - due)
-    for (const channel of channels) deduct(channel.owner, ofChannel(channel))
+    for (const channel of channels) deduct(channel.payer, ofChannel(channel))
     for (const subscription of waiting) deduct(subscription.payer, ofWaiting(subscription))
     excess.delete(undefined)
     return [...excess].flatMap(([payer, amount]) =>

@@ -52,28 +52,28 @@ export const publicDatabaseOf = (database: string): string =>
 
 /**
  * The kinds of channels in the internal presence database:
- * - `lease`: says that a user's session is in a room.
- * - `left`: says that the session has left the room.
+ * - `lease`: says that a user's visit is in a room.
+ * - `left`: says that the visit has left the room.
  * - `update`: the latest presence state that the user has published.
  * - `copy`: a copy of that state, which is republished so that the state does not expire.
  */
 export type PresenceKind = 'lease' | 'left' | 'update' | 'copy'
 
 /**
- * The parts of a channel name in the internal presence database. `session` is empty in the channels for a user's state,
- * and for clients that gave no session.
+ * The parts of a channel name in the internal presence database. `visit` is empty in the channels for a user's state,
+ * and for clients that gave no visit.
  */
-export type PresenceName = readonly [room: string, member: string, session: string, kind: PresenceKind]
+export type PresenceName = readonly [room: string, member: string, visit: string, kind: PresenceKind]
 
 export const joinPresenceName = (...parts: PresenceName): string => parts.join('\0')
 
 export const splitPresenceName = (name: string): PresenceName => name.split('\0') as unknown as PresenceName
 
-export const leaseName = ({ channel, id, session = '' }: Membership): string =>
-  joinPresenceName(channel, id, session, 'lease')
+export const leaseName = ({ channel, id, visit = '' }: Membership): string =>
+  joinPresenceName(channel, id, visit, 'lease')
 
 /**
- * Takes a channel name in the internal presence database, and returns the name with the same room, user and session but
+ * Takes a channel name in the internal presence database, and returns the name with the same room, user and visit but
  * a different `kind`.
  */
 export const siblingName = (name: string, kind: PresenceKind): string =>

@@ -21,44 +21,45 @@ export const shareLimits = {
 }
 
 /**
- * A limit that several tenants share. Each tenant may use the fraction `share` of what the other tenants have not
- * taken. So some room always remains for the next tenant, while a single tenant can use nearly the whole limit.
+ * A limit that several groups share. A group is a database, or a single payer. Each group may use the fraction `share`
+ * of what the others have not taken. So some room always remains for the next group, while a single group can use
+ * nearly the whole limit.
  */
 export class SharedLimit {
   used = 0
-  readonly #byTenant = new Map<string, number>()
+  readonly #byGroup = new Map<string, number>()
 
   constructor(
     public max: number,
-    /** The fraction, from 0 to 1, that one tenant may use of what the other tenants leave. */
+    /** The fraction, from 0 to 1, that one group may use of what the other groups leave. */
     readonly share: number,
   ) {}
 
-  /** The room of the tenant that uses most, which is the first to be refused. */
+  /** The room of the group that uses most, which is the first to be refused. */
   get leastRoom(): number {
-    return this.#roomBeside([...this.#byTenant.values()].reduce((a, b) => Math.max(a, b), 0))
+    return this.#roomBeside([...this.#byGroup.values()].reduce((a, b) => Math.max(a, b), 0))
   }
 
-  /** Returns how much more this tenant may use. */
-  roomFor(tenant: string): number {
-    return this.#roomBeside(this.usedBy(tenant))
+  /** Returns how much more this group may use. */
+  roomFor(group: string): number {
+    return this.#roomBeside(this.usedBy(group))
   }
 
   #roomBeside(own: number): number {
     return Math.ceil((own + this.max - this.used) * this.share) - own
   }
 
-  usedBy(tenant: string): number {
-    return this.#byTenant.get(tenant) ?? 0
+  usedBy(group: string): number {
+    return this.#byGroup.get(group) ?? 0
   }
 
-  /** Adds `count` to a tenant's usage. A negative count releases it. */
-  add(tenant: string, count: number): void {
+  /** Adds `count` to a group's usage. A negative count releases it. */
+  add(group: string, count: number): void {
     if (count === 0) return
-    const own = this.usedBy(tenant) + count
+    const own = this.usedBy(group) + count
     this.used += count
-    if (own > 0) this.#byTenant.set(tenant, own)
-    else this.#byTenant.delete(tenant)
+    if (own > 0) this.#byGroup.set(group, own)
+    else this.#byGroup.delete(group)
   }
 }
 
@@ -187,7 +188,7 @@ export class Quota<Item> extends SharedLimit {
     let most = own * shareLimits.excess
     for (const [payer, home] of this.#large) {
       const held = this.heldBy(payer)
-      // A database that has used up its share must not grow at the expense of a smaller tenant.
+      // A database that has used up its share must not grow at the expense of a smaller database.
       if (held <= most || !this.holdings.get(payer) || (home !== database && held <= this.usedBy(database))) continue
       largest = payer
       most = held

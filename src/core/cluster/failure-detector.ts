@@ -109,7 +109,7 @@ export class PeerState {
    * Called when the peer and this node have installed a view together. Lifts the peer's temporary exclusion, which
    * would otherwise make the next view drop the peer again.
    */
-  settled(): void {
+  readmit(): void {
     this.busyMs = 0
     this.busyUntilMs = 0
     this.excludedUntilMs = 0

@@ -69,7 +69,7 @@ export class StreamDatabase {
    * This node publishes no presence member lists until this time. It is set if the leases were loaded just after a NATS
    * interruption, when other nodes' renewals may still be on their way.
    */
-  #settledMs = 0
+  #recoveredMs = 0
 
   constructor(
     readonly name: string,
@@ -79,7 +79,7 @@ export class StreamDatabase {
      * Who caused this database to be opened: the account that made the request or, for an internal presence database,
      * its parent database.
      */
-    readonly opener: string | StreamDatabase | undefined,
+    readonly chargedTo: string | StreamDatabase | undefined,
   ) {
     this.usedMs = context.results.nowMs
     this.log = new StreamLog(context)
@@ -122,7 +122,7 @@ export class StreamDatabase {
    */
   get knowsLeases(): boolean {
     const { isLoaded, state, failure } = this.reader
-    if (this.context.results.nowMs < this.#settledMs) return false
+    if (this.context.results.nowMs < this.#recoveredMs) return false
     return isLoaded && state !== 'lost' && failure === undefined && this.leases?.reader.isSteady === true
   }
 
@@ -291,14 +291,14 @@ export class StreamDatabase {
     if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.shared.announces(this.name) || this.knowsLeases)) {
       // After a NATS interruption, wait before publishing presence member lists. Other nodes may still be storing
       // delayed lease renewals, and are waiting for the same time.
-      const waitMs = this.shared.isInterrupted(this.name) ? interruption.settleMs : 0
-      this.#settledMs = this.context.results.nowMs + waitMs
-      this.#correctedMs = this.#settledMs + this.shared.takeoverMs + correctionMs
+      const waitMs = this.shared.isInterrupted(this.name) ? interruption.recoveryMs : 0
+      this.#recoveredMs = this.context.results.nowMs + waitMs
+      this.#correctedMs = this.#recoveredMs + this.shared.takeoverMs + correctionMs
     }
     for (const { request, sinceMs } of this.publishing.queue.takeAll())
       if (request.type === 'poll') this.context.resume(request)
       else this.publish(request, sinceMs)
-    if (this.opener instanceof StreamDatabase) this.opener.changed()
+    if (this.chargedTo instanceof StreamDatabase) this.chargedTo.changed()
   }
 
   status(): StreamStatus {

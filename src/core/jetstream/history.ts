@@ -1,7 +1,7 @@
 // Serves subscribers that need older messages than this node has in memory, by fetching pages from the JetStream
 // stream.
 //
-// `StreamHistory` shares the page fetches fairly among users. A `Read` builds one answer from the pages, by the same
+// `StreamHistory` shares the page fetches fairly among users. A `HistoryRead` builds one answer from the pages, by the same
 // rules as for messages in memory: it skips duplicates and expired messages, and takes only the newest message of a
 // channel whose retention rule says so.
 
@@ -99,22 +99,22 @@ export class StreamHistory {
    * The reads in progress, keyed by what they ask for. A read moves to the end of the map after each page, so that the
    * others get their turn.
    */
-  readonly #reads = new Map<string, Read>()
-  readonly #bySubscriber = new WeakMap<Subscriber, Read>()
+  readonly #reads = new Map<string, HistoryRead>()
+  readonly #bySubscriber = new WeakMap<Subscriber, HistoryRead>()
   /**
    * The page requests to JetStream that are in flight, by request id. Every request is answered, either with a page or
    * with a failure.
    */
   readonly #pages = new Map<
     number,
-    { readonly read: Read; readonly payer: string | undefined; readonly until: number }
+    { readonly read: HistoryRead; readonly payer: string | undefined; readonly until: number }
   >()
 
   constructor(readonly database: DatabaseContext) {}
 
   read(poll: Poll, start: ReadPosition): void {
     const key = JSON.stringify([poll.from, poll.limit, poll.bytes, poll.isStream, poll.lenientMs, poll.channels])
-    const read = this.#reads.get(key) ?? new Read(key, poll, start, this.database)
+    const read = this.#reads.get(key) ?? new HistoryRead(key, poll, start, this.database)
     read.polls.set(poll.subscriber, poll)
     read.tip = this.database.log.origin.committed
     this.#reads.set(key, read)
@@ -128,7 +128,7 @@ export class StreamHistory {
   }
 
   /** Requests the next page for each of these reads, as far as the limits on concurrent pages allow. */
-  #fetch(reads: Iterable<Read>): void {
+  #fetch(reads: Iterable<HistoryRead>): void {
     const { name, context, shared } = this.database
     for (const read of reads) {
       if (this.#pages.size >= historyLimits.pages) return
@@ -176,7 +176,7 @@ export class StreamHistory {
     for (const read of this.#reads.values()) this.#end(read, refusal)
   }
 
-  #end(read: Read, refusal?: Refusal): void {
+  #end(read: HistoryRead, refusal?: Refusal): void {
     const { results } = this.database.context
     const { subscribers } = this.database.log.store
     const polls = new Map(read.polls)
@@ -216,7 +216,7 @@ const bytesOf = ({ channel, head, tail }: OwnedMessage): number =>
  * A `last:N` read that runs out of time returns a cursor with two positions. It means: the last N messages between
  * these positions, and then all later ones. Any node can continue from such a cursor.
  */
-class Read {
+class HistoryRead {
   readonly polls = new Map<Subscriber, Poll>()
   /** The log position of the newest committed message. It is refreshed whenever a subscriber joins this read. */
   tip: number

@@ -217,20 +217,20 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   #open(name: string, payer: string | undefined): StreamDatabase | Refusal {
-    const opener = isLeaseDatabase(name) ? this.#use(publicDatabaseOf(name), payer) : payer
-    if (typeof opener === 'object' && !(opener instanceof StreamDatabase)) return opener
-    const refusal = opener instanceof StreamDatabase ? undefined : (this.away ?? this.#checkRoom(payer))
+    const chargedTo = isLeaseDatabase(name) ? this.#use(publicDatabaseOf(name), payer) : payer
+    if (typeof chargedTo === 'object' && !(chargedTo instanceof StreamDatabase)) return chargedTo
+    const refusal = chargedTo instanceof StreamDatabase ? undefined : (this.away ?? this.#checkRoom(payer))
     if (refusal) return refusal
-    const database = new StreamDatabase(detachString(name), this, this.context, opener)
+    const database = new StreamDatabase(detachString(name), this, this.context, chargedTo)
     this.#databases.set(database.name, database)
-    if (opener instanceof StreamDatabase) opener.leases = database
+    if (chargedTo instanceof StreamDatabase) chargedTo.leases = database
     database.reader.open()
     return database
   }
 
   #checkRoom(payer: string | undefined): Refusal | undefined {
     const { open, openPerPayer } = databaseLimits
-    if (payer !== undefined && this.#sum(({ opener }) => Number(opener === payer)) >= openPerPayer)
+    if (payer !== undefined && this.#sum(({ chargedTo }) => Number(chargedTo === payer)) >= openPerPayer)
       return overBudget(`a subject opens at most ${openPerPayer} databases at a node: unused ones close in two minutes`)
     if (this.#public.length < open) return undefined
     return overloaded('databases', `a node has at most ${open} databases open: route them over more nodes`)

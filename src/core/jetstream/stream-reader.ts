@@ -27,9 +27,9 @@ const checkMs = { messages: 5000, leases: 1000 }
 const pauseMs = { first: 250, most: 1000 }
 /**
  * If a request for the stream's state is more than `afterMs` late, NATS is assumed to have been interrupted. Writes
- * that the interruption has delayed are assumed to be stored within `settleMs` after it ends.
+ * that the interruption has delayed are assumed to be stored within `recoveryMs` after it ends.
  */
-export const interruption = { afterMs: 1000, settleMs: 3000 }
+export const interruption = { afterMs: 1000, recoveryMs: 3000 }
 /**
  * How long a node keeps serving subscribers from memory while it cannot read their stream. This is longer than a leader
  * election in NATS takes.
@@ -264,7 +264,7 @@ export class StreamReader {
     // report in a row is believed, because a NATS server that has just started may not know of the stream yet.
     if (!stream && this.stream && this.reason !== missing) this.lose(missing)
     else {
-      if (this.isLoaded && this.#isOverdue) this.#steadyFromMs = this.#nowMs + interruption.settleMs
+      if (this.isLoaded && this.#isOverdue) this.#steadyFromMs = this.#nowMs + interruption.recoveryMs
       this.checkedMs = this.#openingMs
       this.#openingMs = undefined
       this.#checkAtMs = this.#nowMs + this.#checkMs
@@ -356,7 +356,7 @@ export class StreamReader {
       this.next = from
       this.database.log.missed(from - 1)
     } else this.#pass(from)
-    this.#settle()
+    this.#finishLoading()
   }
 
   #arrived(messages: readonly Delivery[]): void {
@@ -375,7 +375,7 @@ export class StreamReader {
       this.#reach(ageMs)
       this.database.take(message, ageMs)
     }
-    this.#settle()
+    this.#finishLoading()
   }
 
   /**
@@ -407,7 +407,7 @@ export class StreamReader {
     this.database.log.missed(seq - 1)
   }
 
-  #settle(): void {
+  #finishLoading(): void {
     if (this.state !== 'loading' || this.#delivery < this.#pending) return
     this.#pass(this.#deletedUpTo + 1)
     this.#reach(this.#nowMs - this.checkedMs)

@@ -565,13 +565,13 @@ export class OriginLog {
   received = 0
   committed = 0
   /**
-   * A low-water mark for all channels: records up to this sequence number may have been evicted without any channel
-   * keeping track. A subscriber whose cursor is below the mark is told that it may have missed messages.
+   * A floor for all channels: records up to this sequence number may have been evicted without any channel
+   * keeping track. A subscriber whose cursor is below the floor is told that it may have missed messages.
    */
   evictedUpTo = 0
-  /** The same kind of mark for groups of channels that were removed early, because memory was scarce. */
+  /** The same kind of floor for groups of channels that were removed early, because memory was scarce. */
   readonly prefixFloors = new PrefixFloors()
-  /** The highest sequence number that the eviction mark of any channel has reached. */
+  /** The highest sequence number that the floor of any channel has reached. */
   highestFloor = 0
   /** The sequence number of the latest record whose payload this node has lost because of a bug. */
   failedSeq = 0

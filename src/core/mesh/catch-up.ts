@@ -210,7 +210,7 @@ export class CatchUp {
     const wants = new Map<NodeId, { have: LogEnd[]; until: LogEnd[] }>()
     for (const decision of decisions) {
       const { id, to, decided, decider, holder } = decision
-      const after = this.#settled(decision, sync.members)
+      const after = this.#usableUpTo(decision, sync.members)
       if (after >= to) continue
       // Committed records are requested from the node that committed them, since only that node has their positions.
       const peer = after < decided ? decider : holder
@@ -236,7 +236,7 @@ export class CatchUp {
    * Returns the sequence number up to which this node has what the new view needs of this log. A record that was
    * committed in a different view counts only if this node also knows the position that it was given there.
    */
-  #settled({ id, to, decided, ours }: Decision, members: readonly NodeId[]): number {
+  #usableUpTo({ id, to, decided, ours }: Decision, members: readonly NodeId[]): number {
     const { orderedLog, staging, tombstones } = this.#mesh
     const origin = orderedLog.get(id)
     let held = tombstones.held(id)

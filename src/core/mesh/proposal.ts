@@ -275,8 +275,8 @@ const groupSides = (peers: readonly PeerState[]): PeerState[][] => {
   return [...sides.values()]
 }
 
-type Standing = Pick<MemberState, 'id' | 'currentWith'>
+type Currency = Pick<MemberState, 'id' | 'currentWith'>
 
 /** True if every node of one side is current with some node of the other side. */
-const isCurrentWith = (side: readonly Standing[], other: readonly Standing[]): boolean =>
+const isCurrentWith = (side: readonly Currency[], other: readonly Currency[]): boolean =>
   side.every(({ currentWith }) => other.some(({ id }) => currentWith.includes(id)))

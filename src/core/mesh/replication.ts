@@ -202,7 +202,7 @@ export class Replication {
   #count(from: NodeId, row: readonly number[], nowMs: number): void {
     const { orderedLog, origin } = this.#mesh
     this.#matrixClock.note(from, row)
-    if (!this.#matrixClock.settle((id) => orderedLog.received(id))) return
+    if (!this.#matrixClock.applyRows((id) => orderedLog.received(id))) return
     this.replicator.confirm(from, this.#matrixClock.of(from, origin.id), nowMs)
   }
 
@@ -340,7 +340,7 @@ class MatrixClock {
    * Applies the pending acknowledgements of each member whose own records have all arrived, up to the point at which it
    * sent them. Returns true if any entry of the matrix has advanced.
    */
-  settle(have: (id: NodeId) => number): boolean {
+  applyRows(have: (id: NodeId) => number): boolean {
     let changed = false
     for (let j = 0; j < this.members.length; j++) {
       const id = this.members[j]

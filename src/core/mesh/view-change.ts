@@ -23,9 +23,9 @@ import { type CatchUp, collectDecisions, type Decision } from './catch-up.js'
 import { isMate, Proposal, TargetView } from './proposal.js'
 
 /** A difference between the view and the reachable nodes must last this long before a new view is proposed. */
-const settleMs = 100
+const debounceMs = 100
 /**
- * How long to wait before proposing a new view if a member is alive but unreachable. It is longer than `settleMs`,
+ * How long to wait before proposing a new view if a member is alive but unreachable. It is longer than `debounceMs`,
  * because a route through another node may soon be found.
  */
 const searchMs = 500
@@ -189,11 +189,11 @@ export class ViewChange {
       return
     }
     this.#differsSinceMs ??= this.#nowMs
-    const settle = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : settleMs
+    const delayMs = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : debounceMs
     // The rank delays this node's proposal, so that older members propose first. Use no delay if this node was away and
     // the members are unchanged, because then no other node knows that a new view is needed.
     const rank = wasAway && !differs ? 0 : this.#rankAmong(want)
-    const patience = (differs ? settle : dividedMs + this.#changeMs) + rank * rankMs * (1 + this.#attempts)
+    const patience = (differs ? delayMs : dividedMs + this.#changeMs) + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
     if (mayPropose && this.#nowMs - this.#differsSinceMs >= patience) this.#propose(want)
   }
@@ -426,7 +426,7 @@ export class ViewChange {
     this.#differsSinceMs = undefined
     this.#attempts = 0
     this.installs++
-    for (const id of sync.members) this.#mesh.detector.get(id)?.settled()
+    for (const id of sync.members) this.#mesh.detector.get(id)?.readmit()
     this.#mesh.install(sync, this.#decisions)
   }
 

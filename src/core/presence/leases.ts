@@ -19,21 +19,21 @@ const renewedBelow = 0.75
  * If this much time passes between two checks, the node assumes that its process was paused. After a pause or a
  * membership change, the node also allows this long for delayed requests and other nodes' lease renewals to arrive.
  */
-export const settleMs = 1500
+export const recoveryMs = 1500
 
 /**
- * One user's session in one presence room, with the subscribers that the session has on this node. This node renews the
- * session's lease (its membership record).
+ * One user's visit in one presence room, with the subscribers that the visit has on this node. This node renews the
+ * stay's lease.
  */
 interface Seat extends Writer {
   readonly key: string
-  /** The database and the name of the channel that holds the session's lease. */
+  /** The database and the name of the channel that holds the visit's lease. */
   readonly database: string
   readonly name: string
   entry: string
   readonly subscribers: Set<Subscriber>
   /**
-   * The latest event that the lease does not reflect yet: a subscriber of the session has polled or connected
+   * The latest event that the lease does not reflect yet: a subscriber of the visit has polled or connected
    * (`asked`), or has disconnected (`closed`). `shortened` means that the shorter lease for a disconnect was sent, and
    * may need to be sent again.
    */
@@ -44,14 +44,14 @@ interface Seat extends Writer {
 
 /**
  * The leases that this node renews. A lease is a message with a time to live, on a channel of its own. It belongs to a
- * session and not to a node or connection, so it needs no cleanup after a crash, and follows its client to another
+ * visit and not to a node or connection, so it needs no cleanup after a crash, and follows its client to another
  * node. If several nodes write it, the last write in the total order counts.
  */
 export class Leases {
   readonly #seats = new Map<string, Seat>()
   readonly #bySubscriber = new WeakMap<Subscriber, readonly Seat[]>()
   #checkedMs = Number.POSITIVE_INFINITY
-  #lastPause = { fromMs: 0, settledMs: Number.NEGATIVE_INFINITY }
+  #lastPause = { fromMs: 0, recoveredMs: Number.NEGATIVE_INFINITY }
 
   constructor(
     private readonly options: CoreOptions,
@@ -63,8 +63,8 @@ export class Leases {
    * ready. A lease written for such a request is shortened by that time.
    */
   #requestAgeMs(nowMs: number): number {
-    if (nowMs - this.#checkedMs > settleMs) return nowMs - this.#checkedMs
-    return nowMs < this.#lastPause.settledMs ? nowMs - this.#lastPause.fromMs : 0
+    if (nowMs - this.#checkedMs > recoveryMs) return nowMs - this.#checkedMs
+    return nowMs < this.#lastPause.recoveredMs ? nowMs - this.#lastPause.fromMs : 0
   }
 
   /**
@@ -76,7 +76,7 @@ export class Leases {
   }
 
   /**
-   * True if the session that owns this lease has explicitly left the room. Leaving is final, even if a renewal of the
+   * True if the visit that owns this lease has explicitly left the room. Leaving is final, even if a renewal of the
    * lease is ordered after it.
    */
   hasLeft({ database, name }: Pick<Channel, 'database' | 'name'>): boolean {
@@ -100,7 +100,7 @@ export class Leases {
 
   /**
    * Called when any node has written this presence lease, or the lease has expired. If this node serves the lease's
-   * session, it schedules a new check of the lease.
+   * visit, it schedules a new check of the lease.
    */
   changed({ database, name }: Channel): void {
     const seat = this.#seats.get(`${database}\0${name}`)
@@ -168,7 +168,8 @@ export class Leases {
 
   /** Writes the leases that are due. It is called several times a second while the node is ready. */
   check(nowMs: number, out: OwnPublishes): void {
-    if (nowMs - this.#checkedMs > settleMs) this.#lastPause = { fromMs: this.#checkedMs, settledMs: nowMs + settleMs }
+    if (nowMs - this.#checkedMs > recoveryMs)
+      this.#lastPause = { fromMs: this.#checkedMs, recoveredMs: nowMs + recoveryMs }
     this.#checkedMs = nowMs
     for (const seat of this.#seats.values()) if (seat.dueMs <= nowMs && !seat.isWriting) this.#check(seat, nowMs, out)
   }
@@ -188,9 +189,9 @@ export class Leases {
     if (this.mayBeOutdated(nowMs)) {
       if (subscribers.size === 0) this.#seats.delete(seat.key)
     } else if (this.hasLeft(seat)) {
-      // The session has left the room, although a proxy may still hold its connection open. Overwrite its lease with
+      // The visit has left the room, although a proxy may still hold its connection open. Overwrite its lease with
       // one that expires at once. After a network split, the old lease could otherwise outlast the record that says the
-      // session has left.
+      // visit has left.
       if (leftMs > 0) write(1)
       this.#seats.delete(seat.key)
     } else if (subscribers.size > 0 || news === 'asked') {
@@ -201,7 +202,7 @@ export class Leases {
       if (news === 'asked' && lease?.tail !== seat.entry) seat.dueMs = nowMs
       if (seat.dueMs <= nowMs) write(ttlMs)
     } else if (news === 'closed' && leftMs > presenceGraceMs) {
-      // A disconnect shortens the lease to the grace period instead of ending it. If the session is still connected to
+      // A disconnect shortens the lease to the grace period instead of ending it. If the visit is still connected to
       // another node, that node renews it.
       write(presenceGraceMs)
       seat.news = 'shortened'

@@ -6,9 +6,9 @@ import { isLeaseDatabase, publicDatabaseOf, siblingName, splitPresenceName } fro
 import type { Entry } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
-import { type Leases, settleMs } from './leases.js'
+import { type Leases, recoveryMs } from './leases.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'
-import { readState, type State } from './states.js'
+import { type PresenceState, readState } from './states.js'
 
 /** The minimum time between two publishes of a room's member list. */
 const listPauseMs = 1000
@@ -140,11 +140,11 @@ export class Rooms {
     this.#awakeMs = nowMs
     // If this node has just started, was paused or was cut off, it may have missed lease renewals. Keep the affected
     // users listed for a while, so that they have time to reconnect.
-    if (nowMs - awakeMs > settleMs) this.#addOutage(awakeMs, Math.min(presenceGraceMs, nowMs - awakeMs + settleMs))
+    if (nowMs - awakeMs > recoveryMs) this.#addOutage(awakeMs, Math.min(presenceGraceMs, nowMs - awakeMs + recoveryMs))
     if (term === undefined) return
     // If this node has only just taken over publishing the lists, keep users with recently expired leases listed a
     // little longer. The cluster's membership change may have delayed their renewals.
-    if (this.#announcedMs < awakeMs) this.#addOutage(Math.max(this.#announcedMs, nowMs - presenceTimeoutMs), settleMs)
+    if (this.#announcedMs < awakeMs) this.#addOutage(Math.max(this.#announcedMs, nowMs - presenceTimeoutMs), recoveryMs)
     this.#announcedMs = nowMs
     if (term !== this.#term) this.#repeatAll(nowMs)
     this.#term = term
@@ -201,7 +201,7 @@ export class Rooms {
     const { leases, ends, states } = this.#takeCensus(room, nowMs)
     // The expiry time to assume for a listed user who has no lease record at all. Expired leases are kept for at least
     // one presence timeout, so that user's lease must have expired at least this long ago.
-    const forgottenMs = nowMs - presenceTimeoutMs - settleMs
+    const forgottenMs = nowMs - presenceTimeoutMs - recoveryMs
     const isSpared = (id: string): boolean => !leases.has(id) && this.#spares(room, ends.get(id) ?? forgottenMs, nowMs)
     const earlier = new Map(before.members?.map((member) => [member.id, member]))
     const spared = [...(before.members ? earlier : ends).keys()].filter(isSpared)
@@ -248,7 +248,11 @@ export class Rooms {
    * present, and `states` the latest state.
    */
   #takeCensus(room: RoomState, nowMs: number) {
-    const [leases, ends, states] = [new Map<string, Entry>(), new Map<string, number>(), new Map<string, State>()]
+    const [leases, ends, states] = [
+      new Map<string, Entry>(),
+      new Map<string, number>(),
+      new Map<string, PresenceState>(),
+    ]
     room.dueMs = Number.POSITIVE_INFINITY
     for (const channel of room.records.keys()) {
       const record = channel.ring.at(0)
@@ -275,7 +279,7 @@ export class Rooms {
    * left. The write goes to a separate `copy` channel and carries the state's version, so it cannot overwrite a
    * concurrent update from the user.
    */
-  #keepState(room: RoomState, state: State, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
+  #keepState(room: RoomState, state: PresenceState, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
     const { version, text, record } = state
     const { database, channel, bornMs, ttlMs = 0 } = record
     if (text === '') return

@@ -6,7 +6,7 @@ import { bornAt, isStreamId, type NodeId } from '../log/node-id.js'
 import type { Entry } from '../log/record-store.js'
 
 /** A room member's presence state, as read from one record. */
-export interface State {
+export interface PresenceState {
   /** The version of the update that set this state. See `computeVersion`. */
   readonly version: number
   /** A JSON object. It is empty once the member has left. */
@@ -26,7 +26,7 @@ export const computeVersion = (origin: NodeId | undefined, time: number): number
  * Reads a member's presence state from a record. The version in a copy may come from a client, so it is capped at the
  * record's own version. Otherwise a huge version could block all later updates.
  */
-export const readState = (record: Entry, isCopy: boolean): State => {
+export const readState = (record: Entry, isCopy: boolean): PresenceState => {
   const { tail, origin, time } = record
   const version = computeVersion(origin.id, time)
   if (!isCopy) return { version, text: tail, record }

@@ -7,7 +7,7 @@ import type { HttpOptions } from '../limits.js'
 interface Sender {
   readonly database: string
   readonly identity: Identity
-  readonly client: string
+  readonly payer: string
 }
 
 /**
@@ -27,27 +27,27 @@ export class Inbound {
    * client without a token subject, because such a client could name any database. `stop` is called if the sender has
    * to give way to another, and must release the bytes.
    */
-  openAccount({ database, identity, client }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
-    const tenant = identity.subject === undefined ? `\0${client}` : database
+  openAccount({ database, identity, payer }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
+    const group = identity.subject === undefined ? `\0${payer}` : database
     const quota = this.#quota
     let held = 0
     return (bytes) => {
-      if (bytes > held && !this.#admits(tenant, bytes - held, client))
+      if (bytes > held && !this.#admits(group, bytes - held, payer))
         throw new BusError('overloaded', `too many bodies are being received; ${shareHint}`, { limit: 'inbound_bytes' })
-      quota.add(tenant, bytes - held, client)
+      quota.add(group, bytes - held, payer)
       held = bytes
-      if (bytes > 0) quota.holdings.hold(client, stop)
-      else quota.holdings.release(client, stop)
+      if (bytes > 0) quota.holdings.hold(payer, stop)
+      else quota.holdings.release(payer, stop)
       for (const stopOther of quota.takeBack()) stopOther(new BusError(displaced.code, displaced.reason, displaced))
     }
   }
 
-  #admits(tenant: string, bytes: number, client: string): boolean {
+  #admits(group: string, bytes: number, payer: string): boolean {
     const quota = this.#quota
     const { batchBytes, headerBytes } = this.options
     // One request of the largest allowed size must always fit, even if it exceeds the sender's share.
-    if (quota.used + bytes <= quota.max && quota.usedBy(tenant) + bytes <= batchBytes + headerBytes) return true
-    return quota.admits(tenant, bytes, client)
+    if (quota.used + bytes <= quota.max && quota.usedBy(group) + bytes <= batchBytes + headerBytes) return true
+    return quota.admits(group, bytes, payer)
   }
 }
 

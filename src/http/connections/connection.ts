@@ -14,7 +14,7 @@ import { type Concerned, readsTooSlowly } from '../client-events.js'
 import type { Counters } from '../counters.js'
 import type { HttpOptions } from '../limits.js'
 
-/** The handler of a connection's input: an HTTP session at first, and perhaps an event stream or a WebSocket later. */
+/** The handler of a connection's input: an `HttpProtocol` at first, and perhaps an event stream or a WebSocket later. */
 export interface ConnectionHandler {
   /** True while the handler cannot accept input. When it can again, it must call `Connection.proceed`. */
   readonly isBusy: boolean
@@ -71,12 +71,12 @@ export class Connection {
    * The user or address that sent the latest request, and that is charged for this connection's work. See
    * `BusRequest.client`.
    */
-  client = ''
+  payer = ''
   #held: Buffer | undefined
   #pauses = 0
   #isInputEnded = false
   #isScheduled = false
-  #unsent: { readonly client: string; readonly bytes: number } | undefined
+  #unsent: { readonly payer: string; readonly bytes: number } | undefined
   #heapBytes = 0
   /** The deadline by which the client must have read the pending response. Undefined if no response is pending. */
   #readByMs: number | undefined
@@ -128,7 +128,7 @@ export class Connection {
     this.all.workQueue.defer(() => {
       this.#isScheduled = false
       this.#readHeld()
-    }, this.client)
+    }, this.payer)
   }
 
   #readHeld(): void {
@@ -172,7 +172,7 @@ export class Connection {
   whenSent(bytes: number, sent: () => void): void {
     const { options } = this.all
     this.countUnsent(bytes)
-    if (this.all.isBacklogged(this.client)) {
+    if (this.all.isBacklogged(this.payer)) {
       this.#cut()
       return
     }
@@ -189,10 +189,10 @@ export class Connection {
    * responses.
    */
   countUnsent(bytes: number): void {
-    const { client } = this
-    if (this.#unsent) this.all.unsent.add(this.#unsent.client, -this.#unsent.bytes)
-    this.#unsent = bytes > 0 ? { client, bytes } : undefined
-    this.all.unsent.add(client, bytes)
+    const { payer } = this
+    if (this.#unsent) this.all.unsent.add(this.#unsent.payer, -this.#unsent.bytes)
+    this.#unsent = bytes > 0 ? { payer, bytes } : undefined
+    this.all.unsent.add(payer, bytes)
   }
 
   /**
@@ -347,8 +347,8 @@ export class Connections {
   }
 
   /** True if this client has left more bytes unread than its share of the node's limit. */
-  isBacklogged(client: string): boolean {
-    return this.unsent.usedBy(client) > smallUnsentBytes && this.unsent.roomFor(client) < 0
+  isBacklogged(payer: string): boolean {
+    return this.unsent.usedBy(payer) > smallUnsentBytes && this.unsent.roomFor(payer) < 0
   }
 
   [Symbol.iterator](): Iterator<Connection> {

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net'
 import { Writable } from 'node:stream'
-import type { Connect, Fetch, Io, Open, Tell } from '../../client/io.js'
+import type { Connect, FetchEffect, Io, Open, Tell } from '../../client/io.js'
 import { Connection, type ConnectionHandler } from '../../http/connections/connection.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import { HttpRequest, type RequestContext } from '../../http/request.js'
@@ -66,7 +66,8 @@ class InProcessRequest extends HttpRequest {
   constructor(
     context: RequestContext,
     connection: Connection,
-    private readonly effect: Pick<Fetch, 'io' | 'url'> & Partial<Pick<Fetch, 'method' | 'headers' | 'body'>>,
+    private readonly effect: Pick<FetchEffect, 'io' | 'url'> &
+      Partial<Pick<FetchEffect, 'method' | 'headers' | 'body'>>,
     private readonly tell: Tell,
   ) {
     const { url, method = 'GET', headers = {} } = effect

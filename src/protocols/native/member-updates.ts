@@ -14,7 +14,7 @@ import { checkMember, interestReaders, readObjectText } from '../subscribing.js'
 /** The parsers for the fields that a member sends instead of `message`. */
 export const memberReaders = {
   member: interestReaders.member,
-  session: interestReaders.session,
+  visit: interestReaders.visit,
   state: (reader: JsonReader) => readObjectText(reader, 'state'),
   state_version: (reader: JsonReader) => readInteger(reader, 'state_version', { min: 0, max: Number.MAX_SAFE_INTEGER }),
   leave: (reader: JsonReader): true => {
@@ -34,14 +34,14 @@ export const toMemberUpdate = (
   source: ClaimSource,
   defaults: Defaults,
 ): NewMessage => {
-  const { channel: room = '', member, session, state, state_version: version, leave, key } = item
+  const { channel: room = '', member, visit, state, state_version: version, leave, key } = item
   const { options, subject } = source
   if (member === undefined || !isPresenceName(room))
     return refuse('state and leave need member, and a channel that begins with presence:')
   if (item.message || item.channels || item.ttl || (state && leave))
     refuse('give one of state, leave and message; state and leave take neither channels nor ttl')
-  if (leave && session === undefined) refuse('leave needs the session with which the member has subscribed')
-  checkMember(member, session, options)
+  if (leave && visit === undefined) refuse('leave needs the visit with which the member has subscribed')
+  checkMember(member, visit, options)
   // Normalize the JSON of the member's state. Member lists are later parsed and serialized again, and must then come
   // out unchanged.
   const tail = state === undefined ? 'left' : toByteString(JSON.stringify(JSON.parse(state)))
@@ -49,7 +49,7 @@ export const toMemberUpdate = (
   // If the request has a `state_version`, the client is resending an earlier state. Store it as kind `copy`, which
   // cannot overwrite a newer state.
   const [kind, prefix] = version === undefined ? (['update', ''] as const) : (['copy', `${version} `] as const)
-  const channel = joinPresenceName(room, member, leave ? (session ?? '') : '', leave ? 'left' : kind)
+  const channel = joinPresenceName(room, member, leave ? (visit ?? '') : '', leave ? 'left' : kind)
   const ttl = (2 * options.presenceTimeoutMs) / 1000
   const record = { channel, key, message: { head: '', tail: prefix + tail, ownId: undefined }, ttl }
   return toNewMessage(record, { options, subject, database: leaseDatabaseOf(source.database) }, defaults)

@@ -165,7 +165,7 @@ export const eventsRoute = (streams: Streams, directory: Directory): Route => {
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
       // Start the subscriptions through the work queue, one at a time, because each may have many retained messages to
       // read.
-      for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.client)
+      for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.payer)
     }
   }
   const methods = ['GET', 'HEAD', 'POST']

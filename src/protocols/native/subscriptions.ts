@@ -149,7 +149,7 @@ export class Subscriptions {
   async authorize(): Promise<void> {
     const { request } = this.parent
     for (const [subscription, stream] of this.#all) {
-      await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.client))
+      await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.payer))
       if (stream.isClosed) continue
       try {
         checkAccess(request.identity, stream)

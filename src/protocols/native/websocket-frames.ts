@@ -43,7 +43,7 @@ const bufferBytes = 256
  */
 const freeBuffers = 4
 
-/** The callbacks through which a `FrameReader` informs its WebSocket session. */
+/** The callbacks through which a `FrameReader` informs its `WebSocketProtocol`. */
 export interface FrameListener {
   received(data: Buffer, isBinary: boolean): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
@@ -168,7 +168,7 @@ export class FrameReader implements ConnectionHandler {
       this.#waitingBytes = 0
       this.#count()
       connection.resume()
-    }, request.client)
+    }, request.payer)
   }
 
   /** Charges the client's memory quota for a message that is incomplete or waiting in the work queue. */

@@ -1,4 +1,4 @@
-// The WebSocket protocol at `/{database}/bus/socket`: the upgrade, and one session for each socket. A session carries
+// The WebSocket protocol at `/{database}/bus/socket`: the upgrade, and one `WebSocketProtocol` for each socket. A socket carries
 // subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order in which they
 // arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
 import type { IncomingMessage } from 'node:http'
@@ -109,12 +109,12 @@ const formatCloseReason = (body: ErrorResponse['body']): string =>
 /** One publish on a WebSocket. */
 class WebSocketPublish extends BusRequest {
   constructor(
-    private readonly session: WebSocketSession,
+    private readonly protocol: WebSocketProtocol,
     private readonly id: RequestId,
   ) {
-    const { context, connection, headers, database } = session.request
+    const { context, connection, headers, database } = protocol.request
     super(context, connection, headers, database)
-    this.identity = session.request.identity
+    this.identity = protocol.request.identity
   }
 
   begin(data: Buffer): void {
@@ -124,7 +124,7 @@ class WebSocketPublish extends BusRequest {
     const handle = (): void => publish(this, new JsonReader(data, options), {})
     counters.requests++
     try {
-      const pending = this.authenticate('publish', { known: this.session.request.identity })
+      const pending = this.authenticate('publish', { known: this.protocol.request.identity })
       if (pending) pending.then(handle).catch((error) => this.failPublish(error, data.length))
       else handle()
     } catch (error) {
@@ -133,11 +133,11 @@ class WebSocketPublish extends BusRequest {
   }
 
   protected succeed(body: string): void {
-    this.session.published(this.id, body)
+    this.protocol.published(this.id, body)
   }
 
   refuse(response: ErrorResponse): void {
-    this.session.notPublished(this.id, response)
+    this.protocol.notPublished(this.id, response)
   }
 }
 
@@ -147,7 +147,7 @@ const sessionChanged = createErrorResponse('unauthorized', 'the rights of the se
 const ownFormat = frames.createFormat(undefined)
 
 /** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
-class WebSocketSession implements StreamTransport, FrameListener {
+class WebSocketProtocol implements StreamTransport, FrameListener {
   readonly format = ownFormat
   readonly #stream: Stream
   #subscriptions: Subscriptions | undefined
@@ -164,7 +164,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
   /** True once two consecutive checks of the client's login session have returned the same claims. */
   #hasStableSession = false
 
-  /** Creates the session of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
+  /** Creates the protocol handler of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
   constructor(
     readonly request: HttpRequest,
     private readonly ws: WebSocket,
@@ -197,7 +197,7 @@ class WebSocketSession implements StreamTransport, FrameListener {
     return this.request.context.options
   }
 
-  /** Starts the session, and subscribes to the channels in the URL's query if there are any. */
+  /** Starts to serve the socket, and subscribes to the channels in the URL's query if there are any. */
   begin(query: StreamQuery, directory: Directory): void {
     try {
       this.streams.add(this.#stream)
@@ -449,9 +449,9 @@ export const socketRoute = (streams: Streams, directory: Directory): Route => {
     socket.cork()
     try {
       server.handleUpgrade(request.head as unknown as IncomingMessage, link, Buffer.alloc(0), (ws) => {
-        const session = new WebSocketSession(request, ws, streams, counts)
-        request.connection.protocol = new FrameReader(request, link, ws, session)
-        session.begin(query, directory)
+        const protocol = new WebSocketProtocol(request, ws, streams, counts)
+        request.connection.protocol = new FrameReader(request, link, ws, protocol)
+        protocol.begin(query, directory)
         request.dropHead()
         request.connection.proceed()
       })

@@ -47,7 +47,7 @@ export class TrytondAuthenticator implements Authenticator {
    */
   readonly #running = new Map<string, Promise<SessionVerdict>>()
   #checks = 0
-  readonly #outage: Outage
+  readonly #outage: OutageReporter
   /** The addresses that have sent `X-Forwarded-For` without being trusted proxies. Each is logged only once. */
   readonly #reportedProxies = new Set<string>()
 
@@ -62,7 +62,7 @@ export class TrytondAuthenticator implements Authenticator {
     this.#trytond = new Trytond(url)
     this.#sessions = new SessionCheck(this.#trytond)
     this.#queue = new FairQueue(options.maxSessionChecks, checksMax)
-    this.#outage = new Outage(report)
+    this.#outage = new OutageReporter(report)
   }
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
@@ -174,7 +174,7 @@ const createIdentity = (database: string, user: number): Identity => {
 }
 
 /** Reports the start and the end of an outage of trytond once each, however many clients are affected. */
-class Outage {
+class OutageReporter {
   failures = 0
   /** During an outage, the database whose check failed first, and the time of the latest failure. */
   #since: { readonly database: string; lastMs: number } | undefined

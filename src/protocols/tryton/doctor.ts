@@ -31,7 +31,7 @@ interface ProbeAnswer {
   readonly json: { readonly result?: unknown; readonly error?: { readonly code?: unknown } } | undefined
 }
 
-type Ask = (
+type SendProbe = (
   method: 'GET' | 'POST',
   path: string,
   body?: string,
@@ -40,7 +40,7 @@ type Ask = (
 
 /** Returns a function that sends requests to the site. None of the requests needs a session or changes anything. */
 const askAt =
-  (url: string, timeoutMs: number): Ask =>
+  (url: string, timeoutMs: number): SendProbe =>
   async (method, path, body, headers) => {
     const sent = { method, headers: { 'Content-Type': 'application/json', ...headers }, ...(body ? { body } : {}) }
     try {
@@ -66,7 +66,7 @@ interface ProbedServer {
 
 const versionCall = JSON.stringify({ id: 0, method: 'common.server.version', params: [] })
 
-const findServer = async (ask: Ask): Promise<ProbedServer | undefined> => {
+const findServer = async (ask: SendProbe): Promise<ProbedServer | undefined> => {
   for (const calls of ['', '/rpc'] as const) {
     const version = (await ask('POST', `${calls}/`, versionCall)).json?.result
     if (typeof version === 'string') return { version, calls }
@@ -87,7 +87,7 @@ const namesBus = ({ version }: ProbedServer): boolean => {
  * Checks that the proxy routes the bus path to a node. A node refuses a GET there with a JSON error, while trytond
  * returns HTML.
  */
-const checkBus = async (ask: Ask, path: string): Promise<DoctorFinding> => {
+const checkBus = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
   const { status, json } = await ask('GET', path)
   const code = json?.error?.code
   if (code === 'method_not_allowed') return ok(`The proxy sends ${path} to a node.`)
@@ -105,7 +105,7 @@ const checkBus = async (ask: Ask, path: string): Promise<DoctorFinding> => {
  * Checks that the node requires a login session. The test sends invalid JSON without a session: 401 means that a
  * session is required, and 400 that the node let the client in and parsed the body.
  */
-const checkAccess = async (ask: Ask, path: string): Promise<DoctorFinding> => {
+const checkAccess = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
   const { status } = await ask('POST', path, '{')
   if (status === 401) return ok('The nodes ask for a session.')
   if (status === 400) return missing('The nodes let everybody read. Start them with --auth trytond=URL.')
@@ -122,7 +122,7 @@ const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
  * Checks how trytond interprets the proxy's headers. The test requests a path without a trailing slash, because
  * trytond's redirect then shows what it believes its public address to be.
  */
-const checkProxies = async (ask: Ask, url: string, path: string): Promise<readonly DoctorFinding[]> => {
+const checkProxies = async (ask: SendProbe, url: string, path: string): Promise<readonly DoctorFinding[]> => {
   const marked = (await ask('POST', path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
   const { location } = await ask('POST', path, '{}')
   if (marked === null || location === null)
@@ -151,7 +151,7 @@ const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
  * requests a nonexistent avatar, which gets 404 only if the database can be opened.
  */
 const checkDatabase = async (
-  ask: Ask,
+  ask: SendProbe,
   { calls }: ProbedServer,
   { tryton, database, timeout }: TrytonFlags,
 ): Promise<DoctorFinding> => {
@@ -171,7 +171,7 @@ const checkDatabase = async (
   }
 }
 
-const explainNoTrytond = async (ask: Ask, url: string): Promise<DoctorFinding> => {
+const explainNoTrytond = async (ask: SendProbe, url: string): Promise<DoctorFinding> => {
   const { status, location } = await ask('POST', '/', versionCall)
   if (location !== null)
     return missing(`${url} redirects to ${location}. Clients, and this command, must use that address.`)

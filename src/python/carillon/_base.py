@@ -80,7 +80,7 @@ class BaseClient:
         if 'member' not in room:
             raise ValueError('only a member has a state: pass `member` to presence()')
         return self._prepare_publish([(room['channels'][0], value)], timeout, 1, None, None, field,
-                                     member=room['member'], session=room['session'], state_version=version)
+                                     member=room['member'], visit=room['visit'], state_version=version)
 
     def _prepare_revoke(self, subject: str, ban: Ban, timeout: float) -> Call:
         body = encode(omit_none(subject=subject, ban=ban.astimezone().isoformat() if isinstance(ban, datetime) else ban))
@@ -92,7 +92,7 @@ class BaseClient:
 
     def _describe_room(self, room: str, member: str | None, info: object) -> JsonObject:
         plain_info = None if info is None else self._to_plain(info)
-        return omit_none(channels=[f'presence:{room}'], member=member, session=member and uuid.uuid4().hex, info=plain_info)
+        return omit_none(channels=[f'presence:{room}'], member=member, visit=member and uuid.uuid4().hex, info=plain_info)
 
 
 def describe_channels(channels: Names, patterns: Names) -> JsonObject:

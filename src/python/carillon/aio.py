@@ -44,8 +44,8 @@ class AsyncClient(BaseClient):
 
     async def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_copies: int = 1, *,
                             ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
-        call, session = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent), await self._get_session()
-        return call.read_results(await session.run(call, session.publish_turns)) if call else []
+        call, loop_state = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent), await self._get_loop_state()
+        return call.read_results(await loop_state.run(call, loop_state.publish_turns)) if call else []
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> AsyncSubscription:
@@ -54,10 +54,10 @@ class AsyncClient(BaseClient):
 
     async def history(self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *,
                       patterns: Names = ()) -> History:
-        interest, session = describe_channels(channels, patterns), await self._get_session()
-        pages = [await session.run(self._prepare_poll(interest, start, timeout))]
+        interest, loop_state = describe_channels(channels, patterns), await self._get_loop_state()
+        pages = [await loop_state.run(self._prepare_poll(interest, start, timeout))]
         while pages[-1].get('more'):
-            pages.append(await session.run(self._prepare_poll(interest, pages[-1]['cursor'], timeout)))
+            pages.append(await loop_state.run(self._prepare_poll(interest, pages[-1]['cursor'], timeout)))
         return read_history(pages)
 
     def presence(self, room: str, member: str | None = None, info: object = None, timeout: float = 30) -> AsyncPresence:
@@ -65,8 +65,8 @@ class AsyncClient(BaseClient):
         return AsyncPresence(self._describe_room(room, member, info))._bind(self, timeout)
 
     async def revoke(self, subject: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
-        session = await self._get_session()
-        response = await session.run(self._prepare_revoke(subject, ban, timeout))
+        loop_state = await self._get_loop_state()
+        response = await loop_state.run(self._prepare_revoke(subject, ban, timeout))
         return Revoked(response['answered'], response['missing'])
 
     async def lift_ban(self, subject: str, timeout: float = 30) -> Revoked:
@@ -78,10 +78,10 @@ class AsyncClient(BaseClient):
         Unfinished calls raise UnreachableError, or UnknownOutcomeError for a publish that was sent. A later call opens new
         connections.
         """
-        if session := self._resources.get(asyncio.get_running_loop()):
-            for reader in list(session.readers):
+        if loop_state := self._resources.get(asyncio.get_running_loop()):
+            for reader in list(loop_state.readers):
                 reader.close()
-            await session.lifetime.aclose()
+            await loop_state.lifetime.aclose()
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -89,7 +89,7 @@ class AsyncClient(BaseClient):
     async def __aexit__(self, *error: object) -> None:
         await self.close()
 
-    async def _get_session(self) -> _Session:
+    async def _get_loop_state(self) -> _LoopState:
         """Return the connections and subscriptions of the running event loop, creating them on first use.
 
         This lets an application create the client at import time, before a loop exists or the process forks.
@@ -100,10 +100,10 @@ class AsyncClient(BaseClient):
             for each in list(self._resources):
                 if each.is_closed() and (abandoned := self._resources.pop(each, None)):
                     await abandoned.lifetime.aclose()
-            self._resources[loop] = _Session(self)
+            self._resources[loop] = _LoopState(self)
             await self._resources[loop].lifetime.asend(None)
-        session: _Session = self._resources[loop]
-        return session
+        loop_state: _LoopState = self._resources[loop]
+        return loop_state
 
 
 class _Iterator(Reader[Item]):
@@ -115,7 +115,7 @@ class _Iterator(Reader[Item]):
 
     def _bind(self: _Self, client: AsyncClient, timeout: float) -> _Self:
         self._client, self._timeout = client, timeout
-        self._session: _Session | None = None
+        self._loop_state: _LoopState | None = None
         self._is_open = False
         # What supplies this reader's next response: a shared poll (`_Feed`), a task that polls for this reader alone, or
         # None.
@@ -155,16 +155,16 @@ class _Iterator(Reader[Item]):
     async def _wait(self, end: float) -> None:
         """Make sure that a poll runs for this reader, and wait for news from it, at most until the loop's time `end`."""
         loop = asyncio.get_running_loop()
-        if not self._session:
-            self._session, self._arrived = await self._client._get_session(), asyncio.Event()
-            self._session.readers.add(self)
-        if self._session.loop is not loop:
+        if not self._loop_state:
+            self._loop_state, self._arrived = await self._client._get_loop_state(), asyncio.Event()
+            self._loop_state.readers.add(self)
+        if self._loop_state.loop is not loop:
             raise RuntimeError('this subscription belongs to another event loop: read it there, or subscribe again')
         if self._error:
             error, self._error = self._error, None
             raise error
         if not self._source:
-            self._session.join(self)
+            self._loop_state.join(self)
         if loop.time() >= end:
             raise TimeoutError('nothing has arrived within the timeout')
         self._arrived.clear()
@@ -176,21 +176,21 @@ class _Iterator(Reader[Item]):
 
     def _detach(self) -> None:
         """Stop polling for this reader, and take its member out of the room."""
-        session, source = self._session, self._source
-        self._session, self._source, self._is_open = None, None, False
-        if not session or session.loop.is_closed():
+        loop_state, source = self._loop_state, self._source
+        self._loop_state, self._source, self._is_open = None, None, False
+        if not loop_state or loop_state.loop.is_closed():
             return
         self._arrived.set()
-        session.readers.discard(self)
+        loop_state.readers.discard(self)
         if isinstance(source, _Feed):
             source.remove(self)
         elif source:
             source.cancel()
         if 'member' in self._interest:
-            session.leaving[self._interest['session']] = self._interest
-            session.spawn(session.leave(self._interest))
-            # A leave is final for its session id, so joining again needs another one.
-            self._interest = {**self._interest, 'session': uuid.uuid4().hex}
+            loop_state.leaving[self._interest['visit']] = self._interest
+            loop_state.spawn(loop_state.leave(self._interest))
+            # A leave is final for its visit id, so joining again needs another one.
+            self._interest = {**self._interest, 'visit': uuid.uuid4().hex}
 
     def _deliver(self, page: JsonObject) -> None:
         self._receive(page)
@@ -203,18 +203,18 @@ class _Iterator(Reader[Item]):
             self._source = None
             self._arrived.set()
 
-    def _poll_alone(self, session: _Session) -> None:
+    def _poll_alone(self, loop_state: _LoopState) -> None:
         """Start a poll for this reader alone, so that its retries and token renewal do not delay other subscriptions."""
         async def poll() -> None:
             timeout = math.inf if self._is_open else self._timeout
             wait = self._client._poll_wait if self._is_open and not self._is_behind else 0
             try:
-                self._deliver(await session.run(self._client._prepare_poll(self._interest, self._position, timeout, wait)))
-                session.join(self)
+                self._deliver(await loop_state.run(self._client._prepare_poll(self._interest, self._position, timeout, wait)))
+                loop_state.join(self)
             except Exception as error:
                 self._error = error
 
-        self._source = session.spawn(poll())
+        self._source = loop_state.spawn(poll())
         self._source.add_done_callback(self._lose_source)
 
     async def __anext__(self) -> Item:
@@ -252,12 +252,12 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
         Raises like publish().
         """
         call = self._client._prepare_presence(self._interest, b'state', state, timeout, None)
-        response = await (await self._client._get_session()).run(call)
+        response = await (await self._client._get_loop_state()).run(call)
         self._state = int(call.read_results(response)[0].message_id), self._client._to_plain(state)
 
     def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
-        if session := self._session:
-            session.spawn(session.run(self._client._prepare_presence(self._interest, field, value, LEAVE_SECONDS, version)))
+        if loop_state := self._loop_state:
+            loop_state.spawn(loop_state.run(self._client._prepare_presence(self._interest, field, value, LEAVE_SECONDS, version)))
 
 
 class _Done:
@@ -287,7 +287,7 @@ class _Body:
         return self._pieces.pop()
 
 
-class _Session:
+class _LoopState:
     """Owns everything that one client has started in one event loop: connections, tasks, readers and unconfirmed leaves."""
 
     def __init__(self, client: AsyncClient) -> None:
@@ -299,14 +299,14 @@ class _Session:
         self.client, self.loop, self._token_lock = client, asyncio.get_running_loop(), asyncio.Lock()
         self.publish_turns, self._turns = asyncio.Semaphore(_CONCURRENT_REQUESTS), asyncio.Semaphore(_CONCURRENT_REQUESTS)
         self.lifetime, self._is_closed = self._live(), False
-        # The rooms that a member still has to leave, by the member's session id.
+        # The rooms that a member still has to leave, by the member's visit id.
         self.leaving: dict[str, JsonObject] = {}
         self.readers: set[_Iterator[Any]] = set()
         self.feeds: list[_Feed] = []
         self.tasks: set[asyncio.Task[Any]] = set()
 
     async def _live(self) -> AsyncGenerator[None, None]:
-        """End the session when this generator is closed.
+        """End the loop state when this generator is closed.
 
         asyncio has no hook for the end of a loop, but asyncio.run() closes all asynchronous generators and waits for them.
         """
@@ -324,14 +324,14 @@ class _Session:
                     await asyncio.gather(*self.tasks, *map(self.leave, self.leaving.values()), return_exceptions=True)
 
     async def leave(self, room: JsonObject) -> None:
-        """Take a member out of its room. If this is cancelled, it is repeated at the end of the session."""
+        """Take a member out of its room. If this is cancelled, it is repeated at the end of the loop state."""
         with contextlib.suppress(CarillonError):
             call = self.client._prepare_presence(room, b'leave', True, LEAVE_SECONDS, None)
             call.read_results(await self._retry(call, self._turns))
-        del self.leaving[room['session']]
+        del self.leaving[room['visit']]
 
     async def run(self, call: Call, turns: asyncio.Semaphore | None = None) -> JsonObject:
-        """Return the response to a call, which fails if the session ends. Each attempt waits for one of the `turns`."""
+        """Return the response to a call, which fails if the loop state ends. Each attempt waits for one of the `turns`."""
         call.is_closed = lambda: self._is_closed
         # A long poll would hold its turn for too long, so it gets a semaphore of its own.
         return await self._retry(call, turns or (asyncio.Semaphore() if call.wait else self._turns))
@@ -385,7 +385,7 @@ class _Session:
         feed.add(reader, size)
 
     def spawn(self, work: Any) -> asyncio.Task[Any]:
-        """Start a task that ends with the session. asyncio does not log its error if nobody is left to read it."""
+        """Start a task that ends with the loop state. asyncio does not log its error if nobody is left to read it."""
         task = self.loop.create_task(work)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
@@ -401,14 +401,14 @@ class _Feed:
     readers cannot starve the existing ones.
     """
 
-    def __init__(self, session: _Session) -> None:
-        self._session = session
+    def __init__(self, loop_state: _LoopState) -> None:
+        self._loop_state = loop_state
         # The readers in the order in which they are polled, each with its number of channels and patterns.
         self.sizes: dict[_Iterator[Any], int] = {}
         self._poll: asyncio.Task[JsonObject] | None = None
         self._has_changed = self._is_waiting = False
-        session.feeds.append(self)
-        session.spawn(self._run()).add_done_callback(self._end)
+        loop_state.feeds.append(self)
+        loop_state.spawn(self._run()).add_done_callback(self._end)
 
     def add(self, reader: _Iterator[Any], size: int) -> None:
         self.sizes[reader] = size
@@ -423,11 +423,11 @@ class _Feed:
 
     def _replace_poll(self, delay: float) -> None:
         if self._poll and self._is_waiting and not self._has_changed:
-            self._session.loop.call_later(delay, self._poll.cancel)
+            self._loop_state.loop.call_later(delay, self._poll.cancel)
         self._has_changed = True
 
     async def _run(self) -> None:
-        client = self._session.client
+        client = self._loop_state.client
         while readers := list(self.sizes):
             self._is_waiting = not self._has_changed and not any(each._is_behind for each in readers)
             self._has_changed, wait = False, client._poll_wait if self._is_waiting else 0
@@ -435,19 +435,19 @@ class _Feed:
             body = encode({'subscriptions': wanted, 'timeout': wait, 'limit': PAGE_MESSAGES})
             call = client._call('/poll', body, ['frames'], math.inf, wait=wait)
             # With a semaphore of its own, the shared poll waits for no other request.
-            self._poll = self._session.spawn(self._session.run(call, asyncio.Semaphore()))
+            self._poll = self._loop_state.spawn(self._loop_state.run(call, asyncio.Semaphore()))
             await asyncio.wait([self._poll])
             if not self._poll.cancelled():
                 self._distribute(readers, self._poll.result())
 
     def _end(self, task: asyncio.Task[None]) -> None:
         """Release the remaining readers. Unlike `finally`, this also runs if the task is cancelled before it has begun."""
-        self._session.feeds.remove(self)
+        self._loop_state.feeds.remove(self)
         for reader in self.sizes:
             if task.cancelled():  # The loop may be shutting down, so start nothing until the application asks.
                 reader._lose_source(self)
             else:  # Let each reader poll alone, so that only the readers at fault receive an error.
-                reader._poll_alone(self._session)
+                reader._poll_alone(self._loop_state)
 
     def _distribute(self, readers: list[_Iterator[Any]], response: JsonObject) -> None:
         """Pass each reader its part of a shared poll's response.
@@ -455,7 +455,7 @@ class _Feed:
         A reader's frames are consecutive, and end with either a heartbeat that carries its new cursor, or an error.
         """
         if response.get('moved'):  # The node has too many subscribers, and asks this client to move to another node.
-            self._session.client._servers.rotate()
+            self._loop_state.client._servers.rotate()
         page: JsonObject = {'messages': []}
         for frame in response['frames']:
             reader = readers[frame['subscription']]
@@ -467,7 +467,7 @@ class _Feed:
                 page.update(gap=True, reason=frame['reason'])
             elif frame['type'] == 'error':
                 del self.sizes[reader]
-                reader._poll_alone(self._session)
+                reader._poll_alone(self._loop_state)
             elif frame['type'] == 'heartbeat':
                 reader._deliver({**page, **frame})
                 page = {'messages': []}

@@ -15,7 +15,7 @@ import type {
   MemberList,
   PositionEvent,
   PublishEvent,
-  Read,
+  ReadStart,
   ResultEvent,
   Start,
   SubscribeEvent,
@@ -107,7 +107,7 @@ export class SubscriberHistory {
     return this.events.filter((event) => event.type === 'gap')
   }
 
-  add(line: Read | PositionEvent | Deliver | GapEvent | Failed | Done): void {
+  add(line: ReadStart | PositionEvent | Deliver | GapEvent | Failed | Done): void {
     if (line.type === 'read') this.hops++
     if (line.type === 'done') this.complete = line.complete
     if (line.type === 'read' || line.type === 'done' || line.type === 'failed') return

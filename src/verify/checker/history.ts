@@ -12,7 +12,7 @@ export type HistoryRecord =
   | PublishEvent
   | ResultEvent
   | SubscribeEvent
-  | Read
+  | ReadStart
   | PositionEvent
   | Deliver
   | GapEvent
@@ -97,7 +97,7 @@ interface PlacedEvent extends Timed {
 }
 
 /** Records that a subscriber starts reading at a node, from its last cursor. */
-export interface Read extends PlacedEvent {
+export interface ReadStart extends PlacedEvent {
   readonly type: 'read'
   readonly cursor: string
 }

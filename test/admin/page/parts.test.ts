@@ -6,8 +6,8 @@ import {
   describeTally,
   duration,
   jetstreamState,
+  type NodePhase,
   perSecond,
-  type Standing,
   sentence,
   short,
   shortened,
@@ -81,7 +81,7 @@ test('how a node is, and how the cluster is', (t) => {
   t.equal(describeStanding({ ...member, inView: false }, 'ready'), 'joining')
   t.equal(describeStanding({ ...member, state: 'apart' }, 'ready'), 'apart')
   t.equal(describeStanding({ ...member, state: 'apart', ready: false }, undefined), 'joining')
-  const told = (...all: readonly Standing[]): string =>
+  const told = (...all: readonly NodePhase[]): string =>
     sentence(all.map((standing, i) => ({ name: `n${i + 1}`, standing }))).text
   t.equal(told('ready'), 'The node is ready.')
   t.equal(told('ready', 'ready', 'ready'), 'All 3 nodes are ready.')
@@ -89,7 +89,7 @@ test('how a node is, and how the cluster is', (t) => {
   t.equal(sentence(observed).text, 'All 2 nodes and 1 observer are ready.')
   t.equal(told('ready', 'down', 'joining'), 'n3 is joining; n2 is down.')
   t.equal(told('apart', 'ready', 'apart', 'apart'), 'n1, n3 and n4 are separated from the others.')
-  t.equal(told(...Array<Standing>(9).fill('draining')), '9 nodes are stopping.')
+  t.equal(told(...Array<NodePhase>(9).fill('draining')), '9 nodes are stopping.')
   t.equal(jetstreamState({ log: { kind: 'mesh' } }), '')
   t.equal(jetstreamState({ log: { kind: 'jetstream', state: 'connected', streams: [] } }), 'on JetStream')
   const stream = {

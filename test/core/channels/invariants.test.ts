@@ -4,13 +4,13 @@ import type { Channels } from '../../../src/core/channels/channels.js'
 import { missing } from '../../../src/core/log/missing.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
-const ownerOf = ({ usage }: Channels) => [...usage.budgets.keys.owners.values()][0] ?? missing()
+const accountOf = ({ usage }: Channels) => [...usage.budgets.keys.accounts.values()][0] ?? missing()
 
 const damages: Record<string, (store: Channels) => unknown> = {
   'I11: the budgets are off': ({ usage }) => usage.budgets.keys.holders++,
-  'I11: 1 holders have no owner': ({ usage }) => usage.budgets.keys.owners.clear(),
-  'I11: the holders of "" are miscounted': (store) => ownerOf(store).claims.clear(),
-  'I11: k has wrong holders': (store) => ownerOf(store).claims.set('k', 1),
+  'I11: 1 holders have no account': ({ usage }) => usage.budgets.keys.accounts.clear(),
+  'I11: the holders of "" are miscounted': (store) => accountOf(store).claims.clear(),
+  'I11: k has wrong holders': (store) => accountOf(store).claims.set('k', 1),
   'I12: memory of ann is off by -1': ({ usage }) => usage.memory.add('main', -1, 'ann'),
   'I12: channels of ann is off by -1': ({ usage }) => usage.channels.add('main', -1, 'ann'),
   'I12: subscribers of bo is off by 1': ({ usage }) => usage.subscribers.add('main', 1, 'bo'),

@@ -32,12 +32,12 @@ const record = (channel: string, tail: string): OwnedMessage => ({
 export const stateOf = (id: string, state: object, channel = room): OwnedMessage =>
   record(joinPresenceName(channel, id, '', 'update'), JSON.stringify(state))
 
-export const leaveOf = (id: string, session: string, channel = room): OwnedMessage =>
-  record(joinPresenceName(channel, id, session, 'left'), 'left')
+export const leaveOf = (id: string, visit: string, channel = room): OwnedMessage =>
+  record(joinPresenceName(channel, id, visit, 'left'), 'left')
 
-/** Opens a stream of Ann in this session. */
-const openTab = (node: SingleNode, session: string): Subscriber =>
-  node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), session }] }).subscriber
+/** Opens a stream of Ann in this visit. */
+const openTab = (node: SingleNode, visit: string): Subscriber =>
+  node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), visit }] }).subscriber
 
 /** Returns the lowest count of members during this time. */
 export const leastDuring = (node: SingleNode, ms: number): number => {

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import tap, { test } from 'tap'
-import { connect, type Status } from '../../../src/client/index.js'
+import { connect, type SubscriptionStatus } from '../../../src/client/index.js'
 import { freePort } from '../../support/free-port.js'
 import { Inbox } from '../../support/stream-clients.js'
 import { until } from '../../support/until.js'
@@ -22,8 +22,8 @@ for (const framework of ['express', 'fastify'])
     for (const transport of ['ws', 'sse', 'poll'] as const) {
       const bus = connect({ servers: [`${url}/push`], transport })
       t.teardown(() => bus.close())
-      const statuses: Status[] = []
-      const onStatus = (status: Status) => statuses.push(status)
+      const statuses: SubscriptionStatus[] = []
+      const onStatus = (status: SubscriptionStatus) => statuses.push(status)
       await bus.subscribe('news', ({ message }) => got.put(message?.['text']), { onStatus }).ready
       t.match(statuses.at(-1), { type: 'connected', transport })
       await t.rejects(bus.publish('news', {}), { code: 'forbidden' })

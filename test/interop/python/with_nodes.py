@@ -513,10 +513,10 @@ class Loops(unittest.TestCase):
     def test_the_next_call_cleans_up_after_a_loop_that_was_closed_without_a_shutdown(self):
         loop = asyncio.new_event_loop()
         loop.run_until_complete(self.bus.publish('short', {}))
-        session = self.bus._resources[loop]
+        loop_state = self.bus._resources[loop]
         loop.close()
         asyncio.run(self.bus.publish('short', {}))
-        self.assertTrue(session.http.closed)
+        self.assertTrue(loop_state.http.closed)
 
     # Without a shared poll, no node sees a connection close, so only a leave can remove the member in time.
     without_polls = mock.patch('carillon.aio._Feed._run', lambda feed: asyncio.Event().wait())

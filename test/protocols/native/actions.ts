@@ -16,7 +16,7 @@ class KeptRequest extends BusRequest {
   command: PollCommand | PublishCommand | undefined
   readonly session = {}
 
-  override get client(): string {
+  override get payer(): string {
     return ''
   }
 

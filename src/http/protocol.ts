@@ -1,6 +1,6 @@
 // Reads the HTTP requests of one client connection, one after the other.
 //
-// `Connection` passes its input to an `HttpSession`, which turns each head into an `HttpRequest` and feeds it the body.
+// `Connection` passes its input to an `HttpProtocol`, which turns each head into an `HttpRequest` and feeds it the body.
 // The next request is read only when the previous one has its response. So pipelined requests are answered in order,
 // and take no memory while they wait. Common heads take the fast path, and node:http parses all others.
 import type { IncomingMessage, Server } from 'node:http'
@@ -21,8 +21,8 @@ import {
 } from './parser.js'
 import { HttpRequest, type RequestContext } from './request.js'
 
-/** The services of a port that all of its sessions share. */
-export interface SessionContext {
+/** The services of a port that all of its connections share. */
+export interface ProtocolContext {
   readonly requests: RequestContext
   readonly fastPath: FastPath
   readonly parserServer: Server
@@ -49,7 +49,7 @@ const timedOut = createErrorResponse('timeout', 'the request did not arrive in t
 const incomplete = createErrorResponse('bad_request', notHttp)
 
 /** The state of one connection while it speaks HTTP: its open request, its parser, and its time limits. */
-export class HttpSession implements ConnectionHandler {
+export class HttpProtocol implements ConnectionHandler {
   /** The request that is being received or handled, if there is one. */
   request: HttpRequest | undefined
   /** Set while node:http is parsing a request head, or a chunked body. */
@@ -74,7 +74,7 @@ export class HttpSession implements ConnectionHandler {
   readonly #connectedMs = this.#sinceMs
 
   constructor(
-    private readonly context: SessionContext,
+    private readonly context: ProtocolContext,
     readonly connection: Connection,
   ) {}
 
@@ -149,7 +149,7 @@ export class HttpSession implements ConnectionHandler {
   }
 
   /**
-   * Handles a request that the embedding program's HTTP server has parsed. The session must be idle. The request is
+   * Handles a request that the embedding program's HTTP server has parsed. The connection must be idle. The request is
    * treated as HTTP/1.0, so that the node sends neither chunks nor `100 Continue`: the program's server takes care of
    * both.
    */
