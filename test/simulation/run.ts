@@ -240,7 +240,7 @@ export class Run {
     const given = { by: life.id, atMs: this.world.nowMs }
     if (!answer.gap && !vectorOf(answer.cursor).hasHash) return given
     // A stopping node answers waiting requests and accepts no new ones.
-    if (life.engine.status(life.now(this.world.nowMs)).state !== 'ready') return given
+    if (!['ready', 'frozen'].includes(life.engine.status(life.now(this.world.nowMs)).state)) return given
     return {
       ...given,
       tip: vectorOf(this.tip(life)).vector,
