@@ -2,6 +2,7 @@ import { existsSync, readdirSync } from 'node:fs'
 import { posix, sep } from 'node:path'
 import { test } from 'tap'
 import ts from 'typescript'
+import { compare } from './support/compare.js'
 import { fromRoot, readText } from './support/paths.js'
 
 interface Source {
@@ -125,7 +126,7 @@ test('a file of more than 800 lines gives a reason, and none is unfinished', (t)
 
 test('ARCHITECTURE.md names only files and folders that exist', (t) => {
   const named = [...readText('ARCHITECTURE.md').matchAll(/`([\w-]+\/[\w/.-]*)`/g)].map(([, path = '']) => path)
-  t.ok(named.length > 0)
+  compare(t, named.length, '>', 0)
   t.strictSame(
     named.filter((path) => !existsSync(fromRoot(path)) && !existsSync(fromRoot('src', path))),
     [],

@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import type { Verdict } from '../src/verify/checker/verdict.js'
 import { run } from './support/cli.js'
+import { compare } from './support/compare.js'
 import { foundIn } from './verify/story.js'
 
 // `carillon verify` starts each node with `carillon start`, kills with SIGKILL, and checks what all clients saw.
@@ -11,6 +12,6 @@ test('three node processes keep the promises while one is killed under load', as
   const verdict: Verdict = JSON.parse(stdout)
   t.strictSame(foundIn(verdict), {}, 'no promise is broken')
   t.equal(verdict.complete, true)
-  t.ok((verdict.faults['kill'] ?? 0) > 0, 'a node was killed')
-  t.ok((verdict.counts['acknowledged'] ?? 0) > 0, 'messages were published')
+  compare(t, verdict.faults['kill'] ?? 0, '>', 0, 'a node was killed')
+  compare(t, verdict.counts['acknowledged'] ?? 0, '>', 0, 'messages were published')
 })

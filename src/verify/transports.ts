@@ -1,3 +1,6 @@
+// Minimal clients for the three transports. Each reads from one cursor at one node and never retries, so that every
+// response of a node is recorded as it is. The client library would hide faults by recovering from them.
+
 import { on } from 'node:events'
 import { EventSourceParserStream } from 'eventsource-parser/stream'
 import { WebSocket } from 'ws'
@@ -6,9 +9,6 @@ import { createEvent, type Event, extractElements, type Frame } from '../client/
 import type { TransportName } from '../client/core/options.js'
 import { subprotocol } from '../client/io.js'
 import { attemptMs, type RunContext } from './context.js'
-
-// Minimal clients for the three transports. Each reads from one cursor at one node and never retries, so that every
-// response of a node is recorded as it is. The client library would hide faults by recovering from them.
 
 /**
  * An event that a subscriber has received, and the cursor after that event. An entry without an event only advances the

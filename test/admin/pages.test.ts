@@ -4,6 +4,7 @@ import { gunzipSync } from 'node:zlib'
 import { test } from 'tap'
 import { BusError } from '../../src/core/errors.js'
 import { bearer, mint, startAuthServer } from '../support/auth-server.js'
+import { compare } from '../support/compare.js'
 import { jsonOf } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
@@ -45,7 +46,7 @@ test('it is small, compressed, and not sent again', async (t) => {
   t.match(packed.head, /content-encoding: gzip/i)
   t.equal(gunzipSync(packed.bytes).toString(), plain.body)
   t.comment(`the page: ${Buffer.byteLength(plain.body)} bytes, ${packed.bytes.length} gzipped`)
-  t.ok(packed.bytes.length < sizeMax)
+  compare(t, packed.bytes.length, '<', sizeMax)
   for (const encoding of ['identity', 'gzip;q=0', 'br', 'gzip; q=0.0'])
     t.equal((await server.ask('GET', '/', undefined, [`Accept-Encoding: ${encoding}`])).body, plain.body, encoding)
   const etag = plain.headers.get('etag') ?? ''

@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import { RemoteKeys } from '../../src/auth/keys.js'
 import { bearer, ec, mint, startAuthServer } from '../support/auth-server.js'
+import { compare } from '../support/compare.js'
 import { type Answered, FakeServer } from '../support/fake-server.js'
 import { codeOf } from '../support/raw-connection.js'
 
@@ -120,5 +121,5 @@ test('a URL that fails from the start is not asked for each token', async (t) =>
   const source = new RemoteKeys({ url: server.url, timeoutMs: 2000, cacheMs: 0, pauseMs: 60_000 })
   for (let i = 0; i < 200; i++)
     await t.rejects(async () => source.keysFor({ alg: 'ES256', kid: '1' }), /--jwks-url fails/)
-  t.ok(server.asked.length < 20)
+  compare(t, server.asked.length, '<', 20)
 })

@@ -167,7 +167,10 @@ test('a checked token is remembered until it expires', async (t) => {
   const connection = await server.open()
   const repeat = async (): Promise<number> =>
     (await connection.send('POST', '/main/bus/poll', pollOf('a'), [bearer(token)]).reply()).status
-  for (let i = 0; i < 3; i++) t.strictSame([(await poll(server, token)).status, await repeat()], [200, 200])
+  for (let i = 0; i < 3; i++) {
+    t.equal((await poll(server, token)).status, 200)
+    t.equal(await repeat(), 200)
+  }
   t.match(server.server.counters(), { auth_checks: 1, auth_failures: 0 })
   await until('it has expired', async () => (await poll(server, token)).status === 401, 10_000)
   t.equal(await repeat(), 401, 'also on a connection that has sent it before')

@@ -222,11 +222,11 @@ test('a connection that repeats its request loses its rights like any other', as
     const statusOf = async (channel: string, by = token): Promise<number> =>
       (await connection.send('POST', '/main/bus/poll', `{"channels":["${channel}"],"timeout":0}`, [bearer(by)]).reply())
         .status
-    t.strictSame(
-      [await statusOf('a'), await statusOf('a'), await statusOf('b')],
-      [200, 200, token === apiKey ? 200 : 403],
-    )
-    t.strictSame([await statusOf('a', 'x'.repeat(token.length)), await statusOf('a')], [401, 200], 'as behind a proxy')
+    t.equal(await statusOf('a'), 200)
+    t.equal(await statusOf('a'), 200)
+    t.strictSame(await statusOf('b'), token === apiKey ? 200 : 403)
+    t.equal(await statusOf('a', 'x'.repeat(token.length)), 401, 'as behind a proxy')
+    t.equal(await statusOf('a'), 200, 'as behind a proxy')
     writeFileSync(file, text)
     await reload(server.node, options)
     t.equal(await statusOf('a'), 401, text)

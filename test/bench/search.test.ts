@@ -37,11 +37,21 @@ test('a backlog is latency that keeps rising, not latency that is high', (t) => 
   const grows = (latency: (slice: number) => number, seconds = 3): boolean =>
     hasGrowingBacklog(upTo(50).map(latency), seconds)
   const [rising, steady, pause] = [(i: number) => 5 + i, () => 300, (i: number) => (i > 20 && i < 45 ? 1000 : 5)]
-  t.strictSame([grows(rising), grows(steady), grows(pause)], [true, false, false])
+  t.equal(grows(rising), true)
+  t.equal(grows(steady), false)
+  t.equal(grows(pause), false)
   t.notOk(grows(rising, 60), 'in a long step, the same rise is insignificant')
-  t.strictSame(
-    [grows((i) => 5 + i / 4, 0.5), grows((i) => (i % 10 === 0 ? 5 + i * 2 : 0)), grows(() => 0)],
-    [false, true, false],
+  t.equal(
+    grows((i) => 5 + i / 4, 0.5),
+    false,
+  )
+  t.equal(
+    grows((i) => (i % 10 === 0 ? 5 + i * 2 : 0)),
+    true,
+  )
+  t.equal(
+    grows(() => 0),
+    false,
   )
   t.end()
 })
@@ -87,7 +97,8 @@ test('the check tells lost messages from evicted, repeated and reordered ones', 
   const check = new SequenceCheck([0, 1], faults)
   for (const n of [1, 2, 2, 1, 4]) check.take([0, n, 0])
   t.strictSame(faults, { lost: 1, repeated: 1, reordered: 1, evicted: 0 })
-  t.strictSame([check.isComplete([4, 0]), check.isComplete([4, 2])], [true, false])
+  t.equal(check.isComplete([4, 0]), true)
+  t.equal(check.isComplete([4, 2]), false)
   check.hasGap = true
   check.take([0, 10, 0])
   check.countMissing([10, 2])

@@ -111,7 +111,7 @@ for (const way of ways) {
     await t.rejects(bus.publish('', {}), { name: 'RefusedError', status: 400 })
     await t.rejects(bus.subscribe('a', { from: 'nowhere' }).ready, { name: 'RefusedError', code: 'bad_cursor' })
     const first = await bus.subscribe('a', { from: 'earliest' })[Symbol.asyncIterator]().next()
-    t.ok(first.value?.message?.['text'] === text)
+    t.equal(first.value?.message?.['text'], text)
   })
 
   test(`${way}: gaps, exact text, and a backlog that is smaller than the history`, async (t) => {
@@ -210,7 +210,8 @@ test('a handler is not called after close, even if its event was on the way', as
   const { cursor } = second
   await bus.publish('a', {})
   await second.done
-  t.strictSame([got, second.cursor], [[], cursor])
+  t.strictSame(got, [])
+  t.strictSame(second.cursor, cursor)
 })
 
 test('signals and `await using` close what they belong to', async (t) => {

@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import { Pool, poolSettings, type ReportedMember } from '../../src/client/core/pool.js'
 import { Prng } from '../../src/verify/prng.js'
+import { compare } from '../support/compare.js'
 
 const [a, b, c] = ['http://127.0.0.1:1001', 'http://127.0.0.1:1002', 'http://127.0.0.1:1003'] as const
 const urls: readonly string[] = [a, b, c]
@@ -65,7 +66,10 @@ test('the longer it fails the longer it is passed over', (t) => {
     [3, 2000],
     [30, poolSettings.avoid.maxMs / 2],
   ]
-  for (const [failures, ms] of spans) t.strictSame([isBack(failures, ms - 1), isBack(failures, ms)], [false, true])
+  for (const [failures, ms] of spans) {
+    t.equal(isBack(failures, ms - 1), false)
+    t.equal(isBack(failures, ms), true)
+  }
   t.end()
 })
 
@@ -108,10 +112,10 @@ test('of two by chance the one with less, but never for certain: loads are old n
     for (let i = 0; i < 3000; i++) if (knowing(random, ...loads).pick(0) === a) first++
     return first
   }
-  t.ok(Math.abs(count([100, 100, 100]) - 1000) < 150)
-  t.ok(count([0, 1000, 1000]) > 1900, 'all pairs with the empty one')
-  t.ok(count([1000, 0, 0]) < 30)
-  t.ok(Math.abs(count([0, 100]) - 2970) < 30)
+  compare(t, Math.abs(count([100, 100, 100]) - 1000), '<', 150)
+  compare(t, count([0, 1000, 1000]), '>', 1900, 'all pairs with the empty one')
+  compare(t, count([1000, 0, 0]), '<', 30)
+  compare(t, Math.abs(count([0, 100]) - 2970), '<', 30)
   t.equal(knowing(random, 3, 1).pick(0, new Set([b])), a)
   t.end()
 })

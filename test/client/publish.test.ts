@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import type { HttpReply } from '../../src/client/core/failure.js'
 import { checkJson, encodeMessage, outboxLimits } from '../../src/client/core/outbox.js'
+import { compare } from '../support/compare.js'
 import { errorReply, servers, World } from './world.js'
 
 const sizes = (world: World): number[] => world.of('publish').map(({ body }) => JSON.parse(body).messages.length)
@@ -109,7 +110,7 @@ test('after a rate limit, the client waits as long as it was asked to, at the sa
   const [first, second] = world.of('publish')
   t.ok(sent.published)
   t.equal(second?.server, first?.server)
-  t.ok(Number(second?.atMs) >= 2000)
+  compare(t, Number(second?.atMs), '>=', 2000)
   t.end()
 })
 

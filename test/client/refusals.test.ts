@@ -1,6 +1,7 @@
 // One node's refusal is not that of all, because access settings differ between nodes during a rollout.
 import { test } from 'tap'
 import { refusalsMax } from '../../src/client/core/failover.js'
+import { compare } from '../support/compare.js'
 import { errorReply, servers, World } from './world.js'
 
 const unauthorized = errorReply(401, 'unauthorized')
@@ -70,7 +71,7 @@ test('a token that is wrong everywhere fails after a bounded number of requests'
   t.equal(countRequests(new World(), errorReply(400, 'bad_channel')), 1)
   const wounded = new World()
   wounded.set('http://b', 'dead')
-  t.ok(countRequests(wounded) <= servers.length + 1, 'a dead node is not waited for')
+  compare(t, countRequests(wounded), '<=', servers.length + 1, 'a dead node is not waited for')
   const served = new World({ servers: [proxy] })
   served.publish('a', 0)
   served.run(1000)

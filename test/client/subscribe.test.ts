@@ -53,7 +53,10 @@ for (const transport of transports) {
     const consumers = numbers(5).map(() => world.subscribe(['a'], { from: 'earliest' }))
     for (const n of numbers(600)) world.after(100 * n, () => world.publish('a', n))
     world.run(60_500)
-    for (const consumer of consumers) t.strictSame([consumer.numbers, consumer.statuses.length], [numbers(600), 1])
+    for (const consumer of consumers) {
+      t.strictSame(consumer.numbers, numbers(600))
+      t.equal(consumer.statuses.length, 1)
+    }
     t.ok(world.tokenCalls.length <= 13, `${world.tokenCalls.length} calls`)
     if (transport === 'ws') t.equal(world.of('ws').length, 1, 'the socket stays')
     t.end()
@@ -224,7 +227,8 @@ test('a backlog is also limited by its size', (t) => {
   const backlog = new Backlog('c0', 1000)
   const gap = { type: 'gap', reason: 'evicted' } as const
   backlog.add(gap, 'c1', backlogSizes.pause)
-  t.strictSame([backlog.isFull, backlog.isOverfull], [true, false])
+  t.equal(backlog.isFull, true)
+  t.equal(backlog.isOverfull, false)
   backlog.add(gap, 'c2', backlogSizes.drop)
   t.ok(backlog.isOverfull)
   t.end()
@@ -246,7 +250,8 @@ test('a member whose event stream is ended returns to its node at once, and nobo
     world.append({ channel: 'a', n })
   }
   world.run(100)
-  t.strictSame([consumer.numbers, consumer.statuses.length], [numbers(5), 1])
+  t.strictSame(consumer.numbers, numbers(5))
+  t.equal(consumer.statuses.length, 1)
   const requests = world.of('sse').map(({ server, body }) => [server, JSON.parse(body).subscriptions[0].member])
   t.strictSame(requests, Array(6).fill([world.of('sse')[0]?.server, 'ann']))
   world.endStreams('timeout')
@@ -279,9 +284,11 @@ test('a backlog has caught up when the events before the first mark are processe
   backlog.reachPresent()
   add('c3')
   backlog.reachPresent()
-  t.strictSame([backlog.hasReachedPresent, backlog.isCaughtUp], [true, false])
+  t.equal(backlog.hasReachedPresent, true)
+  t.equal(backlog.isCaughtUp, false)
   backlog.processed()
-  t.strictSame([backlog.isCaughtUp, backlog.cursor], [true, 'c2'])
+  t.equal(backlog.isCaughtUp, true)
+  t.equal(backlog.cursor, 'c2')
   t.end()
 })
 

@@ -6,6 +6,7 @@ import { defaults, type OptionName, type Options, optionGroups, optionNames, spe
 import { asArguments, asVariables, givenOptions, toVariableName } from '../../src/config/sources.js'
 import { resolveOptions } from '../../src/config/validate.js'
 import { formatAddress, parseAddress } from '../../src/runtime/address.js'
+import { compare } from '../support/compare.js'
 import { wholeProgram } from '../support/program.js'
 
 const refusal = (given: { readonly [name: string]: unknown }): string => {
@@ -86,13 +87,13 @@ test('no fixed limit refuses what the largest options allow', (t) => {
     largest('maxConnections'),
   ]
   const { core, http, peer } = limitsFor(resolveOptions({ maxMessageBytes, maxBatchBytes, maxConnections }))
-  t.ok(peer.frameBytes > maxMessageBytes + 2 ** 19)
-  t.ok(peer.queueBytes >= 2 * peer.frameBytes)
-  t.ok(core.unacknowledgedBytes >= maxMessageBytes)
-  t.ok(http.jsonValues >= maxMessageBytes / 2, 'a value takes at least two bytes')
-  t.ok(http.inboundBytes >= maxBatchBytes)
-  t.ok(core.subscribersMax >= maxConnections)
-  t.ok((specOf('suspectTimeout').min ?? 0) * 1000 > core.heartbeatMs)
+  compare(t, peer.frameBytes, '>', maxMessageBytes + 2 ** 19)
+  compare(t, peer.queueBytes, '>=', 2 * peer.frameBytes)
+  compare(t, core.unacknowledgedBytes, '>=', maxMessageBytes)
+  compare(t, http.jsonValues, '>=', maxMessageBytes / 2, 'a value takes at least two bytes')
+  compare(t, http.inboundBytes, '>=', maxBatchBytes)
+  compare(t, core.subscribersMax, '>=', maxConnections)
+  compare(t, (specOf('suspectTimeout').min ?? 0) * 1000, '>', core.heartbeatMs)
   t.end()
 })
 
@@ -105,7 +106,7 @@ test('help shows each option once, under a heading', (t) => {
     headings,
     'in their order',
   )
-  t.ok((headings[0] ?? -1) > 0)
+  compare(t, headings[0] ?? -1, '>', 0)
   t.strictSame(
     optionGroups.flatMap(({ names }) => names),
     optionNames,

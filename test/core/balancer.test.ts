@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import { Balancer, balancerLimits, type Load, MixedBalancer, measureSkew } from '../../src/core/balancer.js'
 import { Prng } from '../../src/verify/prng.js'
+import { compare } from '../support/compare.js'
 
 interface Client {
   moves: number
@@ -89,7 +90,7 @@ test('the load evens out within a minute, and then stays where it is', (t) => {
       crowd.run(55)
       t.ok(crowd.skew <= 0.15, `${name}: ${counts} becomes ${crowd.counts}`)
       crowd.run(30)
-      t.ok(Math.max(...crowd.clients.map(({ moves }) => moves)) <= 3, 'nobody moves more than three times')
+      compare(t, Math.max(...crowd.clients.map(({ moves }) => moves)), '<=', 3, 'nobody moves more than three times')
       t.equal(crowd.run(300), 0)
     }
   t.end()
@@ -169,7 +170,7 @@ test('nobody is moved for the sake of a node without room', (t) => {
 test('full nodes fill a small node, and then stop moving', (t) => {
   const triesNext: Route = ({ home }, { counts }) => (counts[2] === 100 ? home : 2)
   const crowd = new Crowd([1000, 1000, 0], triesNext, undefined, [1000, 1000, 100])
-  t.ok(crowd.run(600) < 150, 'some more move than fit, because reported counts are late')
+  compare(t, crowd.run(600), '<', 150, 'some more move than fit, because reported counts are late')
   t.equal(crowd.counts[2], 100)
   t.end()
 })

@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import { simulate } from '../simulation/simulate.js'
+import { compare } from '../support/compare.js'
 
 /** Short runs of different kinds. `npm run test:simulation` has hundreds more. */
 const seeds = {
@@ -19,7 +20,7 @@ test('simulated clusters keep every promise', (t) => {
   for (const [profile, seed] of Object.entries(seeds)) {
     const { message, acknowledged } = simulate({ profile, seed })
     t.equal(message, undefined, `npm run simulate -- --profile ${profile} --seed ${seed} --trace`)
-    t.ok(acknowledged > 0, 'messages were published')
+    compare(t, acknowledged, '>', 0, 'messages were published')
   }
   t.end()
 })

@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import type { Answer, DeliveredMessage } from '../../src/core/step.js'
+import { compare } from '../support/compare.js'
 import { codeOf, jsonOf } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
@@ -34,7 +35,7 @@ test('headers that stay in memory while a poll waits count as its own', async (t
   connection.send('POST', '/main/bus/poll', '{"channels":["a"]}')
   await waiting(server, 1)
   const [subscriber] = server.bus.waiting
-  t.ok((subscriber?.headBytes ?? 0) > '/main/bus/poll'.length)
+  compare(t, subscriber?.headBytes ?? 0, '>', '/main/bus/poll'.length)
   server.bus.answer(one)
   await connection.reply()
 })

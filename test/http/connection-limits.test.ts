@@ -4,6 +4,7 @@ import { Connections } from '../../src/http/connections/connection.js'
 import { Counters } from '../../src/http/counters.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
+import { compare } from '../support/compare.js'
 
 test('an IPv6 client counts by its first 64 bits, and a trusted proxy has no limit of its own', (t) => {
   const options = { ...httpDefaults, connectionsMax: 6, connectionsPerAddressMax: 2, trustedProxies: ['10.0.0.0/8'] }
@@ -25,6 +26,6 @@ test('an IPv6 client counts by its first 64 bits, and a trusted proxy has no lim
 })
 
 test('one address can take no more than a quarter of all connections', (t) => {
-  t.ok(httpDefaults.connectionsPerAddressMax <= httpDefaults.connectionsMax / 4)
+  compare(t, httpDefaults.connectionsPerAddressMax, '<=', httpDefaults.connectionsMax / 4)
   t.end()
 })

@@ -8,6 +8,7 @@ import type { Stream } from '../../src/http/stream.js'
 import { Streams } from '../../src/http/stream.js'
 import { JsonReader } from '../../src/json/reader.js'
 import { WorkQueue } from '../../src/runtime/work-queue.js'
+import { compare } from '../support/compare.js'
 import { RawConnection } from '../support/raw-connection.js'
 import { SocketReader } from '../support/stream-clients.js'
 import { TestServer } from '../support/test-server.js'
@@ -37,7 +38,7 @@ test('members, elements and escapes count towards jsonValues', async (t) => {
   const publish = (value: string) => server.post('/main/bus/publish', `{"channel":"a","message":{"v":${value}}}`)
   for (const value of values(97)) t.equal((await publish(value)).status, 200)
   for (const value of values(98)) t.match(await publish(value), { status: 413, body: /send fewer messages/ })
-  t.ok(httpDefaults.jsonValues > httpDefaults.bodyBytes / 2 + 10, 'by default, every single message fits')
+  compare(t, httpDefaults.jsonValues, '>', httpDefaults.bodyBytes / 2 + 10, 'by default, every single message fits')
 })
 
 test('escaped keys are compared without decoding them', (t) => {
@@ -76,8 +77,9 @@ test('a database and a subject leave inbound bytes to others, but the largest re
     )
     return bytes
   }
-  t.strictSame([take('one', 'alice'), take('one', 'bob')], [810, 810], 'the larger body gives way')
-  t.ok(take('two', 'alice') > 0)
+  t.equal(take('one', 'alice'), 810, 'the larger body gives way')
+  t.equal(take('one', 'bob'), 810, 'the larger body gives way')
+  compare(t, take('two', 'alice'), '>', 0)
   t.doesNotThrow(() =>
     new Inbound({ ...options, batchBytes: 1000 }).openAccount(sender('one', 'alice'), () => {})(1000),
   )
@@ -113,7 +115,8 @@ for (const fastPath of [true, false])
     const { server, seen } = await recordPublishes(t, fastPath)
     const connection = await server.open()
     for (const body of [large, small]) connection.send('POST', '/main/bus/publish', JSON.stringify(body))
-    t.strictSame([(await connection.reply()).status, (await connection.reply()).status], [200, 200])
+    t.equal((await connection.reply()).status, 200)
+    t.equal((await connection.reply()).status, 200)
     t.match(seen, ['large waited', /^small/])
   })
 

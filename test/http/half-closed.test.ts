@@ -9,6 +9,7 @@ import type { ResultHandler } from '../../src/http/bus.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { ClientPort } from '../../src/node/client-port.js'
 import { Authority } from '../support/certificates.js'
+import { compare } from '../support/compare.js'
 import { FakeBus } from '../support/fake-bus.js'
 import { until } from '../support/until.js'
 import { message, post, waits } from './compare-paths.js'
@@ -120,7 +121,7 @@ for (const way of ways) {
       await until('nobody waits', () => scene.bus.waiting.size === 0)
       await until('the connection is gone', () => scene.connections === 0)
     }
-    t.ok(scene.bus.polls.length > 0)
+    compare(t, scene.bus.polls.length, '>', 0)
   })
 
   test(`so it is when its client is let in late: ${way}`, async (t) => {

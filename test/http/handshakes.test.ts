@@ -5,6 +5,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Server } from 'node:tls'
 import { type Test, test } from 'tap'
 import { Handshakes } from '../../src/http/connections/handshakes.js'
+import { compare } from '../support/compare.js'
 import { until } from '../support/until.js'
 
 const setUp = (t: Test, timeoutMs = 60_000) => {
@@ -28,7 +29,7 @@ test('one handshake begins in each turn, and addresses take turns', async (t) =>
   for (const address of [many, many, many, one]) connect(address).write('hello')
   for (let count = 0; count < 4; count = started.length) {
     await nextTurn()
-    t.ok(started.length <= count + 1)
+    compare(t, started.length, '<=', count + 1)
   }
   t.strictSame(started, [many, one, many, many])
 })
@@ -37,11 +38,13 @@ test('a silent connection is closed after the time limit', async (t) => {
   const { started, timedOut, connect } = setUp(t, 1)
   const socket = connect('127.0.0.2')
   await until('it is closed', () => socket.destroyed)
-  t.strictSame([started, timedOut], [[], ['127.0.0.2']])
+  t.strictSame(started, [])
+  t.strictSame(timedOut, ['127.0.0.2'])
 })
 
 test('a connection that ends without a byte is closed at once', async (t) => {
   const { started, timedOut, connect } = setUp(t)
   await once(connect('127.0.0.2').end(), 'close')
-  t.strictSame([started, timedOut], [[], []])
+  t.strictSame(started, [])
+  t.strictSame(timedOut, [])
 })

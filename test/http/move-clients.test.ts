@@ -17,7 +17,8 @@ test('a poll that is moved gets an early response, and its connection closes', a
   server.bus.waiting.delete([...server.bus.waiting][1] ?? {})
   server.server.server.move({ polls: 1 })
   const { status, headers } = await older.reply()
-  t.strictSame([status, headers.get('connection')], [200, 'close'])
+  t.equal(status, 200)
+  t.equal(headers.get('connection'), 'close')
   await older.closed
 })
 

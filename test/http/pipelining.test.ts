@@ -2,6 +2,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'tap'
 import { emptyLinesMax } from '../../src/http/parser.js'
 import { upgrade } from '../node/raw-requests.js'
+import { compare } from '../support/compare.js'
 import { codeOf, jsonOf, RawConnection } from '../support/raw-connection.js'
 import { frame } from '../support/raw-socket.js'
 import { StreamingNode } from '../support/streaming-node.js'
@@ -76,7 +77,7 @@ for (const options of [{}, { fastPath: false }, { standardSockets: true }]) {
     connection.write(much)
     for (let turn = 0; turn < 1500; turn++) await new Promise(setImmediate)
     unsubscribe('http.server.request.start', parsed)
-    t.ok(connection.socket.writableLength > much.length / 2)
+    compare(t, connection.socket.writableLength, '>', much.length / 2)
     t.equal(server.server.counters().http_refused, 0)
   })
 }

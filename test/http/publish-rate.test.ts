@@ -5,6 +5,7 @@ import { PublishRate } from '../../src/http/access/publish-rate.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { isNetwork } from '../../src/runtime/address.js'
 import { bearer, mint, startAuthServer } from '../support/auth-server.js'
+import { compare } from '../support/compare.js'
 import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
 import { StreamingNode } from '../support/streaming-node.js'
 import { TestServer } from '../support/test-server.js'
@@ -150,8 +151,12 @@ test('a subject has one bucket, wherever it publishes from; the operator has non
     bearer(await mint({ sub, publish: ['*'], ...more })),
   ]
   const [ann, again, bob] = [await of('ann'), await of('ann', { jti: '2' }), await of('bob')]
-  t.strictSame([await publishes(ann), await publishes(again), await publishes(ann)], [200, 200, 429])
-  t.strictSame([await publishes(bob), await publishes(bob), await publishes(bob)], [200, 200, 429])
+  t.equal(await publishes(ann), 200)
+  t.equal(await publishes(again), 200)
+  t.equal(await publishes(ann), 429)
+  t.equal(await publishes(bob), 200)
+  t.equal(await publishes(bob), 200)
+  t.equal(await publishes(bob), 429)
   for (let n = 0; n < 5; n++) t.equal(await publishes(['Authorization: Bearer the-token-of-a-server']), 200)
 })
 
@@ -160,7 +165,9 @@ test('behind a proxy that is trusted everyone has a bucket; a header of one’s 
   const server = await TestServer.set(t, options)
   const by = async (forwarded: string): Promise<number> =>
     (await server.post('/main/bus/publish', one, [`X-Forwarded-For: ${forwarded}`])).status
-  t.strictSame([await by('192.0.2.1'), await by('192.0.2.1'), await by('192.0.2.1')], [200, 200, 429])
+  t.equal(await by('192.0.2.1'), 200)
+  t.equal(await by('192.0.2.1'), 200)
+  t.equal(await by('192.0.2.1'), 429)
   t.equal(await by('192.0.2.2'), 200)
   t.equal(await by('198.51.100.7, 192.0.2.1'), 429, 'made up by the client')
   const open = await TestServer.set(t, tight)
@@ -182,7 +189,7 @@ test('a refused client that goes on is not read for a while, and others are serv
     isTooFast(t, await connection.reply())
     t.equal((await other.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":0}').reply()).status, 200)
     isTooFast(t, await connection.reply())
-    t.ok(performance.now() - since > pauseMs - 10, 'not before')
+    compare(t, performance.now() - since, '>', pauseMs - 10, 'not before')
   }
   t.equal(server.bus.publishes.length, 1)
   const proxied = await TestServer.set(t, {
@@ -193,10 +200,9 @@ test('a refused client that goes on is not read for a while, and others are serv
   })
   const connection = await proxied.open()
   for (let n = 0; n < 3; n++) connection.send('POST', '/main/bus/publish', one)
-  t.strictSame(
-    [(await connection.reply()).status, (await connection.reply()).status, (await connection.reply()).status],
-    [200, 429, 429],
-  )
+  t.equal((await connection.reply()).status, 200)
+  t.equal((await connection.reply()).status, 429)
+  t.equal((await connection.reply()).status, 429)
 })
 
 test('a socket is not read for a while after a refusal', async (t) => {
@@ -227,7 +233,7 @@ test('sockets and requests share one rate, and refusals are counted', async (t) 
   const [first, second] = await socket.frames.first(2)
   t.match(first, { type: 'published', id: 1 })
   t.match(second, { type: 'error', id: 2, error: { code: 'too_many_requests' } })
-  t.ok(Number(second?.retry_after) > 600, 'it is a thousand messages ahead')
+  compare(t, Number(second?.retry_after), '>', 600, 'it is a thousand messages ahead')
   t.equal((await server.post('publish', one)).status, 429, 'one bucket for all ways')
   t.equal(await server.count('limit_publish_rate'), 2)
   const metrics = await (await fetch(`${server.node.url}/metrics`)).text()

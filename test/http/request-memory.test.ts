@@ -30,7 +30,8 @@ for (const [name, bytes] of Object.entries(held))
     for (const connection of wires) connection.close()
     await until('all have closed', () => server.server.counters().http_connections === 0)
     const connection = (await server.open()).write(get('/livez', large).repeat(2))
-    t.strictSame([(await connection.reply()).status, (await connection.reply()).status], [200, 200])
+    t.equal((await connection.reply()).status, 200)
+    t.equal((await connection.reply()).status, 200)
   })
 
 test('a refused head does not wait for its body if there is no room', async (t) => {

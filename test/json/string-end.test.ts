@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { test } from 'tap'
 import loadWabt from 'wabt'
 import { compiled, decodeIndex, findStringEnd, registerReader, shared, walk } from '../../src/json/string-end.js'
+import { compare } from '../support/compare.js'
 import { readText } from '../support/paths.js'
 
 /** Bytes that are nearly all allowed in a string, so the first other byte is far away. Sometimes 64 KiB and more. */
@@ -63,7 +64,7 @@ test('finds the last byte of the read buffer', (t) => {
   t.equal(found(0), shared.length)
   shared[shared.length - 1] = 0xff
   t.equal(decodeIndex(found(0)), shared.length)
-  t.ok(found(0) < 0)
+  compare(t, found(0), '<', 0)
   shared[shared.length - 1] = 0x22
   t.equal(found(1), shared.length - 1)
   t.end()

@@ -139,7 +139,8 @@ test('an event stream has no chunks for a client that wants its connection close
   const [closing, lasting] = await Promise.all(
     ['close', 'keep-alive'].map((connection) => send({ port, path, headers: { connection } })),
   )
-  t.strictSame([closing?.headers['transfer-encoding'], lasting?.headers['transfer-encoding']], [undefined, 'chunked'])
+  t.equal(closing?.headers['transfer-encoding'], undefined)
+  t.equal(lasting?.headers['transfer-encoding'], 'chunked')
   lasting?.destroy()
   t.match((await Promise.all([textOf(closing as IncomingMessage), node.close()]))[0], /event: end/)
 })

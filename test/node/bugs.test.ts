@@ -65,7 +65,8 @@ for (const bug of ['an exception in ordering', 'a broken invariant'])
     await t.rejects(node.publish('a', {}))
     t.match(errors, [{ code: 'node_failed' }])
     await node.close()
-    t.strictSame([node.ready, seen], [false, []])
+    t.equal(node.ready, false)
+    t.strictSame(seen, [])
   })
 
 const poisons: { readonly [where: string]: (t: Test) => void } = {
@@ -129,7 +130,8 @@ test('a message that throws when it is copied gives a gap at the joining node, a
   const second = await startNode(t, { name: 'second', secret, join: [first.address] })
   await agreed([first, second])
   const { gap, messages } = await poll(second, { channels: ['a'], cursor, timeout: 0 })
-  t.strictSame([gap, messages.length], [true, 1])
+  t.equal(gap, true)
+  t.equal(messages.length, 1)
 })
 
 test('a message that throws when it expires is dropped with a gap', async (t) => {
@@ -138,11 +140,13 @@ test('a message that throws when it expires is dropped with a gap', async (t) =>
   await publish(node, 'a', { poison: 1 })
   plant(t, Channel.prototype, 'raise', () => true)
   await until('it is gone', () => node.status().gauges['retained_bytes'] === 0)
-  t.strictSame([(await poll(node, { channels: ['a'], cursor, timeout: 0 })).gap, node.ready], [true, true])
+  t.equal((await poll(node, { channels: ['a'], cursor, timeout: 0 })).gap, true)
+  t.equal(node.ready, true)
 })
 
 test('an exception while a publish is admitted fails only that publish', async (t) => {
   const node = await startNode(t)
   plant(t, Channels.prototype, 'reserve', once())
-  t.strictSame([(await publish(node, 'a', {})).status, (await publish(node, 'a', {})).status], [500, 200])
+  t.equal((await publish(node, 'a', {})).status, 500)
+  t.equal((await publish(node, 'a', {})).status, 200)
 })

@@ -82,7 +82,8 @@ test('only an admin may remove a node, and never a running one', async (t) => {
   const node = await startNode(t, { name: 'a' })
   const remove = async (name: string, headers = {}): Promise<number> =>
     (await fetch(`${node.url}/cluster/members?name=${name}`, { method: 'DELETE', headers })).status
-  t.strictSame([await remove('a'), await remove('b')], [409, 404])
+  t.equal(await remove('a'), 409)
+  t.equal(await remove('b'), 404)
   t.equal(await remove('b', { 'x-forwarded-for': '192.0.2.1' }), 403)
   t.equal(await remove('b', { origin: 'http://localhost:3000' }), 403, 'a page on this machine is no admin')
 })

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import { createNode } from '../../src/index.js'
 import type { NodeRuntime } from '../../src/node/node.js'
+import { compare } from '../support/compare.js'
 import { RawConnection } from '../support/raw-connection.js'
 import { ask, type Reply } from '../support/request.js'
 import {
@@ -69,7 +70,7 @@ test('close() answers waiting polls, finishes publishes and tells the other node
   await closed
   const taken = replies.flatMap((reply, n) => (reply?.status === 200 ? [n] : []))
   const unsaid = replies.filter((reply) => reply && reply.status !== 200)
-  t.ok(taken.length > 0)
+  compare(t, taken.length, '>', 0)
   t.ok(
     unsaid.every((reply) => reply?.status === 503 && !reply.text.includes('unknown')),
     'the rest is refused, and told so',
@@ -107,7 +108,7 @@ test('long messages are returned unchanged after the read buffer was reused', as
     }
   }
   const ordered = (list: readonly object[]): string[] => list.map((each) => JSON.stringify(each)).sort()
-  t.ok(ordered(got).join() === ordered(sent).join())
+  t.equal(ordered(got).join(), ordered(sent).join())
 })
 
 test('a publish that was taken before close() is finished by it', async (t) => {

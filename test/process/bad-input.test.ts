@@ -10,6 +10,7 @@ import { handshakeOf } from '../backend/mesh/raw.js'
 import { idOf } from '../backend/mesh/support.js'
 import { betrayals, frames, greetings, http, peerHttp } from '../node/bad-input.js'
 import * as assault from '../node/raw-requests.js'
+import { compare } from '../support/compare.js'
 import { ask } from '../support/request.js'
 import { poll, publish, startNodes, statusOf } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
@@ -154,7 +155,7 @@ test('bad input on any port does not disturb good clients', async (t) => {
     Array.from({ length: pair.published }, (_, n) => n),
     `all ${pair.published}, in their order`,
   )
-  t.ok(pair.published > 50, 'there was something to notice')
+  compare(t, pair.published, '>', 50, 'there was something to notice')
   t.equal(pair.gaps, 0)
   const isAsBefore = async (): Promise<boolean> =>
     JSON.stringify(await Promise.all(nodes.map(heldBy))) === JSON.stringify(before)

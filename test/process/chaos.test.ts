@@ -6,6 +6,7 @@ import { readHistory } from '../../src/verify/checker/history.js'
 import { judge } from '../../src/verify/checker/verdict.js'
 import { faultKinds } from '../../src/verify/faults.js'
 import { type RunProgress, verify } from '../../src/verify/run.js'
+import { compare } from '../support/compare.js'
 import { carillon as command } from '../support/paths.js'
 import { foundIn } from '../verify/story.js'
 
@@ -32,7 +33,7 @@ test(`real processes killed, paused and cut off: every promise is kept (seed ${s
   })
   const told = verdictLines(verdict).join('\n')
   t.strictSame(foundIn(verdict), {}, told)
-  t.ok(Object.keys(verdict.faults).length > 0, 'there were faults')
+  compare(t, Object.keys(verdict.faults).length, '>', 0, 'there were faults')
   t.ok(
     ['byPattern', 'shared', 'leaves'].every((name) => verdict.counts[name]),
     'and all features were used',

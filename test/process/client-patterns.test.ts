@@ -53,9 +53,11 @@ everywhere('without a past, the mark comes at once', async (t, { bus, at }) => {
 everywhere('history ends at the present, and tells what is gone', async (t, { bus, at }) => {
   const ids = await Promise.all(numbers(kept + 50).map((n) => bus.publish(at('a'), { n })))
   const all = await bus.history(at('a'))
-  t.strictSame([numbersIn(all), all.gap?.reason], [numbers(kept, 50), 'evicted'])
+  t.strictSame(numbersIn(all), numbers(kept, 50))
+  t.equal(all.gap?.reason, 'evicted')
   const rest = await bus.history({ patterns: at('*') }, { from: ids.at(-3)?.message_id })
-  t.strictSame([numbersIn(rest), rest.gap], [numbers(2, kept + 48), undefined])
+  t.strictSame(numbersIn(rest), numbers(2, kept + 48))
+  t.equal(rest.gap, undefined)
   await bus.publish(at('a'), { n: -1 })
   t.strictSame(numbersIn(await bus.history(at('a'), { from: all.cursor })), [-1])
   const none = await bus.history(at('b'), { from: 'last' })
@@ -72,7 +74,8 @@ everywhere('last starts with the newest of each channel', async (t, { bus, at })
   t.strictSame(numbersIn(await bus.history({ patterns: at('*') }, { from: 'last' })), [6, 7, 8])
   t.strictSame(numbersIn(await bus.history([at('a'), at('b')], { from: 'last:2' })), [3, 4, 6, 7])
   const state = await bus.history(at('state'))
-  t.strictSame([numbersIn(state), state.gap], [[8], undefined], 'a replaced state is no gap')
+  t.strictSame(numbersIn(state), [8], 'a replaced state is no gap')
+  t.equal(state.gap, undefined, 'a replaced state is no gap')
 })
 
 everywhere('a message on several channels comes once', async (t, { bus, at }) => {
@@ -93,7 +96,8 @@ everywhere('a signal is not replayed after its time', async (t, { bus, at }) => 
   await bus.publish(at('a'), { n: 1 }, { ttlMs: 200_000 })
   await sleep(200)
   const history = await bus.history(at('a'), { from: cursor })
-  t.strictSame([numbersIn(history), history.gap], [[1], undefined])
+  t.strictSame(numbersIn(history), [1])
+  t.equal(history.gap, undefined)
 })
 
 everywhere('a pattern needs its claim, and a right that covers it', async (t, { bus, at }, way) => {

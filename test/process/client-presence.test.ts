@@ -51,7 +51,8 @@ test('members come and go, with tokens', async (t) => {
       const elsewhere = ways[(i + 4) % ways.length] ?? way
       const watcher = watch(clientAt(t, way, { subscribe: 'presence:*' }), room)
       await watcher.presence.ready
-      t.strictSame([watcher.presence.count, watcher.presence.members], [0, []])
+      t.equal(watcher.presence.count, 0)
+      t.strictSame(watcher.presence.members, [])
 
       const ann = { ...rights, sub: 'ann', info: { name: 'Ann' } }
       const bus = clientAt(t, way, ann)
@@ -74,7 +75,8 @@ test('members come and go, with tokens', async (t) => {
       await watcher.sees('+bo')
       await first.close({ grace: true })
       await watcher.sees('-ann')
-      t.strictSame([watcher.events.slice(3), watcher.presence.count], [['+bo', '-ann'], 1])
+      t.strictSame(watcher.events.slice(3), ['+bo', '-ann'])
+      t.equal(watcher.presence.count, 1)
 
       await t.rejects(bus.presence(room, { member: 'bo' }).done, { code: 'forbidden' }, 'nobody poses as another')
       await t.rejects(bus.presence(room, { member: 'bo' }).update({}), { code: 'forbidden' })
@@ -312,7 +314,8 @@ test('a member does not notice that its event stream is ended now and then', asy
   const member = watch(open(t, [node.url], { transport: 'sse' }), 'room', { member: 'ann', onStatus })
   const opened = async () => ((await statusOf(node)).counters['streams_opened'] ?? 0) >= 3
   await until('a third stream', opened, patienceMs)
-  t.strictSame([member.events, statuses], [['+ann'], ['connected']])
+  t.strictSame(member.events, ['+ann'])
+  t.strictSame(statuses, ['connected'])
 })
 
 test('a large room has its count only, and its events go on when it is small again', async (t) => {
@@ -331,7 +334,8 @@ test('a large room has its count only, and its events go on when it is small aga
   await ann.close()
   await watcher.sees('-ann')
   t.strictSame(watcher.events.toSorted(), ['+ann', '+bo', '+cy', '-ann'])
-  t.strictSame([changes[0], changes.at(-1)], [0, 2])
+  t.equal(changes[0], 0)
+  t.equal(changes.at(-1), 2)
 })
 
 test('after a gap, a watcher starts again with the newest list', async (t) => {
@@ -351,7 +355,8 @@ test('after a gap, a watcher starts again with the newest list', async (t) => {
   t.notOk(statuses.includes('ended'))
   await watcher.presence.close()
   await watcher.presence.done
-  t.strictSame([watcher.events, statuses.at(-1)], [['+ann', '-ann', '+bo'], 'ended'])
+  t.strictSame(watcher.events, ['+ann', '-ann', '+bo'])
+  t.equal(statuses.at(-1), 'ended')
 })
 
 test('a listener that throws stops no other, and invalid arguments are explained', async (t) => {

@@ -22,5 +22,7 @@ await node.close()
 test('a lone node opens no port, handles no signal, logs nothing, and lets the process end', async (t) => {
   const file = join(t.testdir({ 'main.mjs': program }), 'main.mjs')
   const { code, stdout, stderr } = await run([file], '', {}, process.execPath)
-  t.strictSame([code, JSON.parse(stdout), stderr], [0, { ports: [], listeners: [] }, ''])
+  t.equal(code, 0)
+  t.strictSame(JSON.parse(stdout), { ports: [], listeners: [] })
+  t.equal(stderr, '')
 })

@@ -30,7 +30,8 @@ test('a dashboard opens with its values long after the retention time', { timeou
   for (const bus of [...ways.map((way) => clientAt(t, way, { sub: 'ann', ...rights })), embedded]) {
     const all = await bus.history(sensors, { from: 'last' })
     const rest = await bus.history(sensors, { from: all.messages[99]?.id ?? '' })
-    t.strictSame([all.gap, rest.gap], [undefined, undefined])
+    t.equal(all.gap, undefined)
+    t.equal(rest.gap, undefined)
     t.strictSame(
       all.messages.map(({ message }) => message['n']),
       numbers,

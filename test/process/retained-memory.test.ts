@@ -14,6 +14,7 @@ import { httpDefaults } from '../../src/http/limits.js'
 import { fitToMemory } from '../../src/node/memory-budget.js'
 import { createClaim } from '../../src/protocols/publishing.js'
 import { readNewMessage } from '../../src/protocols/tryton/database-bridge.js'
+import { compare } from '../support/compare.js'
 import { heapUsed } from '../support/fuzz.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
 import { message, nodeId, SingleNode, wallMs } from '../support/single-node.js'
@@ -83,7 +84,7 @@ for (const [part, bodyOf] of Object.entries(bodies))
       const kept: object[] = []
       const before = heapUsed()
       for (let n = 0; n < count; n++) kept.push(keep(readNewMessage(Buffer.from(bodyOf(n)), 'main', httpDefaults), n))
-      t.ok(heapUsed() - before < (count * space.length) / 10)
+      compare(t, heapUsed() - before, '<', (count * space.length) / 10)
       t.equal(kept.length, count)
       t.end()
     })
@@ -95,7 +96,7 @@ test('a channel keeps nothing of the request that made it alive', (t) => {
     const request = `/a database of some length/${space}/a name of some length ${n}`
     channels.open(request.slice(1, 26), request.slice(2 + 25 + space.length + 1))
   }
-  t.ok(heapUsed() - before < (count * space.length) / 10)
+  compare(t, heapUsed() - before, '<', (count * space.length) / 10)
   t.ok(channels.find('a database of some length', 'a name of some length 7'))
   t.end()
 })
@@ -108,7 +109,7 @@ test('an unsent answer keeps nothing else in memory', (t) => {
     node.publish(readNewMessage(Buffer.from(bodies.tail?.(n) ?? ''), 'main', httpDefaults))
   }
   t.equal(node.effects.filter(({ type }) => type === 'answer').length, count)
-  t.ok(heapUsed() - before < (count * space.length) / 10)
+  compare(t, heapUsed() - before, '<', (count * space.length) / 10)
   t.end()
 })
 
@@ -118,7 +119,7 @@ test('readers of one step share one copy of a long message', (t) => {
   const before = heapUsed()
   node.publish(message('all', space))
   t.equal(node.effects.filter(({ type }) => type === 'answer').length, count)
-  t.ok(heapUsed() - before < (count * space.length) / 10)
+  compare(t, heapUsed() - before, '<', (count * space.length) / 10)
   t.end()
 })
 
@@ -176,9 +177,10 @@ test('limits are lowered to the memory of the process, and the log says so', (t)
     limits: { core, http },
     report,
   } = fitToMemory(given, { heapBytes: 192 * 2 ** 20, totalBytes: 2 ** 29 })
-  t.ok(http.connectionsMax < given.http.connectionsMax)
-  t.ok(http.connectionsPerAddressMax < http.connectionsMax / 2, 'one address leaves connections to others')
-  t.ok(core.memoryBytes > 0 && core.memoryBytes < 150 * 2 ** 20)
+  compare(t, http.connectionsMax, '<', given.http.connectionsMax)
+  compare(t, http.connectionsPerAddressMax, '<', http.connectionsMax / 2, 'one address leaves connections to others')
+  compare(t, core.memoryBytes, '>', 0)
+  compare(t, core.memoryBytes, '<', 150 * 2 ** 20)
   t.equal(report?.event, 'limits_exceed_memory')
   t.end()
 })

@@ -6,6 +6,7 @@ import { redaction } from '../../src/node/logger.js'
 import { talk } from '../node/raw-requests.js'
 import { mint, rsa } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
+import { compare } from '../support/compare.js'
 import { freePort, host } from '../support/free-port.js'
 import { SocketReader } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
@@ -186,7 +187,7 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
     const { stdout, stderr, code } = await cli.ended
     t.equal(code, 0)
     const lines = (stdout + stderr).split('\n')
-    t.ok(lines.length > 100, 'much has been logged')
+    compare(t, lines.length, '>', 100, 'much has been logged')
     for (const [name, secret] of Object.entries(all)) {
       const parts = partsOf(secret)
       t.strictSame(

@@ -2,6 +2,7 @@
 import { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { bearer, type Claims, mint, secret } from '../support/auth-server.js'
+import { compare } from '../support/compare.js'
 import { RawConnection } from '../support/raw-connection.js'
 import { StreamingNode } from '../support/streaming-node.js'
 import type { TestOptions } from '../support/test-nodes.js'
@@ -71,7 +72,7 @@ for (const isFollowed of [true, false])
     if (isFollowed) await hoard(eve, wanted, 6)
     else for (const i of range(6)) await post(eve, 'poll', { ...wanted(i), timeout: 0 })
     for (const batch of range(25)) t.equal((await post(apiKey, 'publish', inboxes(batch))).status, 200)
-    t.ok(gauge('memory_bytes') < 0.85 * 2 ** 22)
+    compare(t, gauge('memory_bytes'), '<', 0.85 * 2 ** 22)
   })
 
 for (const limit of ['subscribersMax', 'subscriptionsMax'])

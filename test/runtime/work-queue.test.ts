@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import { immediateMs, WorkQueue } from '../../src/runtime/work-queue.js'
+import { compare } from '../support/compare.js'
 import { codeOf, type RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 
@@ -200,7 +201,7 @@ test('a body in many chunks is complete', async (t) => {
   }
   connection.write(publishing(text) + publishing('small'))
   t.equal((await connection.reply()).status, 200)
-  t.ok(length > text.length)
+  compare(t, length, '>', text.length)
   t.equal((await connection.reply()).status, 200)
 })
 

@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import { WriteBatch } from '../../src/runtime/write-batch.js'
+import { compare } from '../support/compare.js'
 
 const shot = (fired: string[], name: string, length = 100) => ({
   reply: { length },
@@ -45,7 +46,8 @@ test('of very many, the first are not kept until all of them are ready', async (
   const volley = new WriteBatch((error) => t.fail(String(error)))
   const names = Array.from({ length: 1000 }, (_, n) => `${n}`)
   for (const name of names) volley.add(shot(fired, name), 10)
-  t.ok(fired.length > 500 && fired.length < 1000)
+  compare(t, fired.length, '>', 500)
+  compare(t, fired.length, '<', 1000)
   await new Promise(setImmediate)
   t.strictSame(fired, names)
 })

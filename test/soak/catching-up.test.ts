@@ -6,6 +6,7 @@ import { Worker } from 'node:worker_threads'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { heapOption } from '../../src/runtime/supervised-process.js'
+import { compare } from '../support/compare.js'
 import { freePort, host } from '../support/free-port.js'
 import { TestProcess } from '../support/node-processes.js'
 import { ask } from '../support/request.js'
@@ -156,6 +157,6 @@ for (const bytes of [200, 4000])
     await until('its successor serves', async () => ((await findWorker()) ?? first) !== first, 120_000)
     const client = connect({ servers: [c.url], discover: false })
     t.teardown(() => client.close())
-    t.ok((await client.history('user:0')).messages.length >= 50)
+    compare(t, (await client.history('user:0')).messages.length, '>=', 50)
     t.notMatch(c.said, /heap out of memory/)
   })

@@ -81,6 +81,7 @@ test('each of four nodes needs a third of the CPU time and memory of one that se
     t.comment(`${open} databases: CPU time and message memory ${shares.map((share) => share.toFixed(2)).join(' and ')}`)
     // The hash of nginx depends on the ports. With an even quarter of the databases, this limit is 0.35.
     t.ok(shares.every((share) => share <= open / databases.length + 0.1))
-    t.same([skew, gauges?.['skew']], [undefined, 0])
+    t.equal(skew, undefined)
+    t.equal(gauges?.['skew'], 0)
   }
 })

@@ -3,6 +3,7 @@ import tap, { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { leaderOf, startNatsCluster, verifyUnderElections } from '../interop/jetstream/elections.js'
 import { urlsOf } from '../interop/jetstream/nats.js'
+import { compare } from '../support/compare.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
@@ -51,7 +52,7 @@ test('while NATS elects a leader, some node stays ready, and subscribers lose no
   isRunning = false
   clearInterval(timer)
   await load
-  t.ok(leastReady > 0)
+  compare(t, leastReady, '>', 0)
 })
 
 test('verify finds nothing wrong while NATS leaders are killed', (t) => verifyUnderElections(t, 120))

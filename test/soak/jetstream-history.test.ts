@@ -76,7 +76,11 @@ const measure = async (t: Test, batchSize: number): Promise<ReadonlyMap<string, 
       const ms = await time(async () => {
         const { messages, gap } = await bus.history(channel, { from })
         const expected = Array.from({ length: count }, (_, i) => 100 - count + i)
-        t.same([messages.map(({ message }) => message['text']), gap], [expected, undefined])
+        t.strictSame(
+          messages.map(({ message }) => message['text']),
+          expected,
+        )
+        t.equal(gap, undefined)
       })
       t.comment(`${from} of ${channel}: ${ms.toFixed(0)} ms, 1/${(wholeMs / ms).toFixed(1)} of the whole stream`)
       shares.set(`${from} of ${channel}`, ms / wholeMs)

@@ -57,7 +57,8 @@ test('10,000 users with 20 subscriptions and 5 rooms each meet no refusal', { ti
   const backend = open(await signToken({ sub: 'backend', publish: ['*'] }, secret), 0)
   await Promise.all(Array.from({ length: users }, (_, user) => backend.publish(`user${user}:0`, {})))
   await until('every user has a message', () => received >= users, 60_000)
-  t.same([errors.slice(0, 3), received], [[], users])
+  t.strictSame(errors.slice(0, 3), [])
+  t.strictSame(received, users)
   for (const node of cluster.nodes) {
     const { counters = {}, gauges = {} } = (await node.status()) ?? {}
     const reached = Object.entries(counters).filter(([name, count]) => name.startsWith('limit_') && count > 0)

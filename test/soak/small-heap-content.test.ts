@@ -40,7 +40,7 @@ for (const [name, { count, item }] of Object.entries(contents))
     const page = JSON.parse(await send('poll', { channels: [`${name} 0`], cursor: 'earliest', limit: 1, timeout: 0 }))
     const { message_id: id, ...rest } = page.messages[0].message
     t.type(id, 'string')
-    t.ok(JSON.stringify(rest) === JSON.stringify({ ...item.message, message_id: undefined }), 'it is unchanged')
+    t.equal(JSON.stringify(rest), JSON.stringify({ ...item.message, message_id: undefined }), 'it is unchanged')
   })
 
 test('names in the requests of streams that are behind', async (t) => {

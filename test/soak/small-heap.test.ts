@@ -1,6 +1,7 @@
 import tap, { type Test, test } from 'tap'
 import type { Status } from '../../src/core/status.js'
 import { Cli } from '../support/cli.js'
+import { compare } from '../support/compare.js'
 import { freePort, host } from '../support/free-port.js'
 import { RawConnection } from '../support/raw-connection.js'
 import { ask, type Reply } from '../support/request.js'
@@ -40,7 +41,8 @@ const send = (path: string, body: unknown): Promise<Reply> => ask(url, 'POST', p
 const serves = async (t: Test): Promise<void> => {
   const published = await send('/main/bus/publish', { channel: 'others', message: {} })
   const read = await send('/main/bus/poll', { channels: ['others'], cursor: 'earliest', timeout: 0 })
-  t.same([published.status, read.status], [200, 200], 'others are served')
+  t.equal(published.status, 200, 'others are served')
+  t.equal(read.status, 200, 'others are served')
 }
 
 /** Each thousand come from another address, because one address may have only a part of all connections. */
@@ -64,7 +66,7 @@ test('what comes behind an event stream is not kept', async (t) => {
   const requests = Buffer.alloc(16 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n')
   const before = await gauge('resident_bytes')
   for (let i = 0; i < 32; i++) await new Promise((written) => connection.socket.write(requests, written))
-  t.ok((await gauge('resident_bytes')) < before + 8 * requests.length)
+  compare(t, await gauge('resident_bytes'), '<', before + 8 * requests.length)
   await serves(t)
   t.equal((await send('/main/bus/publish', { channel: 'behind', message: { comes: 'afterwards' } })).status, 200)
   await eventually('the stream goes on', async () => connection.rest.includes('afterwards'))
@@ -78,8 +80,8 @@ test('subscriptions: polls on many channels are refused, and a message to all of
     connection.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, `${i % 25}`)]))
   const taken = async (): Promise<number> => (await gauge('subscribers')) + (await refusals('subscriptions'))
   await eventually('all are taken or refused', async () => (await taken()) === wires.length)
-  t.ok((await refusals('subscriptions')) > 0)
-  t.ok((await gauge('subscriptions')) <= 100_000)
+  compare(t, await refusals('subscriptions'), '>', 0)
+  compare(t, await gauge('subscriptions'), '<=', 100_000)
   await serves(t)
   t.equal((await send('/main/bus/publish', { channel: 'all', message: {} })).status, 200)
   await eventually('all are answered', async () => (await gauge('subscriptions')) === 0)
@@ -125,7 +127,7 @@ test('channels: one database leaves room for others', async (t) => {
     return (await send('/greedy/bus/publish', { messages })).status
   }
   while ((await fill()) === 200);
-  t.ok((await refusals('channels')) > 0)
+  compare(t, await refusals('channels'), '>', 0)
   t.equal((await send('/modest/bus/publish', { channel: 'new', message: {} })).status, 200)
   await serves(t)
 })

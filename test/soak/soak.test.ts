@@ -1,4 +1,5 @@
 import tap, { test } from 'tap'
+import { compare } from '../support/compare.js'
 import { bytesInUse, type Plan, soak } from './soak.js'
 
 // For the file as a whole: it lasts about two minutes, on a busy machine longer.
@@ -26,7 +27,7 @@ test('attackers do not disturb other clients, and leave nothing in memory', asyn
   t.same(faults, { lost: 0, repeated: 0, reordered: 0, evicted: 0, errors: 0 })
   for (const { counts, attacked } of stretches) {
     t.comment(JSON.stringify(counts))
-    t.ok(attacked.delivered.length > 100, 'there was something to miss')
+    compare(t, attacked.delivered.length, '>', 100, 'there was something to miss')
     t.same(
       Object.keys(counts).filter((what) => what.startsWith('wrong answer')),
       [],
@@ -40,5 +41,5 @@ test('attackers do not disturb other clients, and leave nothing in memory', asyn
   const [before, after] = stretches.map(({ memory }) => bytesInUse(memory))
   t.ok(Number(after) <= 1.1 * Number(before), `${after} bytes are in use, ${before} were after the same before`)
   t.notMatch(log, /http_internal_error|invariant_broken|response_failed/)
-  t.ok(log.split('\n').length < 300, 'it is told once an address in a while')
+  compare(t, log.split('\n').length, '<', 300, 'it is told once an address in a while')
 })

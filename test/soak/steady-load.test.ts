@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import tap, { test } from 'tap'
 import { heapOption } from '../../src/runtime/supervised-process.js'
+import { compare } from '../support/compare.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 import type { SteadyPlan, SteadyResult } from './steady-clients.js'
@@ -87,5 +88,5 @@ test('a steady load neither fills the memory nor loses a message', { timeout }, 
     t.comment(`from ${fromMs / 1000} s on: ${memory}, ${delay}`)
     return mib
   })
-  t.ok(Number(late) <= 1.2 * Number(early), 'the memory has stopped growing')
+  compare(t, Number(late), '<=', 1.2 * Number(early), 'the memory has stopped growing')
 })

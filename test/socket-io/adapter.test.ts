@@ -63,7 +63,7 @@ for (const { name, isEmbedded, options } of setups)
       changing.n++
       for (const [first, second, third] of await gotBy(all)) {
         t.strictSame(first, { list: [Buffer.of(1, 2), Buffer.of(3, 4), Buffer.of(5)] })
-        t.ok(second === text)
+        t.equal(second, text)
         t.strictSame(third, { ...changing, n: 1 })
       }
       t.throws(() => io.emit('e', 1n), TypeError)
@@ -105,7 +105,9 @@ for (const { name, isEmbedded, options } of setups)
       io.emit('e', 'bye')
       io.disconnectSockets(true)
       await until('no connection', () => [a, b, c].every(({ client }) => client.disconnected))
-      t.strictSame([a.got, b.got, c.got], [['bye'], ['bye'], ['bye']])
+      t.strictSame(a.got, ['bye'])
+      t.strictSame(b.got, ['bye'])
+      t.strictSame(c.got, ['bye'])
     })
 
     await subtest('an event goes to the sockets that were its receivers at the call', async (t, [a]) => {
@@ -143,7 +145,9 @@ for (const { name, isEmbedded, options } of setups)
       await until('two servers', async () => (await io.sockets.adapter.serverCount()) === 2)
       t.strictSame(await io.serverSideEmitWithAck('ask'), [1])
     })
-    t.strictSame([servers[0].errors, second.errors, third.errors], [[], [], []])
+    t.strictSame(servers[0].errors, [])
+    t.strictSame(second.errors, [])
+    t.strictSame(third.errors, [])
   })
 
 test('a namespace may come and go at run time', async (t) => {
@@ -187,7 +191,8 @@ test('the first request of a new server reaches all others', async (t) => {
   await new Visitor(t).visit(first)
   const { io } = await startServer(t, node)
   const [sockets, answers] = await Promise.all([io.fetchSockets(), io.serverSideEmitWithAck('ask')])
-  t.strictSame([sockets.length, answers], [1, ['first']])
+  t.equal(sockets.length, 1)
+  t.strictSame(answers, ['first'])
 })
 
 test('a listener for connect that is older than the adapter reaches its socket', async (t) => {
@@ -233,7 +238,9 @@ test('after attachApp, events arrive, and a private one goes to no other client'
   await a.io.fetchSockets()
   b.io.to('user:ann').emit('e', 3)
   b.io.emit('e', 4)
-  t.strictSame([await ann.upTo(4), await bo.upTo(4), a.errors], [[1, 2, 3, 4], [4], []])
+  t.strictSame(await ann.upTo(4), [1, 2, 3, 4])
+  t.strictSame(await bo.upTo(4), [4])
+  t.strictSame(a.errors, [])
 })
 
 test('values that are no JSON are reported where they arise', async (t) => {

@@ -78,7 +78,9 @@ for (const isSilent of [false, true])
       b.io.to('x').emit('e', 5)
       t.strictSame(await visitor.upTo(5), [2, Buffer.of(3), 4, 5])
       t.match(visitor.socket, { recovered: true, id: old.id, data: { user: 'bo', avatar: Buffer.of(1) } })
-      t.strictSame([visitor.client.recovered, old.connected, (await a.io.fetchSockets()).length], [true, false, 1])
+      t.equal(visitor.client.recovered, true)
+      t.equal(old.connected, false)
+      t.equal((await a.io.fetchSockets()).length, 1)
     })
 
 test('a returning client waits for a slow server, which has the logout', async (t) => {
@@ -151,7 +153,8 @@ for (const skipMiddlewares of [true, false])
     a.io.of('/team-7').emit('e', 1)
     await settled(a)
     b.io.of('/team-7').emit('e', 2)
-    t.strictSame([visitor.client.recovered, await visitor.upTo(2)], [true, [1, 2]])
+    t.equal(visitor.client.recovered, true)
+    t.strictSame(await visitor.upTo(2), [1, 2])
     visitor.client.disconnect()
     await until('no namespace', () => !a.io._nsps.has('/team-7'))
   })
@@ -172,7 +175,8 @@ test('the last events before a close arrive once, in order with those of other s
   t.strictSame(visitor.got, [1, 2, 3])
   await visitor.visit(b)
   b.io.emit('e', 4)
-  t.strictSame([visitor.client.recovered, await visitor.upTo(4)], [true, [1, 2, 3, 4]])
+  t.equal(visitor.client.recovered, true)
+  t.strictSame(await visitor.upTo(4), [1, 2, 3, 4])
 })
 
 test('a socketsLeave that crosses the disconnect of its socket still counts', async (t) => {
@@ -223,7 +227,8 @@ test('a server outlasts a bus that refuses it for a while', async (t) => {
   a.io.emit('e', 2)
   await until('more refusals', () => a.errors.length > 6)
   isRefusing = false
-  t.strictSame([await visitor.upTo(2), visitor.client.connected], [[1, 2], true], 'a short refusal loses nothing')
+  t.strictSame(await visitor.upTo(2), [1, 2], 'a short refusal loses nothing')
+  t.equal(visitor.client.connected, true, 'a short refusal loses nothing')
 
   await refuse()
   withLimit(t, logLimits, { refusedMs: 0 })
@@ -237,11 +242,8 @@ test('a server outlasts a bus that refuses it for a while', async (t) => {
   )
   await visitor.visit(a)
   b.io.emit('e', 3)
-  t.strictSame(
-    [visitor.client.recovered, await visitor.upTo(3)],
-    [false, [3]],
-    'after a long one, its clients are told',
-  )
+  t.equal(visitor.client.recovered, false, 'after a long one, its clients are told')
+  t.strictSame(await visitor.upTo(3), [3], 'after a long one, its clients are told')
 })
 
 test('a replay follows the joins and leaves of the session', async (t) => {
@@ -287,7 +289,8 @@ test('a server that starts later recovers clients, and repeats no old request', 
   await until('a disconnect', () => visitor.client.disconnected)
   await visitor.visit(next)
   next.io.emit('e', 2)
-  t.strictSame([visitor.client.recovered, await visitor.upTo(2)], [true, [1, 2]])
+  t.equal(visitor.client.recovered, true)
+  t.strictSame(await visitor.upTo(2), [1, 2])
 })
 
 test('events wait for the middlewares, and go to no client that they refuse', async (t) => {
@@ -305,10 +308,12 @@ test('events wait for the middlewares, and go to no client that they refuse', as
   await settled(a)
   await new Promise((resolve) => visitor.aim(b.url).connect().once('connect_error', resolve))
   await until('a closed connection', () => visitor.client.io.engine.readyState === 'closed')
-  t.strictSame([visitor.got, visitor.client.receiveBuffer], [[], []])
+  t.strictSame(visitor.got, [])
+  t.strictSame(visitor.client.receiveBuffer, [])
   isAllowed = true
   await visitor.visit(b)
-  t.strictSame([visitor.client.recovered, await visitor.upTo(4)], [true, [1, 2, 3, 4]])
+  t.equal(visitor.client.recovered, true)
+  t.strictSame(await visitor.upTo(4), [1, 2, 3, 4])
 })
 
 test('a volatile event does not spoil the offset', async (t) => {
@@ -385,7 +390,8 @@ for (const [why, spoil] of Object.entries(unrecoverable))
     await until('a disconnect', () => visitor.client.disconnected)
     await visitor.visit(b)
     b.io.emit('e', 'new')
-    t.strictSame([visitor.client.recovered, await visitor.upTo('new')], [false, ['new']])
+    t.equal(visitor.client.recovered, false)
+    t.strictSame(await visitor.upTo('new'), ['new'])
   })
 
 test('a client recovers nothing after maxDisconnectionDuration', async (t) => {

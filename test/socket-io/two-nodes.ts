@@ -58,6 +58,7 @@ export const checkTwoNodes = async (
   await b.io.close()
   const late = await startServer(t, nodes[1])
   await ann.visit(late)
-  t.strictSame([ann.client.recovered, await ann.upTo(2)], [true, [2]], 'a new server finds the session in the history')
+  t.equal(ann.client.recovered, true, 'a new server finds the session in the history')
+  t.strictSame(await ann.upTo(2), [2], 'a new server finds the session in the history')
   t.strictSame([...a.errors, ...b.errors, ...late.errors], [])
 }

@@ -100,6 +100,7 @@ export const checkKeyConflicts = async (t: Test, [first = '', second = '']: read
   }
   const { url, ids, verdict, texts } = await until('a conflict is found at the commit', race, 30_000)
   t.strictSame(verdict, { status: 409, outcome: 'partial', faults: [1] })
-  t.strictSame([texts.get(ids[0]), texts.get(ids[2])], [`${url} 0`, `${url} 2`], 'the stored messages have their ids')
+  t.strictSame(texts.get(ids[0]), `${url} 0`, 'the stored messages have their ids')
+  t.strictSame(texts.get(ids[2]), `${url} 2`, 'the stored messages have their ids')
   await checkLibraryConflicts(t, a, b)
 }

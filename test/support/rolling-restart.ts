@@ -7,6 +7,7 @@ import {
   type Event,
   type SubscriptionStatus,
 } from '../../src/client/index.js'
+import { compare } from './compare.js'
 import type { TestProcesses } from './node-processes.js'
 import { until } from './until.js'
 
@@ -143,7 +144,7 @@ export const check = (t: Test, { published, subscribers, errors }: Course): void
   }
   t.strictSame([...(first?.seen ?? [])].sort(), [...published].sort(), 'nothing lost')
   const waits = subscribers.flatMap(({ statuses }) => statuses.filter((status) => status.type === 'waiting'))
-  t.ok(waits.length > 0, 'they had to go elsewhere')
+  compare(t, waits.length, '>', 0, 'they had to go elsewhere')
   const ms = waits.map((status) => status.ms).sort((a, b) => a - b)
   const at = (share: number): string => `${Math.round(ms[Math.floor((ms.length - 1) * share)] ?? 0)}`
   t.comment(

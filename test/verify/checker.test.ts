@@ -138,9 +138,11 @@ test('with a majority, a split excuses no late message and no loss', (t) => {
   const split = (): Story => two().fault('cut', 'node-1', 'begin').view('less', 'node-1').publish('m', { copies: 1 })
   const late = split().give('r', 'm').give('s', 'm', { late: true }).end('r', 's')
   const lost = split().fault('kill', 'node-1', 'begin').whole().end('r', 's')
-  t.strictSame([late.found, lost.found], [{}, {}])
+  t.strictSame(late.found, {})
+  t.strictSame(lost.found, {})
   for (const { lines } of [late, lost]) Object.assign(lines[0] ?? {}, { hasMajority: true })
-  t.strictSame([late.found, lost.found], [{ 'out of order': 1 }, { lost: 2 }])
+  t.strictSame(late.found, { 'out of order': 1 })
+  t.strictSame(lost.found, { lost: 2 })
   t.end()
 })
 
@@ -368,12 +370,16 @@ test('a member that has left must vanish in time', (t) => {
   const killed = (story: Story) => story.fault('kill', 'node-1', 'begin').fault('kill', 'node-1', 'end').whole()
   t.strictSame(left(room(), 16_000), {})
   t.strictSame(left(room(), 18_000), { ghost: 1 })
-  t.strictSame([left(room(), 66_000, 'poll'), left(room(), 68_000, 'poll')], [{}, { ghost: 1 }])
-  t.strictSame([left(killed(room()), 66_000), left(killed(room()), 68_000)], [{}, { ghost: 1 }])
+  t.strictSame(left(room(), 66_000, 'poll'), {})
+  t.strictSame(left(room(), 68_000, 'poll'), { ghost: 1 })
+  t.strictSame(left(killed(room()), 66_000), {})
+  t.strictSame(left(killed(room()), 68_000), { ghost: 1 })
   const late = (ms: number) => killed(room().member('ann', 'left').wait(10_000)).wait(ms).end().found
-  t.strictSame([late(17_000), late(19_000)], [{}, { ghost: 1 }], 'a new announcer waits')
+  t.strictSame(late(17_000), {}, 'a new announcer waits')
+  t.strictSame(late(19_000), { ghost: 1 }, 'a new announcer waits')
   const changed = (ms: number) => room().member('ann', 'left').wait(10_000).whole().wait(ms).end().found
-  t.strictSame([changed(17_000), changed(19_000)], [{}, { ghost: 1 }], 'also after a change of views without a fault')
+  t.strictSame(changed(17_000), {}, 'also after a change of views without a fault')
+  t.strictSame(changed(19_000), { ghost: 1 }, 'also after a change of views without a fault')
   const stuttering = room().member('ann', 'left')
   for (let i = 0; i < 14; i++)
     stuttering.wait(7300).fault('pause', 'node-1', 'begin').wait(1700).fault('pause', 'node-1', 'end')
@@ -391,7 +397,8 @@ test('a leave must be seen sooner than a close, and only a fault of its own node
   const left = (story: Story, ms: number, more: object, transport = 'ws') =>
     story.member('ann', 'left', transport, more).wait(ms).list().end().found
   const leave = { sendsLeave: true }
-  t.strictSame([left(room(), 6000, leave, 'poll'), left(room(), 8000, leave, 'poll')], [{}, { ghost: 1 }])
+  t.strictSame(left(room(), 6000, leave, 'poll'), {})
+  t.strictSame(left(room(), 8000, leave, 'poll'), { ghost: 1 })
   t.strictSame(left(killed(), 60_000, leave, 'poll'), {}, 'a fault may lose a leave')
   const closedAt = (node: string) => left(killed(), 30_000, { node })
   t.strictSame(['node-1', 'node-2', 'observer-1'].map(closedAt), [{}, { ghost: 1 }, {}])

@@ -1,6 +1,6 @@
 // Retention: which committed messages each channel keeps, and when they are evicted. The message store adds messages
-// here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor, a low-water
-// floor for each origin, so that a subscriber behind it receives a gap and never a silent loss.
+// here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor for that
+// origin, so that a subscriber behind it receives a gap and never a silent loss.
 
 import { overBudget, type Refusal } from '../errors.js'
 import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'

@@ -23,7 +23,7 @@ export const recoveryMs = 1500
 
 /**
  * One user's visit in one presence room, with the subscribers that the visit has on this node. This node renews the
- * stay's lease.
+ * visit's lease.
  */
 interface Seat extends Writer {
   readonly key: string

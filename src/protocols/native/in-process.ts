@@ -1,3 +1,8 @@
+// Connects the client library to a node in the same process. It calls the node's HTTP route handlers directly, without
+// HTTP or sockets. Each request is delayed to the next turn of the event loop, so that a loop of publishes cannot block
+// timers and sockets. Each result is delayed by a microtask, so that client code never runs in the middle of a call to
+// the core.
+
 import type { Socket } from 'node:net'
 import { Writable } from 'node:stream'
 import type { Connect, FetchEffect, Io, Open, Tell } from '../../client/io.js'
@@ -9,11 +14,6 @@ import { Stream, type StreamTransport } from '../../http/stream.js'
 import { JsonReader } from '../../json/reader.js'
 import type { Output } from '../../runtime/rope.js'
 import { Frames, readWanted, Subscriptions } from './subscriptions.js'
-
-// Connects the client library to a node in the same process. It calls the node's HTTP route handlers directly, without
-// HTTP or sockets. Each request is delayed to the next turn of the event loop, so that a loop of publishes cannot block
-// timers and sockets. Each result is delayed by a microtask, so that client code never runs in the middle of a call to
-// the core.
 
 /**
  * The placeholder server URL for a client whose node runs in the same process. It is never looked up, and only appears

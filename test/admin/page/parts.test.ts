@@ -54,7 +54,8 @@ test('numbers in words', (t) => {
   const times = [undefined, 0.26, 2, 47.6, 1500, 20_000, 120_000, 7_200_000]
   t.strictSame(times.map(duration), ['–', '0.3 ms', '2 ms', '48 ms', '1.5 s', '20 s', '2 min', '2 h'])
   t.strictSame([5, 2048, 2 ** 20].map(bytes), ['5 bytes', '2 KiB', '1 MiB'])
-  t.strictSame([shortened('127.0.0.1:7500', 9), shortened('node-1', 9)], ['127.…7500', 'node-1'])
+  t.equal(shortened('127.0.0.1:7500', 9), '127.…7500')
+  t.equal(shortened('node-1', 9), 'node-1')
   t.equal([...shortened('🔔'.repeat(20), 5)].length, 5)
   t.equal(visible('a\u202eb\u2028c\u200dd\u{e0001}é'), 'a\\u202eb\\u2028c\u200dd\\udb40\\udc01é')
   t.end()

@@ -2,6 +2,7 @@ import { test } from 'tap'
 import { createModel, sumTotals } from '../../../src/admin/page/model.js'
 import { Poller } from '../../../src/admin/page/poller.js'
 import type { MemberStatus, Status } from '../../../src/core/status.js'
+import { compare } from '../../support/compare.js'
 import { until } from '../../support/until.js'
 
 const urlOf = (name: string): string => `http://${name}:1`
@@ -96,7 +97,7 @@ test('discovers the other nodes and uses one of them', async (t) => {
   const before = world.asked.filter((url) => url === urlOf('a')).length
   world.up(['a', 'b', 'c'])
   await world.pass(4000)
-  t.ok(world.asked.filter((url) => url === urlOf('a')).length > before, 'it is asked again')
+  compare(t, world.asked.filter((url) => url === urlOf('a')).length, '>', before, 'it is asked again')
   t.not(watch.listening.url, urlOf('a'), 'and it stays where it is')
 })
 
@@ -108,7 +109,7 @@ test('continues when one of the nodes is back', async (t) => {
   world.up([], ['a', 'b'])
   await world.pass(6000)
   t.equal(watch.isDisconnected, true)
-  t.ok(world.asked.length < 60, 'nobody is asked without a pause')
+  compare(t, world.asked.length, '<', 60, 'nobody is asked without a pause')
   world.up(['b'], ['a'])
   await world.pass(4000)
   t.equal(watch.isDisconnected, false)

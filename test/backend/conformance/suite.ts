@@ -1,4 +1,5 @@
 import type { Test } from 'tap'
+import { compare } from '../../support/compare.js'
 import { until } from '../../support/until.js'
 import { type Page, type Published, type PublishRequest, type Refused, retentionCount, type World } from './world.js'
 
@@ -181,7 +182,7 @@ const gaps: Scenario = async (t, desk) => {
   const { cursor: foreign, reason } = world.foreign
   const told = await desk.poll(0, foreign)
   t.match(told, { gap: reason }, 'a cursor of another log')
-  t.ok(told.texts.length > 0, 'from the oldest')
+  compare(t, told.texts.length, '>', 0, 'from the oldest')
   const [next = ''] = await desk.publish(last, request('foreign'))
   t.strictSame((await desk.chain([last, 0], told.cursor, 1)).ids, [next], 'and goes on, wherever')
   t.match(await world.poll(0, desk.database, ['a'], `${next}x`), { code: 'bad_cursor' })

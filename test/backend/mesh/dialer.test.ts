@@ -3,6 +3,7 @@ import { delayMs } from '../../../src/backend/mesh/dialer.js'
 import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { closeCodes } from '../../../src/backend/wire/peer-error.js'
 import { coreDefaults } from '../../../src/core/options.js'
+import { compare } from '../../support/compare.js'
 import { until } from '../../support/until.js'
 import { idOf, open, Side } from './support.js'
 
@@ -12,7 +13,13 @@ test('twice in quick succession, then ever more rarely, never all in step', (t) 
   const delays = (chance: number): number[] => [0, 1, 2, 3, 4, 20, 2000].map((n) => delayMs(n, peerDefaults, chance))
   t.strictSame(delays(0), [0, 60, 75, 150, 300, 500, 500])
   t.strictSame(delays(1), [10, 100, 150, 300, 600, 1000, 1000])
-  t.ok(peerDefaults.dialMaxMs <= coreDefaults.bootstrapMs / 2, 'a restarted node is found while it still waits')
+  compare(
+    t,
+    peerDefaults.dialMaxMs,
+    '<=',
+    coreDefaults.bootstrapMs / 2,
+    'a restarted node is found while it still waits',
+  )
   t.end()
 })
 

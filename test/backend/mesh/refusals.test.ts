@@ -74,7 +74,8 @@ test('a node that reaches only an observer is told so', async (t) => {
   t.match(await until('a refusal', () => wrong.status().refusals, 60_000), [{ reason: /an observer: --join/ }])
   const right = await startNode(t, { join: [observer.address, member.address] })
   await until('the other node has joined', () => right.ready, 60_000)
-  t.strictSame([wrong.ready, right.status().refusals], [false, undefined])
+  t.equal(wrong.ready, false)
+  t.equal(right.status().refusals, undefined)
 })
 
 test('an address without a server counts as no refusal', async (t) => {

@@ -9,6 +9,7 @@ import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
 import { packRecords } from '../../../src/backend/wire/records.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import type { Prng } from '../../../src/verify/prng.js'
+import { compare } from '../../support/compare.js'
 import { fuzz, must } from '../../support/fuzz.js'
 import { mutated, pieces } from '../../support/mutate.js'
 import { frame } from '../../support/raw-socket.js'
@@ -157,7 +158,7 @@ test('changed frames between nodes make none of them fail', async (t) => {
       must(node.answers.has(asked) || hasSteppedAside, 'it does not answer')
     }
   })
-  t.ok(bad > 0, 'some was noticed')
+  compare(t, bad, '>', 0, 'some was noticed')
 })
 
 /** All bytes of a peer: the upgrade, its greeting, and something in place of a proof. */

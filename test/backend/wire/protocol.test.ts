@@ -4,6 +4,7 @@ import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
 import { agree, announce, protocols } from '../../../src/backend/wire/versions.js'
 import { refusalCodes, refusalLimits } from '../../../src/core/errors.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
+import { compare } from '../../support/compare.js'
 import { SimulatedNetwork } from '../../support/simulated-network.js'
 import { closeOf, handshakeOf, knock } from '../mesh/raw.js'
 import { heartbeat, idOf, open } from '../mesh/support.js'
@@ -30,7 +31,8 @@ test('two nodes speak the highest protocol that both know', (t) => {
 })
 
 test('the protocols of this build', (t) => {
-  t.ok(protocols.min >= 1 && protocols.min <= protocols.max)
+  compare(t, protocols.min, '>=', 1)
+  compare(t, protocols.min, '<=', protocols.max)
   t.equal(agree(protocols, announce(protocols)), protocols.max)
   t.end()
 })

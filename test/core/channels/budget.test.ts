@@ -115,7 +115,7 @@ for (const isStream of [false, true]) {
     const [many, others] = [range(1000).map(() => open('eve')), range(1000).map((i) => open(`user ${i}`))]
     const countServed = (all: readonly Subscriber[]): number => all.filter((each) => answersOf(node, each)[0]).length
     node.publish(message('a', 1))
-    t.equal(countServed(many) <= 100, true)
+    t.ok(countServed(many) <= 100, `${countServed(many)} were served`)
     t.equal(countServed(others), 1000)
     node.resume()
     t.equal(countServed(many), 1000)
@@ -148,10 +148,9 @@ test('the patterns of one payer are limited, and keep out nobody else', (t) => {
     node.poll('now', [patternName(pattern)], { subscriber: { payer }, waitMs: 0 }).refusal
   const countTaken = (patterns: readonly string[]): number => patterns.filter((each) => !ask('eve', each)).length
   t.equal(countTaken(range(100).map((i) => `${'team:7:'.slice(0, i % 8)}*${i}`)), standingLimits.overlappingPatterns)
-  t.strictSame(
-    [ask('eve', 'team:7:*'), ask('bo', 'team:7:*'), ask(undefined, '*:x')],
-    ['too_many_requests', undefined, undefined],
-  )
+  t.equal(ask('eve', 'team:7:*'), 'too_many_requests')
+  t.equal(ask('bo', 'team:7:*'), undefined)
+  t.equal(ask(undefined, '*:x'), undefined)
   node.pass(61_000)
   t.equal(countTaken(range(1100).map((i) => `eve:${i}:*`)), standingLimits.count)
   t.end()
@@ -239,7 +238,8 @@ test('the subscriptions of one payer are limited', (t) => {
     range(subscriptionsPerPayer / 1000).filter(() => ask('eve')),
     [],
   )
-  t.strictSame([ask('eve'), ask('bo')], ['too_many_requests', undefined])
+  t.equal(ask('eve'), 'too_many_requests')
+  t.equal(ask('bo'), undefined)
   t.end()
 })
 

@@ -5,6 +5,7 @@ import { formatId } from '../../../src/core/log/cursor.js'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
 import { storeRecord } from '../../../src/core/log/record-store.js'
 import { coreDefaults } from '../../../src/core/options.js'
+import { compare } from '../../support/compare.js'
 import { message, nodeId } from '../../support/single-node.js'
 
 t.test('a message whose channel is deleted before its commit goes to the next channel of that name', (t) => {
@@ -58,7 +59,7 @@ t.test('a step evicts beyond its work limit rather than let the retained message
     channels.keep(entry, 0)
   }
   const { excess } = channels.usage.eviction
-  t.ok(excess > 0, 'the step leaves some evictions for later')
+  compare(t, excess, '>', 0, 'the step leaves some evictions for later')
   t.ok(excess <= limits.unacknowledgedBytes, `the excess of ${excess} bytes is within its limit`)
   t.end()
 })

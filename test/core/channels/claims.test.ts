@@ -4,6 +4,7 @@ import { holdersMax } from '../../../src/core/channels/claims.js'
 import type { OwnedMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Outcome } from '../../../src/core/step.js'
+import { compare } from '../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
 import { numbered, retried, retrySkippedNumber, wakeOldAttempt } from '../mesh/key-scenarios.js'
@@ -60,13 +61,14 @@ test('the ids of a repeat are exact when the requests of two nodes have mixed', 
   const joined = net.add('d', { retentionCount: 1, founder: false })
   net.link(joined, nodes[0])
   net.until(() => joined.engine.ready)
-  t.ok((nodes[0].status.gauges['producers'] ?? 0) > 50, 'they have mixed')
+  compare(t, nodes[0].status.gauges['producers'] ?? 0, '>', 50, 'they have mixed')
   for (const node of [nodes[2], joined]) t.strictSame(idsOf(publish(numbered(0, 50), node)), idsOf(first()))
   t.end()
 })
 
 test('a number that was never stored is no repeat, and a settled one stays a repeat', (t) => {
-  t.strictSame([retrySkippedNumber(), wakeOldAttempt()], [undefined, undefined])
+  t.equal(retrySkippedNumber(), undefined)
+  t.equal(wakeOldAttempt(), undefined)
   t.end()
 })
 
@@ -85,7 +87,8 @@ test('a request that overtakes the previous one waits for it at any node, for a 
   net.pass(100)
   t.equal(second(), undefined)
   publish(numbered(0, 2))
-  t.strictSame([second()?.ok, read(node, cursor).texts], [true, [0, 1, 2, 3]])
+  t.equal(second()?.ok, true)
+  t.strictSame(read(node, cursor).texts, [0, 1, 2, 3])
   const orphans = Array.from({ length: earlyLimits.count + 1 }, () => send(numbered(9, 1, 4)))
   t.match(orphans.map((outcome) => outcome()).filter(Boolean), { length: 1, 0: { code: 'overloaded' } })
   net.pass(earlyLimits.waitMs + 10)
@@ -121,7 +124,8 @@ test('a full budget ends the oldest keys of the publisher that holds most, and s
   t.ok(isRepeat(publish(keyed('k950', 'busy'))))
   t.notOk(isRepeat(publish(keyed('k0', 'busy'))))
   const { gauges, counters } = node.status
-  t.ok((gauges['keys'] ?? 0) <= 100 && (gauges['producers'] ?? 0) <= 100)
+  compare(t, gauges['keys'] ?? 0, '<=', 100)
+  compare(t, gauges['producers'] ?? 0, '<=', 100)
   t.equal((counters['keys_evicted'] ?? 0) + (gauges['keys'] ?? 0), 1002)
   t.match(
     node.reports.filter(({ event }) => event === 'keys_evicted'),

@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { coreDefaults } from '../../../src/core/options.js'
+import { compare } from '../../support/compare.js'
 import { type MessageFields, message, SingleNode } from '../../support/single-node.js'
 
 const times = <T>(count: number, make: (i: number) => T): T[] => Array.from({ length: count }, (_, i) => make(i))
@@ -126,10 +127,10 @@ test('large messages evict small ones over several steps, and must wait if evict
   for (let i = 0; i < 900; i++) node.publish(message('a', 'x'.repeat(22)))
   const large = (): boolean | undefined => node.publish(message('b', 'x'.repeat(30_000)))?.ok
   t.equal(large(), true)
-  t.ok(node.gauge('retained_messages') > 890)
+  compare(t, node.gauge('retained_messages'), '>', 890)
   t.equal(large(), false)
   node.pass(20)
-  t.ok(node.gauge('retained_bytes') <= 210_000)
+  compare(t, node.gauge('retained_bytes'), '<=', 210_000)
   t.equal(large(), true)
   t.end()
 })

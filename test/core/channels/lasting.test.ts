@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import { parseRetentionRule } from '../../../src/core/channels/retention.js'
+import { compare } from '../../support/compare.js'
 import { play } from '../../support/play.js'
 import { message } from '../../support/single-node.js'
 import { LastingCluster, rollValues } from './lasting-cluster.js'
@@ -83,11 +84,11 @@ test('the messages of a forgotten origin are removed over several steps, and nob
   const [a, b] = [cluster.node('a'), cluster.node('b')]
   cluster.publish('a', ...Array.from({ length: 1000 }, (_, n) => message('v:1', n, { key: `${n}` })))
   while (cluster.page('b', 'now').cursor.includes(a.id)) cluster.restart('a', 'b')
-  t.ok(b.gauge('retained_messages') > 100)
+  compare(t, b.gauge('retained_messages'), '>', 100)
   t.equal(cluster.read('b'), '')
   t.strictSame(b.engine.audit(), [])
   cluster.net.pass(1000)
-  t.ok(b.gauge('retained_messages') < 10)
+  compare(t, b.gauge('retained_messages'), '<', 10)
   t.equal(b.gauge('keys'), 0)
   t.end()
 })

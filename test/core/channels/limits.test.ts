@@ -2,6 +2,7 @@ import { test } from 'tap'
 import { formatCursor } from '../../../src/core/log/cursor.js'
 import { sizeOf } from '../../../src/core/log/record-store.js'
 import type { From } from '../../../src/core/step.js'
+import { compare } from '../../support/compare.js'
 import { message, nodeId, SingleNode, textsOf } from '../../support/single-node.js'
 
 const limitOf = (outcome: ReturnType<SingleNode['publish']>): string | undefined =>
@@ -44,7 +45,7 @@ test('retentionBytes: the oldest of all channels go', (t) => {
   const node = new SingleNode({ retentionBytes: 4 * each })
   for (let i = 1; i <= 6; i++) node.publish(message(i % 2 ? 'a' : 'b', i))
   t.strictSame(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).texts, [3, 4, 5, 6])
-  t.ok(node.gauge('retained_bytes') <= 4 * each)
+  compare(t, node.gauge('retained_bytes'), '<=', 4 * each)
   t.end()
 })
 
@@ -162,7 +163,7 @@ test('memoryBytes: cursors and request heads of waiting subscribers count', (t) 
   for (const { subscriber } of polls) node.step({ type: 'cancel', subscriber })
   const subscriber = { headBytes: 16_000 }
   node.step({ type: 'poll', subscriber, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 })
-  t.ok(node.gauge('memory_bytes') > 16_000)
+  compare(t, node.gauge('memory_bytes'), '>', 16_000)
   node.pass(120_000)
   t.equal(node.gauge('memory_bytes'), 0)
   t.end()
@@ -346,6 +347,7 @@ test('135,000 polls that end in the same moment are all answered, a few in each 
   const answers = node.effects.flatMap((effect) => (effect.type === 'answer' ? [effect.subscribers] : []))
   t.equal(new Set(answers.flat()).size, count)
   t.ok(answers.every(({ length }) => length < count / 100))
-  t.strictSame([node.gauge('subscribers'), node.gauge('memory_bytes')], [0, 0])
+  t.equal(node.gauge('subscribers'), 0)
+  t.equal(node.gauge('memory_bytes'), 0)
   t.end()
 })

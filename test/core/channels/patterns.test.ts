@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { test } from 'tap'
 import { NameIndex } from '../../../src/core/channels/name-index.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
+import { compare } from '../../support/compare.js'
 import { play } from '../../support/play.js'
 import { message, SingleNode } from '../../support/single-node.js'
 import * as all from './scenarios.js'
@@ -49,7 +50,7 @@ test('a pattern goes a minute after its last subscriber', (t) => {
   node.pass(61_000)
   node.step({ type: 'cancel', subscriber: stream.subscriber })
   node.pass(59_000)
-  t.ok(node.gauge('memory_bytes') > 0)
+  compare(t, node.gauge('memory_bytes'), '>', 0)
   node.pass(2000)
   t.equal(node.gauge('memory_bytes'), 0)
   t.end()

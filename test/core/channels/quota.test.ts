@@ -17,7 +17,10 @@ const createTaker = (max: number, databaseShare: number) => {
 
 test('two greedy users reach a balance, and stay there', (t) => {
   const take = createTaker(1000, 100)
-  t.strictSame([take('a', 1000), take('b', 1000), take('a', 1000), take('b', 1000)], [900, 368, 0, 0])
+  t.equal(take('a', 1000), 900)
+  t.equal(take('b', 1000), 368)
+  t.equal(take('a', 1000), 0)
+  t.equal(take('b', 1000), 0)
   t.end()
 })
 

@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import { costs } from '../../../src/core/channels/usage.js'
 import { formatCursor } from '../../../src/core/log/cursor.js'
+import { compare } from '../../support/compare.js'
 import { message, nodeId, SingleNode } from '../../support/single-node.js'
 
 const memoryBytes = 400 * costs.message
@@ -11,7 +12,7 @@ test('messages keep to a quarter of the memory, and leave the room of other data
   while (node.publish(message(`c${channels}`, 0))?.ok) channels++
   for (let i = 0; i < 2000; i++) node.publish(message(`c${i % channels}`, i))
   t.equal(node.gauge('retained_messages'), 100 - costs.account / costs.message)
-  t.ok(node.gauge('memory_bytes') < memoryBytes)
+  compare(t, node.gauge('memory_bytes'), '<', memoryBytes)
   t.match(node.publish(message('new', 1, { database: 'other' })), { ok: true })
   t.equal(node.poll('now', ['a'], { database: 'other' }).refusal, undefined)
   t.end()

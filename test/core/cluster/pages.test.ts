@@ -4,6 +4,7 @@ import { losingMs } from '../../../src/core/cluster/page-receiver.js'
 import { windowLimits } from '../../../src/core/cluster/page-sender.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Page } from '../../../src/core/peer-messages.js'
+import { compare } from '../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
 import { read, tipOf } from '../mesh/scenarios.js'
@@ -68,7 +69,7 @@ for (const [kind, start] of Object.entries(kinds)) {
     const startMs = net.ms
     net.until(() => node.gauge('retained_messages') === 10_000)
     t.equal(countRecords(pages), 10_000)
-    t.ok(net.ms - startMs < 20 * 400, 'the window has grown, so 10 MB take fewer than 20 round trips')
+    compare(t, net.ms - startMs, '<', 20 * 400, 'the window has grown, so 10 MB take fewer than 20 round trips')
     t.end()
   })
 
@@ -105,7 +106,7 @@ for (const [kind, start] of Object.entries(kinds)) {
     net.until(() => countRecords(pages) > 0)
     net.kill(b)
     net.until(() => a.view === 'a')
-    t.ok(countRecords(pages) < 2000, 'the copy was still running')
+    compare(t, countRecords(pages), '<', 2000, 'the copy was still running')
     net.until(() => node.engine.ready)
     t.equal(countRecords(pages), 2000)
     t.end()
@@ -210,8 +211,8 @@ test('a receiver that acknowledges nothing is sent one window', (t) => {
   net.lose = (from, to, sent) => watch(from, to, sent) || (sent.type === 'fetch' && sent.taken > 0)
   kinds.member(a)
   net.pass(2000)
-  t.ok(countRecords(pages) > 0)
-  t.ok(countRecords(pages) * text.length < 2 * windowLimits.least)
+  compare(t, countRecords(pages), '>', 0)
+  compare(t, countRecords(pages) * text.length, '<', 2 * windowLimits.least)
   t.end()
 })
 

@@ -7,6 +7,7 @@ import { parseCursor, withReported } from '../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Answer, From } from '../../../src/core/step.js'
+import { compare } from '../../support/compare.js'
 import { message, textsOf } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
@@ -110,8 +111,10 @@ test('a quiet channel takes no pages of other channels', (t) => {
   const { node, send } = begin()
   for (const n of range(3)) send(message('quiet', n))
   for (const n of range(500)) send(message('busy', n))
-  t.strictSame([readAll(node, 'earliest', ['quiet']), fetchesOf(node)], [[0, 1, 2], 1])
-  t.strictSame([readAll(node, { last: 2 }, ['quiet']), fetchesOf(node)], [[1, 2], 4])
+  t.strictSame(readAll(node, 'earliest', ['quiet']), [0, 1, 2])
+  t.equal(fetchesOf(node), 1)
+  t.strictSame(readAll(node, { last: 2 }, ['quiet']), [1, 2])
+  t.equal(fetchesOf(node), 4)
   t.end()
 })
 
@@ -130,12 +133,14 @@ test('a long read is answered in slices, each of which any node can continue', (
       texts.push(...textsOf(page))
       next = page.more && { cursor: page.cursor }
     }
-    t.ok(cursors.size > 2)
+    compare(t, cursors.size, '>', 2)
     return texts
   }
   const all = range(10).map((n) => 30 * n)
-  t.strictSame([read('earliest', 'quiet'), read('earliest', patternName('qu*'))], [all, all])
-  t.strictSame([read({ last: 7 }, 'quiet'), read({ last: 50 }, 'quiet')], [all.slice(3), all])
+  t.strictSame(read('earliest', 'quiet'), all)
+  t.strictSame(read('earliest', patternName('qu*')), all)
+  t.strictSame(read({ last: 7 }, 'quiet'), all.slice(3))
+  t.strictSame(read({ last: 50 }, 'quiet'), all)
   t.strictSame(read({ last: 3 }, patternName('qu*')).slice(-3), all.slice(-3), 'a pattern may give more')
   t.end()
 })
@@ -144,10 +149,9 @@ test('last takes no page if the rings have enough, and holds a limited size othe
   const { node, send } = begin({ retentionCount: 3 })
   const large = (n: number): string => String(n).padEnd(historyLimits.heldBytes / 20)
   for (const n of range(100)) send(message('a', large(n)))
-  t.strictSame(
-    [readAll(node, { last: 3 }, ['a']).length, readAll(node, { last: 1 }, ['presence:none']), fetchesOf(node)],
-    [3, [], 0],
-  )
+  t.equal(readAll(node, { last: 3 }, ['a']).length, 3)
+  t.strictSame(readAll(node, { last: 1 }, ['presence:none']), [])
+  t.equal(fetchesOf(node), 0)
   t.strictSame(readAll(node, { last: 90 }, ['a']).map(Number), range(90, 10))
   t.end()
 })
@@ -158,7 +162,8 @@ test('a time reaches back beyond the rings, and no further', (t) => {
     send(message('a', n))
     site.pass(1000, 500)
   }
-  t.strictSame([readAll(node, { recentMs: 4500 }, ['a']), fetchesOf(node)], [[16, 17, 18, 19], 1])
+  t.strictSame(readAll(node, { recentMs: 4500 }, ['a']), [16, 17, 18, 19])
+  t.equal(fetchesOf(node), 1)
   t.end()
 })
 
@@ -200,7 +205,8 @@ test('a repeated publish is left out, however far back the first one is, and on 
   behind.publish(message('a', 'first', { claim, number: 1 }))
   behind.publish(message('a', 'conflict', { key: 'k' }))
   send(message('a', 'end'))
-  t.strictSame([readAll(node, { cursor }, ['a']), readAll(node, { last: 2 }, ['a'])], [['end'], ['first', 'end']])
+  t.strictSame(readAll(node, { cursor }, ['a']), ['end'])
+  t.strictSame(readAll(node, { last: 2 }, ['a']), ['first', 'end'])
   t.end()
 })
 
@@ -211,7 +217,8 @@ test('one subject gets one page at a time, and its reads count among its subscri
   const read = (payer: string, channel: string) => node.poll('earliest', [channel], { subscriber: { payer } })
   const flood = range(40).map((n) => read('eve', `own:${n}`))
   const other = read('ann', 'a')
-  t.strictSame([fetchesOf(node), node.engine.waiting], [2, 41])
+  t.equal(fetchesOf(node), 2)
+  t.equal(node.engine.waiting, 41)
   node.listen(2)
   t.equal(node.answers.get(other)?.messages.length, 1)
   node.line.events.length = 0
@@ -250,7 +257,7 @@ test('costly patterns get a part of a page in each step', (t) => {
     range(32).map((n) => patternName(`${n}:*`)),
   )
   node.listen()
-  t.ok(fetchesOf(node) >= 4)
+  compare(t, fetchesOf(node), '>=', 4)
   t.match([...node.answers.values()].at(-1), { messages: [{ channel: '0:found' }] })
   t.end()
 })

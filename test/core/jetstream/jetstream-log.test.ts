@@ -30,7 +30,8 @@ test('a message published on one node is read on every other, in one order', (t)
     [3, 4],
     'within a batch, on another node',
   )
-  t.strictSame([one.engine.audit(), two.engine.audit()], [[], []])
+  t.strictSame(one.engine.audit(), [])
+  t.strictSame(two.engine.audit(), [])
   t.end()
 })
 

@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { test } from 'tap'
 import { longMost } from '../../../src/core/log/arena.js'
 import { OriginLog, RecordStore, type Slab } from '../../../src/core/log/record-store.js'
+import { compare } from '../../support/compare.js'
 import { nodeId } from '../../support/single-node.js'
 
 const region = 2 ** 20
@@ -101,7 +102,7 @@ test('where one of many is left in each region, they are moved together', (t) =>
   const all: Held[] = []
   for (let n = 0; n < 64 * 40; n++) all.push(store.hold(textOf(n, 16_000)))
   store.forget()
-  t.ok(arena.capacity >= 38 * region)
+  compare(t, arena.capacity, '>=', 38 * region)
   const left = all.filter((_, n) => n % 40 === 0)
   for (const [n, each] of all.entries()) if (n % 40 !== 0) store.release(each)
   t.equal(arena.bytes, left.length * 16_000)

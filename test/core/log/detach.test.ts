@@ -25,8 +25,9 @@ test('a slice of a read buffer is kept as the text that it was', (t) => {
     t.equal(entry.size, sizeOf({ ...message, tail: text }))
     // The next request overwrites the buffer.
     bytes.fill('?')
-    t.ok(entry.tail === text && entry.contentBytes === text.length)
-    t.ok(kept.tail === text)
+    t.equal(entry.tail, text)
+    t.equal(entry.contentBytes, text.length)
+    t.equal(kept.tail, text)
   }
   t.end()
 })

@@ -3,6 +3,7 @@ import { type Cursor, formatCursor, type OriginMark, parseCursor } from '../../.
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { Answer, From } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/verify/prng.js'
+import { compare } from '../../support/compare.js'
 import { fuzz, must } from '../../support/fuzz.js'
 import { mutated } from '../../support/mutate.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
@@ -190,5 +191,5 @@ test('a made-up cursor gets existing messages only, each one once', async (t) =>
     node.effects = []
     must(node.poll({ cursor: text }, ['a'], { waitMs: 0, lenientMs: 5000 }).refusal === undefined, 'refused', text)
   })
-  t.ok(served > 0)
+  compare(t, served, '>', 0)
 })

@@ -25,7 +25,9 @@ test('a node that was only cut off in the middle of a batch brings all of it', (
   net.lose = () => false
   for (const node of [a, b]) net.cut(node, c)
   net.until(() => a.view === 'ab' && b.view === 'ab' && c.view === 'c')
-  t.strictSame([a.texts(), b.texts(), c.texts()], [[], [], all])
+  t.strictSame(a.texts(), [])
+  t.strictSame(b.texts(), [])
+  t.strictSame(c.texts(), all)
   a.publish(message('a', 'meanwhile'))
   for (const node of [a, b]) net.mend(node, c)
   net.until(() => nodes.every((node) => node.view === 'abc'))

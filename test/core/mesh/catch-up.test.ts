@@ -75,7 +75,8 @@ test('a part of the messages does not outlive the nodes that had all of them', (
   net.link(c, d)
   net.until(() => c.view === 'cd' && d.view === 'cd')
   net.pass(1000)
-  t.strictSame([c.texts('a'), d.texts('a')], [['later'], ['later']])
+  t.strictSame(c.texts('a'), ['later'])
+  t.strictSame(d.texts('a'), ['later'])
   t.end()
 })
 

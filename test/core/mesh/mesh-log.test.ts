@@ -2,6 +2,7 @@ import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { PeerError } from '../../../src/backend/wire/peer-error.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
+import { compare } from '../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 
@@ -50,7 +51,7 @@ test('after a kill nothing acknowledged is lost, and the others continue at once
   const killedMs = net.ms
   const next = b.publish(message('a', 2))
   net.until(() => b.outcomes.has(next))
-  t.ok(net.ms - killedMs < 500, 'within half a second of virtual time')
+  compare(t, net.ms - killedMs, '<', 500, 'within half a second of virtual time')
   t.match(b.outcomes.get(next), { ok: true, copies: 2 })
   net.pass(5)
   t.strictSame(b.texts(), [1, 2])
@@ -174,9 +175,9 @@ test('unacknowledgedBytes and queueMax limit unconfirmed messages', (t) => {
   const [a, b] = net.start(['a', 'b'], { unacknowledgedBytes: 1000 }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
   const publishers = [1, 2, 3, 4, 5, 6].map((text) => a.publish(message('a', text)))
-  t.ok(a.gauge('unacknowledged_bytes') <= 1000)
+  compare(t, a.gauge('unacknowledged_bytes'), '<=', 1000)
   const refused = publishers.filter((publisher) => a.outcomes.has(publisher))
-  t.ok(refused.length > 0)
+  compare(t, refused.length, '>', 0)
   t.match(a.outcomes.get(refused[0] ?? {}), { ok: false, code: 'overloaded', unknown: false })
   net.until(() => a.view === 'a')
   t.equal(a.texts().length, 6 - refused.length)
@@ -207,7 +208,7 @@ test('unconfirmed messages cannot bring more channels than the memory holds', (t
   const publishers = Array.from({ length: 500 }, (_, i) => a.publish(message(`c${i}`, i)))
   t.match(a.outcomes.get(publishers.at(-1) ?? {}), { ok: false, limit: 'memory' })
   net.until(() => a.view === 'a' && a.gauge('channels') > 0)
-  t.ok(a.gauge('memory_bytes') < 100_000)
+  compare(t, a.gauge('memory_bytes'), '<', 100_000)
   t.end()
 })
 
@@ -234,7 +235,7 @@ test('a publish during a view change waits for the view, as many as queueMax', (
   const frozen = a.state === 'frozen' ? a : b
   const publishers = [1, 2, 3].map((text) => frozen.publish(message('a', text)))
   t.match(frozen.outcomes.get(publishers[2] ?? {}), { ok: false, code: 'overloaded', limit: 'publish_queue' })
-  t.ok(frozen.gauge('queued_bytes') > 0)
+  compare(t, frozen.gauge('queued_bytes'), '>', 0)
   net.lose = () => false
   net.until(() => publishers.every((publisher) => frozen.outcomes.has(publisher)))
   t.strictSame(
@@ -296,7 +297,7 @@ test('a node that leaves confirms messages until the others have a view without 
   net.pass(10)
   t.match([a.outcomes.get(publisher), a.view, c.engine.hasLeft], [{ ok: true, copies: 3 }, 'abc', false])
   net.until(() => a.view === 'ab' && b.view === 'ab')
-  t.ok(net.ms - ms < 600, 'long before it could be suspected')
+  compare(t, net.ms - ms, '<', 600, 'long before it could be suspected')
   net.pass(50)
   t.ok(c.engine.hasLeft)
   t.equal(c.view, 'abc', 'it founds no view of its own')
@@ -353,7 +354,7 @@ test('a restart with the clock set back is taken in all the same', (t) => {
   net.wallMs -= 60_000
   net.kill(b)
   const reborn = net.add('b', { founder: false })
-  t.ok(reborn.id < b.id)
+  t.ok(reborn.id < b.id, `${reborn.id} sorts before ${b.id}`)
   net.link(a, reborn)
   net.until(() => reborn.engine.ready && a.view === 'ab')
   t.strictSame(reborn.texts(), [1])

@@ -100,7 +100,8 @@ test('an answer resumes at any server', async (t) => {
   const nodes = await embedCluster(t, 2, { listen: '127.0.0.1:0', channelRetention: ['answer:long*=100000'] })
   const [a, b] = nodes.map((node) => answersOn(node))
   const logged = t.capture(console, 'error')
-  t.strictSame([await a.hasExistingStream('long'), await a.resumeExistingStream('long')], [null, undefined], 'unknown')
+  t.equal(await a.hasExistingStream('long'), null, 'unknown')
+  t.equal(await a.resumeExistingStream('long'), undefined, 'unknown')
 
   const model = new PassThrough({ objectMode: true })
   let calls = 0
@@ -117,7 +118,8 @@ test('an answer resumes at any server', async (t) => {
   model.end()
   const text = pieces.join('')
   t.strictSame([calls, ...(await Promise.all([...whole, resumed]))], [1, text, text, text.slice(1234)])
-  t.strictSame([await b.hasExistingStream('long'), await b.resumableStream('long', make)], ['DONE', null], 'finished')
+  t.equal(await b.hasExistingStream('long'), 'DONE', 'finished')
+  t.equal(await b.resumableStream('long', make), null, 'finished')
 
   const failing = await a.createNewResumableStream('failing', () => new PassThrough().destroy(new Error('no quota')))
   await t.rejects(textOf(failing), /has failed/)

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
+import { compare } from '../../support/compare.js'
 import { wholeProgram } from '../../support/program.js'
 import { anchorsOf, documents, linksOf, read, root } from './markdown.js'
 
@@ -19,7 +20,7 @@ test('every link between documents leads somewhere', (t) => {
 test('the README leads to every document', (t) => {
   const linked = linksOf(read('README.md'))
   for (const document of documents.filter((path) => path !== 'README.md')) t.ok(linked.includes(document), document)
-  t.ok(read('README.md').split('\n').length <= 151, 'and has at most 150 lines')
+  compare(t, read('README.md').split('\n').length, '<=', 151, 'and has at most 150 lines')
   t.end()
 })
 

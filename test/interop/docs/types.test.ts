@@ -5,6 +5,7 @@ import { promisify } from 'node:util'
 import { build } from 'esbuild'
 import tap, { test } from 'tap'
 import ts from 'typescript'
+import { compare } from '../../support/compare.js'
 import { startNode } from '../../support/test-nodes.js'
 import { blockWith, codeBlocks, documents, read, root } from './markdown.js'
 import { exampleProject, projectWith } from './project.js'
@@ -84,7 +85,7 @@ test('every snippet compiles under strict, and mistakes do not', (t) => {
   const names = Object.keys(files).map((name) => join(folder, name))
   const program = ts.createProgram(names, options)
   const host = { getCanonicalFileName: String, getCurrentDirectory: () => folder, getNewLine: () => '\n' }
-  t.ok(snippets.length > 15)
+  compare(t, snippets.length, '>', 15)
   t.equal(ts.formatDiagnostics(ts.getPreEmitDiagnostics(program), host), '')
   t.end()
 })

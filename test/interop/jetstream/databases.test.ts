@@ -139,5 +139,6 @@ test('a new Socket.IO server recovers a client from the stream', async (t) => {
   first.io.emit('e', 'missed')
   const node = await start(t, servers, { name: 'b', limits: { core: { retentionBytes: 1 } } })
   await visitor.visit(await startServer(t, clientOf(t, node)))
-  t.strictSame([visitor.client.recovered, await visitor.upTo('missed')], [true, ['missed']])
+  t.equal(visitor.client.recovered, true)
+  t.strictSame(await visitor.upTo('missed'), ['missed'])
 })

@@ -12,6 +12,7 @@ import { heapOption } from '../../../src/runtime/supervised-process.js'
 import { mint } from '../../support/auth-server.js'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
+import { compare } from '../../support/compare.js'
 import { freePort, host } from '../../support/free-port.js'
 import { carillon } from '../../support/paths.js'
 import { until } from '../../support/until.js'
@@ -173,8 +174,8 @@ test('compose.yaml: three nodes with valid options that find each other and need
       [options.secretFile, options.jwtSecretFile, options.tokenFile],
       secrets.map((each) => `/run/secrets/${each}`),
     )
-    t.ok(Number.parseInt(stop_grace_period, 10) > options.drainTimeout)
-    t.ok(ulimits.nofile > options.maxConnections + peerDefaults.linksMax)
+    compare(t, Number.parseInt(stop_grace_period, 10), '>', options.drainTimeout)
+    compare(t, ulimits.nofile, '>', options.maxConnections + peerDefaults.linksMax)
     const { CARILLON_AUTH: _, CARILLON_JWT_SECRET_FILE: __, CARILLON_TOKEN_FILE: ___, ...open } = environment
     t.throws(() => optionsOf(command, open), /open to other machines/, 'without auth it refuses to start')
   }
@@ -288,7 +289,7 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
     ['/livez', '/livez', '/readyz'],
   )
   const pause = Number(lifecycle.preStop.exec.command[1])
-  t.ok(set.spec.template.spec.terminationGracePeriodSeconds > pause + options.drainTimeout)
+  compare(t, set.spec.template.spec.terminationGracePeriodSeconds, '>', pause + options.drainTimeout)
   t.end()
 })
 

@@ -113,7 +113,8 @@ test('the package, as it would be published', async (t) => {
   await t.test('the client is also a package of its own, without dependencies', (t) => {
     const cwd = join(checkout, 'dist/client')
     const { name, dependencies } = JSON.parse(readFileSync(join(cwd, 'package.json'), 'utf8'))
-    t.strictSame([name, dependencies], ['carillon-client', undefined])
+    t.equal(name, 'carillon-client')
+    t.equal(dependencies, undefined)
     t.match(spawnSync('npm', ['pack', '--silent'], { cwd, encoding: 'utf8' }).stdout, /^carillon-client-[\d.]+\.tgz$/m)
     t.end()
   })

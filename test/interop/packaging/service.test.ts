@@ -6,6 +6,7 @@ import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { defaultConfig } from '../../../src/cli/config.js'
 import { defaults } from '../../../src/config/options.js'
 import { heapOption } from '../../../src/runtime/supervised-process.js'
+import { compare } from '../../support/compare.js'
 import { requirePackage } from '../debian.js'
 import { optionsOf, textOf } from './repository.js'
 
@@ -35,8 +36,8 @@ test('it reloads by SIGHUP, has time to drain, and files for all connections', (
   t.equal(setting('Environment'), `NODE_OPTIONS=${heapOption}`)
   t.equal(setting('Restart'), 'on-failure')
   t.equal(setting('RestartPreventExitStatus'), '2', 'wrong usage')
-  t.ok(Number(setting('TimeoutStopSec')) > defaults.drainTimeout)
-  t.ok(Number(setting('LimitNOFILE')) > defaults.maxConnections + peerDefaults.linksMax)
+  compare(t, Number(setting('TimeoutStopSec')), '>', defaults.drainTimeout)
+  compare(t, Number(setting('LimitNOFILE')), '>', defaults.maxConnections + peerDefaults.linksMax)
   t.end()
 })
 

@@ -107,7 +107,8 @@ for (const proxy of proxies) {
         const published = await publishDuring({ cluster, groups, channel, fault, isExcused })
         for (const [kind, clients] of groups) {
           const errors = clients.flatMap((client) => client.errors).filter((error) => !isExcused(error))
-          t.strictSame([errors.length, errors.slice(0, 3)], [0, []], `${kind}: no error`)
+          t.equal(errors.length, 0, `${kind}: no error`)
+          t.strictSame(errors.slice(0, 3), [], `${kind}: no error`)
           const wrong = clients.filter(({ seen }) => seen.slice(seen.indexOf('first')).join() !== published.join())
           t.equal(wrong.length, 0, `${kind}: each of ${published.length} messages once, in order`)
         }

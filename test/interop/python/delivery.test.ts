@@ -1,4 +1,5 @@
 import tap, { type Test, test } from 'tap'
+import { compare } from '../../support/compare.js'
 import { until } from '../../support/until.js'
 import type { PythonScript } from '../tryton/python-script.js'
 import { clients, startScript, startSite } from './python.js'
@@ -49,7 +50,7 @@ const checkDelivery = async (t: Test, CLIENT: string): Promise<void> => {
   for (const [i, subscriber] of subscribers.entries()) {
     t.equal(await subscriber.end(), 0, 'close() in another thread ends the loop')
     t.strictSame(eventsOf(subscriber), ids, `subscriber ${i + 1} has every message`)
-    t.ok(failuresAt(subscriber, second.url) <= 1, 'it waited for the paused node at most once')
+    compare(t, failuresAt(subscriber, second.url), '<=', 1, 'it waited for the paused node at most once')
   }
   t.equal(failuresAt(publisher, second.url), 1, 'the publisher waited for the paused node once')
   t.equal(await publisher.end(), 0)

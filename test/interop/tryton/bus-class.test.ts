@@ -3,6 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { type Test, test } from 'tap'
+import { compare } from '../../support/compare.js'
 import { type Answered, type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 import { fromRoot } from '../../support/paths.js'
 import { until } from '../../support/until.js'
@@ -142,7 +143,7 @@ test('a server that does not take it is left for the next, with the same keys', 
   const ids = await python.publish(notices(0, 3))
   t.equal(await python.do('flush', { seconds: 10 }), true)
   const tries = [...deaf.asked, ...server.asked].map(itemsOf)
-  t.ok(tries.length >= 3, 'both servers were tried, and one of them again')
+  compare(t, tries.length, '>=', 3, 'both servers were tried, and one of them again')
   for (const each of tries)
     t.strictSame(
       each.map(({ message }) => message.message_id),

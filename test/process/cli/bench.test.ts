@@ -97,7 +97,8 @@ test('clusters of several sizes, with an observer or workers, published through 
   t.equal(observed.results[1]?.runs[0]?.steps[0]?.nodes[1]?.published, 0)
   const withWorkers = await runBench([...args, '--nodes', '1', '--workers', '2', '--transport', 'bus'])
   t.ok((withWorkers.results[0]?.runs[0]?.steps[0]?.cpuPerMessage ?? 0) > 0, 'the CPU time of workers is known')
-  t.strictSame([observed.code, withWorkers.code], [0, 0], observed.stderr + withWorkers.stderr)
+  t.equal(observed.code, 0, observed.stderr + withWorkers.stderr)
+  t.equal(withWorkers.code, 0, observed.stderr + withWorkers.stderr)
 })
 
 test('a baseline is saved and compared, and a regression beyond the threshold fails', async (t) => {

@@ -6,6 +6,7 @@ import { exitFor, program } from '../../../src/cli/program.js'
 import { formatTable } from '../../../src/cli/terminal.js'
 import { parseOption } from '../../../src/config/validate.js'
 import { run } from '../../support/cli.js'
+import { compare } from '../../support/compare.js'
 import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 
 // Many processes, on a machine that may be busy.
@@ -216,7 +217,7 @@ test('publish waits as long as the rate limit demands', async (t) => {
   t.match({ code, stdout }, { code: 0, stdout: 'id-1\n' })
   t.match(stderr, /too fast/)
   const [first = 0, second = 0] = atMs
-  t.ok(second - first > 990, 'not before')
+  compare(t, second - first, '>', 990, 'not before')
 })
 
 test('a publish with unknown outcome reports it with its key', async (t) => {

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import tap, { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
+import { compare } from '../../support/compare.js'
 
 // Several processes, on a machine that may be busy.
 tap.setTimeout(240_000)
@@ -64,7 +65,7 @@ for (const format of ['text', 'json']) {
     const { code, stderr: log } = await cli.ended
     t.equal(code, 0)
     const lines = log.trimEnd().split('\n')
-    t.ok(lines.length < 20_000, 'further lines are dropped')
+    compare(t, lines.length, '<', 20_000, 'further lines are dropped')
     const torn = lines.filter((line) => !(format === 'json' ? /^\{.*\}$/ : /^\d\d:\d\d:\d\d\.\d{3} /).test(line))
     t.strictSame(torn, [], 'each line is complete')
   })

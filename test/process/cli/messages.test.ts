@@ -35,7 +35,8 @@ test('subscribe continues at a node that it has discovered', async (t) => {
   await first?.close()
   await run(['publish', 'a', '{"n":1}', '--server', `${second?.url}`])
   const { code, stdout, stderr } = await cli.ended
-  t.strictSame([code, numbersIn(stdout)], [0, [0, 1]])
+  t.equal(code, 0)
+  t.strictSame(numbersIn(stdout), [0, 1])
   t.match(stderr, `continuing at ${second?.url}`)
 })
 
@@ -122,7 +123,8 @@ test('presence prints the members once, or after each change', async (t) => {
   // No lease ends during this test, so both Ctrl-C and SIGTERM must send a leave.
   member.interrupt()
   other.process.kill('SIGTERM')
-  t.strictSame([(await member.ended).code, (await other.ended).code], [130, 143])
+  t.equal((await member.ended).code, 130)
+  t.equal((await other.ended).code, 143)
   t.match(await run(['presence', 'room', '--state', '{}'], '', env), { code: 2, stderr: /--state needs --member/ })
   await watcher.shows(/^\{"count":0,"members":\[\],"joined":\[\],"left":\["ann"\]\}$/m)
   const refused = await run(['presence', 'room', '--member', 'x'.repeat(200)], '', env)

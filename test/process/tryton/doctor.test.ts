@@ -41,7 +41,8 @@ test('nothing is missing on a site as the documents have it, and no login is tri
       version >= 7.8,
       'only new versions need allow_subscribe',
     )
-    t.strictSame([trytond.log, trytond.sessions.size], [[], 0])
+    t.strictSame(trytond.log, [])
+    t.equal(trytond.sessions.size, 0)
     t.notOk(trytond.asked.some(({ body }) => body.includes('login')))
   }
 })

@@ -4,6 +4,7 @@ import type { Options } from '../../../src/config/options.js'
 import type { Verdict } from '../../../src/verify/checker/verdict.js'
 import type { ViolationKind } from '../../../src/verify/checker/violation.js'
 import { verify } from '../../../src/verify/run.js'
+import { compare } from '../../support/compare.js'
 import { agreed, secret } from '../../support/test-nodes.js'
 import { foundIn } from '../../verify/story.js'
 import { type Planted, plantedNode } from './faulty-node.js'
@@ -46,7 +47,7 @@ const run = async (t: Test, name: Planted | 'nothing', options: Partial<Options>
 test('nothing is found where nothing is wrong', async (t) => {
   const verdict = await run(t, 'nothing')
   t.strictSame(foundIn(verdict), {})
-  t.ok((verdict.counts['deliveries'] ?? 0) > 300, 'and much was looked at')
+  compare(t, verdict.counts['deliveries'] ?? 0, '>', 300, 'and much was looked at')
   const { numbered = 0, messages = 0 } = verdict.counts
   t.ok(numbered > 0 && numbered < messages, `${numbered} of ${messages} messages have a sequence number`)
 })

@@ -2,6 +2,7 @@ import { connect } from 'node:net'
 import { EventSource } from 'eventsource'
 import { test } from 'tap'
 import { bearer, mint, secret } from '../../support/auth-server.js'
+import { compare } from '../../support/compare.js'
 import { StreamingNode } from '../../support/streaming-node.js'
 import { until } from '../../support/until.js'
 
@@ -21,7 +22,8 @@ test('a position comes first, then the messages', async (t) => {
   t.match(head, /^X-Accel-Buffering: no$/m)
   const id = await server.publish('b', '{ "text":"grüß",\r\n"more":[1.0,\n1e2] }')
   const event = await reader.events.nth(1)
-  t.strictSame([event.type, event.id], ['message', id])
+  t.equal(event.type, 'message')
+  t.strictSame(event.id, id)
   t.equal(event.data, `{"channel":"b","message":{"message_id":"${id}", "text":"grüß",\n"more":[1.0,\n1e2] }}`)
 })
 
@@ -122,10 +124,12 @@ test('HEAD has the headers of GET', async (t) => {
 test('errors before the start of a stream are normal answers', async (t) => {
   const server = await StreamingNode.set(t, { maxStreams: 1 })
   const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`)
-  t.strictSame([bad.status, await codeOf(bad)], [400, 'bad_cursor'])
+  t.equal(bad.status, 400)
+  t.equal(await codeOf(bad), 'bad_cursor')
   await server.events('channel=a').events.first(1)
   const full = await fetch(`${server.node.url}/main/bus/events?channel=a`)
-  t.strictSame([full.status, await codeOf(full)], [503, 'overloaded'])
+  t.equal(full.status, 503)
+  t.equal(await codeOf(full), 'overloaded')
 })
 
 test('requests behind a stream are not read', async (t) => {
@@ -138,7 +142,7 @@ test('requests behind a stream are not read', async (t) => {
   await server.publish('a', { n: 1 })
   t.match((await reader.events.nth(1)).data, '"n":1', 'the stream goes on')
   // One publish, and two requests for this number.
-  t.ok((await server.count('http_requests')) <= requests + 3)
+  compare(t, await server.count('http_requests'), '<=', requests + 3)
 })
 
 test('a stream that has ended is closed even if its client does not close it', async (t) => {
@@ -158,7 +162,8 @@ test('a closed stream leaves nothing behind', async (t) => {
   const server = await StreamingNode.set(t)
   const readers = Array.from({ length: 3 }, () => server.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
-  t.strictSame([await server.count('streams'), await server.count('subscribers')], [3, 3])
+  t.equal(await server.count('streams'), 3)
+  t.equal(await server.count('subscribers'), 3)
   for (const reader of readers) reader.close()
   await until('all are gone', async () => (await server.count('streams')) === 0)
   t.equal(await server.count('subscribers'), 0)
@@ -184,7 +189,7 @@ test('a stopping node ends its streams a few at a time, so the other nodes can a
   let open = readers.length
   const left = readers.map((reader) => reader.closed.then(() => --open))
   const closed = server.node.close()
-  t.ok((await Promise.race(left)) > 20, 'most streams are open when the first one ends')
+  compare(t, await Promise.race(left), '>', 20, 'most streams are open when the first one ends')
   await closed
   await Promise.all(left)
   for (const { events } of readers) t.equal(events.items.at(-1)?.type, 'end')
@@ -210,7 +215,8 @@ test('a final refusal stays an error, also for an EventSource', async (t) => {
   const server = await StreamingNode.set(t)
   const headers = { Accept: 'text/event-stream' }
   const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`, { headers })
-  t.strictSame([bad.status, await codeOf(bad)], [400, 'bad_cursor'])
+  t.equal(bad.status, 400)
+  t.equal(await codeOf(bad), 'bad_cursor')
 })
 
 test('a client that closes its sending side and does not read is disconnected', async (t) => {

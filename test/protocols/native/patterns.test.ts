@@ -110,7 +110,10 @@ test('joining a room counts towards the publish rate, and a renewal or a reconne
     const channels = Array.from({ length: 20 }, (_, i) => `presence:${from + i}`)
     return (await server.post('poll', JSON.stringify({ channels, member: 'bo', timeout: 0 }))).status
   }
-  t.strictSame([await join(0), await join(0), await join(20), await join(0)], [200, 200, 429, 200])
+  t.equal(await join(0), 200)
+  t.equal(await join(0), 200)
+  t.equal(await join(20), 429)
+  t.equal(await join(0), 200)
 })
 
 test('a poll of many subscriptions keeps a message whose large fan-out is still under way', async (t) => {

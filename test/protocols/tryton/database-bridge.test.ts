@@ -7,6 +7,7 @@ import {
   databaseBridgeDefaults,
 } from '../../../src/protocols/tryton/database-bridge.js'
 import { loadPg } from '../../../src/protocols/tryton/pg-listener.js'
+import { compare } from '../../support/compare.js'
 import { FakeBus } from '../../support/fake-bus.js'
 import { until } from '../../support/until.js'
 import { FakePostgres } from './fake-postgres.js'
@@ -99,7 +100,7 @@ test('a lost connection is opened again', async (t) => {
   }
   await listening(all)
   t.strictSame(keysOf(all), ['m-1', 'm-2', 'm-3'])
-  t.ok(feed.status.losses > 9)
+  compare(t, feed.status.losses, '>', 9)
   t.equal(reports.filter(({ event }) => event === 'tryton_lost').length, 3, 'each loss is told once')
   t.notMatch(JSON.stringify([reports, feed.status]), /secret/)
 })

@@ -6,6 +6,7 @@ import tap, { test } from 'tap'
 import { verdictLines } from '../../../src/cli/verify.js'
 import type { Verdict } from '../../../src/verify/checker/verdict.js'
 import { requirePackage } from '../../interop/debian.js'
+import { compare } from '../../support/compare.js'
 import { carillon as program } from '../../support/paths.js'
 import { foundIn } from '../../verify/story.js'
 import type { NetworkRun } from './run.js'
@@ -44,7 +45,7 @@ for (const each of runs) {
     // The summary of a test run repeats only this line.
     const first = verdict.rows.flatMap(({ examples }) => examples.slice(0, 1).map(({ what }) => what))
     t.same(foundIn(verdict), {}, first.join('; ') || 'no violations')
-    t.ok(Object.keys(verdict.faults).length > 0, 'there were faults')
+    compare(t, Object.keys(verdict.faults).length, '>', 0, 'there were faults')
     t.comment(lines)
   })
 }
