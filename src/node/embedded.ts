@@ -162,14 +162,14 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
   attach(server: Server, options: { readonly path?: string | undefined } = {}): void {
     checkOptions('attach', options, ['path'])
     const { path = '/push' } = options
-    const { http, configuration } = this.#inner
+    const { http, config } = this.#inner
     if (this.#closing) throw new ClosedError('the node is closed')
     if ('updateSettings' in Object(server))
       throw new TypeError('attach does not work with a server of node:http2: give the node `listen`, or use HTTP/1.1')
     if (typeof server?.closeAllConnections !== 'function')
       throw new TypeError('attach needs the HTTP server: the result of app.listen(), or fastify.server')
     if (!/^(\/[\w.~-]+)+\/?$/.test(path)) refuse('path must be a path such as /push')
-    if (!http.server.context.authenticator && !configuration.options.insecure)
+    if (!http.server.context.authenticator && !config.options.insecure)
       refuse('everyone who reaches the server could publish and read: give the node authenticate, auth or insecure')
     http.isReachable = true
     attach(http.server, server, path.replace(/\/$/, ''))

@@ -163,10 +163,10 @@ class MainProcess implements Siblings {
 
   report(): void {
     if (!this.#node) return
-    const { http, remoteKeys } = this.#node
+    const { http, config } = this.#node
     const own = http.snapshot()
     const status = { ...own.status, ready: http.server.isListening && !http.admin.unready }
-    send({ report: { ...own, status }, keys: remoteKeys?.known })
+    send({ report: { ...own, status }, keys: config.remoteKeys?.known })
   }
 
   #check(node: NodeRuntime): void {
@@ -175,7 +175,7 @@ class MainProcess implements Siblings {
     // The main process has stopped reporting, so drop its data. Status requests now show only this worker's own state.
     this.wholeNode = undefined
     this.unready = silent
-    this.isMainHung = this.#missed > hungReports(node.configuration.options)
+    this.isMainHung = this.#missed > hungReports(node.config.options)
   }
 
   async #apply(node: NodeRuntime, message: NodeMessage, listening: () => void): Promise<void> {
@@ -186,12 +186,12 @@ class MainProcess implements Siblings {
     this.isMainHung = false
     this.standing = message.standing
     server.move(message.move)
-    node.remoteKeys?.adopt(message.keys)
+    node.config.remoteKeys?.adopt(message.keys)
     // Stop listening if this worker is not ready but another one is, so that clients reach the ready workers. If no
     // worker is ready, all of them listen, so that clients get an error with the reason.
     if (admin.unready && message.node.status.ready) server.stopListening()
     else if (!server.isListening && !node.draining) {
-      const { host, port } = checkAddress(node.configuration.options.listen)
+      const { host, port } = checkAddress(node.config.options.listen)
       await server.listen(await resolveAddresses(host), { port, ...sharedPort })
       this.report()
       listening()

@@ -100,7 +100,7 @@ export class Workers implements Siblings {
    * begun to fail.
    */
   async stop(): Promise<void> {
-    const limitMs = (this.node.configuration.options.drainTimeout + 1) * 1000
+    const limitMs = (this.node.config.options.drainTimeout + 1) * 1000
     this.node.announceStop()
     await Promise.all(this.#processes.map((worker) => worker.stop(limitMs)))
     clearInterval(this.#timer)
@@ -145,7 +145,7 @@ export class Workers implements Siblings {
   /** Sends the current configuration to a worker, unless the worker already has it. */
   #configure(worker: SupervisedProcess): void {
     const { node } = this
-    const { options, files } = node.configuration
+    const { options, secrets } = node.config
     const running = this.#running.get(worker)
     if (!running || running.options === options) return
     running.options = options
@@ -157,7 +157,7 @@ export class Workers implements Siblings {
     // Only the main process opens the admin port and connects to Tryton's databases.
     const own = { ...options, name, listen, adminListen: '', trytonListen: [] }
     const role = { part: 'worker', member, processes: this.#processes.length + 1 } as const
-    worker.send({ role, options: own, files, ticketSecret: this.#ticketSecret } satisfies PrimaryMessage)
+    worker.send({ role, options: own, files: secrets.files, ticketSecret: this.#ticketSecret } satisfies PrimaryMessage)
   }
 
   #received(worker: SupervisedProcess, message: WorkerMessage): void {
@@ -172,7 +172,7 @@ export class Workers implements Siblings {
     else if (running) {
       const isNews = running.report?.status.ready !== message.report.status.ready
       Object.assign(running, { report: message.report, missed: 0 })
-      this.node.remoteKeys?.adopt(message.keys)
+      this.node.config.remoteKeys?.adopt(message.keys)
       if (isNews) this.#tell()
     }
   }
@@ -189,7 +189,7 @@ export class Workers implements Siblings {
   /** Replaces workers that hang, and evens out the subscribers of those that are ready. */
   #check(): void {
     for (const [worker, running] of this.#running) {
-      if (!running.report || running.missed++ < hungReports(this.node.configuration.options)) continue
+      if (!running.report || running.missed++ < hungReports(this.node.config.options)) continue
       this.node.report({ event: 'worker_silent', detail: { worker: worker.name } })
       worker.signal('SIGKILL')
     }
@@ -223,7 +223,7 @@ export class Workers implements Siblings {
    * changed, the worker is sent that first.
    */
   #tell(moves?: ReadonlyMap<SupervisedProcess, Moves>): void {
-    const { http, remoteKeys, standing } = this.node
+    const { http, config, standing } = this.node
     const { unready } = http.admin
     const reporting = this.#reporting
     const workers = reporting.map(({ worker: { name, pid = 0 }, report: { status, traffic }, ready }) => ({
@@ -238,7 +238,12 @@ export class Workers implements Siblings {
     const reports = [...reporting.map(({ report }) => report), ...(this.#past ? [this.#past] : [])]
     const own = http.snapshot()
     // The main process serves no clients, so it adds no room. Its memory counts, as it does in `memory_bytes`.
-    const traffic = { ...own.traffic, room: 0, reached: [], maxima: { memory: own.traffic.maxima['memory'] ?? 0 } }
+    const traffic = {
+      ...own.traffic,
+      room: 0,
+      reached: [],
+      maxima: { memory: own.traffic.maxima['memory'] ?? missing() },
+    }
     const total = reports.reduce(plusWorker, { ...own, traffic })
     const node = { ...total, status: { ...total.status, ready, workers } }
     this.wholeNode = node
@@ -246,7 +251,7 @@ export class Workers implements Siblings {
     for (const { worker } of reporting) {
       this.#configure(worker)
       const move = moves?.get(worker) ?? {}
-      worker.send({ node, unready, standing, keys: remoteKeys?.known, move } satisfies PrimaryMessage)
+      worker.send({ node, unready, standing, keys: config.remoteKeys?.known, move } satisfies PrimaryMessage)
     }
   }
 }

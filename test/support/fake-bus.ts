@@ -4,7 +4,7 @@ import { Histogram } from '../../src/core/results.js'
 import type { Status } from '../../src/core/status.js'
 import type { Answer, Effect, Input, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
 import type { NodeHandle, ResultHandler } from '../../src/http/bus.js'
-import { keepable } from '../../src/node/node.js'
+import { keepable } from '../../src/node/step-loop.js'
 
 const status: Status = {
   id: 'n1' as Status['id'],

@@ -1,0 +1,56 @@
+// The waits of a graceful stop, which give proxies, clients and other nodes time to react. See `NodeRuntime.close`.
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Input } from '../core/step.js'
+import type { NodeHandle } from '../http/bus.js'
+
+const checkMs = 20
+
+/** A stopping node ends its polls and streams gradually, on average one in this many milliseconds. */
+const subscriberMs = 5
+/** A stopping node ends its polls and streams in groups that are this many milliseconds apart. */
+const groupMs = 50
+
+/**
+ * How long a stopping node waits for the other nodes to agree on a membership without it. Until then, it keeps
+ * acknowledging their messages.
+ */
+export const releaseMs = 2000
+
+/**
+ * How long a stopping node keeps serving after `/readyz` has begun to fail, so that a health check that runs every
+ * second notices in time.
+ */
+export const noticeMs = 1500
+
+const incompleteHandover =
+  'the last member stops before a joining node has copied its messages, so they are lost: wait until the new node is ready, or raise --drain-timeout'
+
+/** Lets a joining node finish its copy if no other member could give it the messages, which would otherwise be lost. */
+export const handOver = async (node: NodeHandle, limitMs: number): Promise<void> => {
+  await waitUntil(() => !isOnlySource(node), limitMs)
+  if (isOnlySource(node)) node.report({ event: 'handover_incomplete', detail: { reason: incompleteHandover } })
+}
+
+const isOnlySource = (node: NodeHandle): boolean => {
+  const others = node.ready ? node.status().members.filter(({ self }) => !self) : []
+  const hasSuccessor = others.some(({ state, ready }) => state === 'apart' && !ready)
+  return hasSuccessor && !others.some(({ state, ready }) => state === 'alive' && ready)
+}
+
+/**
+ * Ends the polls and streams of a stopping node a few at a time, within `limitMs`. Ending them all together would flood
+ * the other nodes with reconnecting clients.
+ */
+export const endSubscribers = async (count: number, step: (input: Input) => void, limitMs: number): Promise<void> => {
+  for (let left = Math.min(count * subscriberMs, limitMs) / groupMs; left > 1; left--) {
+    step({ type: 'drain', share: 1 / left })
+    await sleep(groupMs)
+  }
+  step({ type: 'drain' })
+}
+
+/** Resolves when the condition holds, or after `limitMs`. */
+export const waitUntil = async (condition: () => boolean, limitMs: number): Promise<void> => {
+  const untilMs = performance.now() + limitMs
+  while (!condition() && performance.now() < untilMs) await sleep(checkMs)
+}
