@@ -65,6 +65,14 @@ export interface StreamTransport {
 const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: connect again with the last cursor')
 
 /**
+ * How messages reach a stream.
+ * - `paging`: the stream asks the engine for one page of messages after another, until it has them all.
+ * - `live`: the engine pushes each new message.
+ * - `blocked`: the client reads too slowly, so messages are skipped. The stream returns to `paging` when there is room.
+ */
+type Flow = 'paging' | 'live' | 'blocked'
+
+/**
  * One subscriber that stays connected, and its socket.
  * 1. Every message up to `cursor` has been written to the socket, and no later message has.
  * 2. No message is written while the socket's send buffer is full. Skipped messages are fetched again once the buffer
@@ -77,8 +85,9 @@ export class Stream implements ResultHandler {
   readonly #format: Format
   readonly #streams: Streams
   readonly #counts: TransportCounts
-  #cursor = ''
-  #isBehind = false
+  /** Undefined until the client or the engine has named a position. Until then, `#from` applies. */
+  #cursor: string | undefined
+  #flow: Flow = 'paging'
   isClosed = false
   /** The time of the last write. It is an integer, because V8 would allocate a heap object for a fractional number. */
   writtenMs: number
@@ -97,8 +106,6 @@ export class Stream implements ResultHandler {
   unsentSinceMs = Number.POSITIVE_INFINITY
   /** Bytes of messages that were skipped because the socket was full. */
   skippedBytes = 0
-  /** True while a call of `resume`, which reads missed messages, is waiting in the work queue. */
-  isDue = false
   /** Set if the client gets pings and the list of nodes. */
   watch: DirectoryWatch | undefined
   readonly request: HttpRequest
@@ -111,9 +118,10 @@ export class Stream implements ResultHandler {
    */
   readonly parent: Stream | undefined
   #children: Set<Stream> | undefined
-  #hasStarted = false
-  #isCatchingUp = false
-  #isSubscribed = false
+  /** Where a stream without a cursor begins, such as `earliest`. */
+  #from: From = 'earliest'
+  /** The method of the transport that is called next. Each is called once, in this order. */
+  #nextNotice: 'started' | 'caughtUp' | undefined = 'started'
   #endReason = 'the connection was closed'
 
   /**
@@ -186,7 +194,12 @@ export class Stream implements ResultHandler {
 
   /** True if the client has received all messages so far. */
   get isCurrent(): boolean {
-    return this.#isSubscribed && !this.#isBehind
+    return this.#flow === 'live'
+  }
+
+  /** The text with which the client would resume this stream: its cursor, or else a keyword such as `earliest`. */
+  get #resumeText(): string {
+    return this.#cursor ?? formatFrom(this.#from)
   }
 
   /** Subscribes to these channels. It may be called at most once for each stream. */
@@ -194,8 +207,8 @@ export class Stream implements ResultHandler {
     this.channels = channels
     this.memberships = memberships
     if (memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
-    this.#isCatchingUp = from !== 'now'
-    this.#cursor = formatFrom(from)
+    if (typeof from === 'object' && 'cursor' in from) this.#cursor = from.cursor
+    else this.#from = from
     this.#poll()
   }
 
@@ -203,29 +216,24 @@ export class Stream implements ResultHandler {
     if (this.isClosed) return
     switch (effect.type) {
       case 'subscribed':
-        this.#isSubscribed = true
         this.channels = effect.channels
-        this.#start(this.#isBehind ? this.#cursor : effect.cursor)
-        this.#markCaughtUp(effect.cursor)
+        if (this.#flow === 'paging') this.#flow = 'live'
+        if (this.isCurrent && this.#nextNotice) this.#cursor = effect.cursor
+        this.#tellStarted()
+        if (this.isCurrent) this.#tellCaughtUp()
         break
       case 'catching_up':
         this.channels = effect.channels
         break
       case 'deferred':
-        if (this.isCurrent) this.#cursor = effect.cursor ?? this.#cursor
-        this.#isSubscribed = false
+        if (this.isCurrent) {
+          this.#cursor = effect.cursor ?? this.#cursor
+          this.#flow = 'paging'
+        }
         this.#streams.resumeSoon(this)
         break
       case 'answer':
-        this.#isSubscribed = false
-        this.#start(this.#cursor)
-        // Skip the messages if the socket's send buffer is full. Another subscription on the same connection may have
-        // filled it since they were requested.
-        this.#isBehind ||= effect.answer.messages.length > 0 && this.socket.writableNeedDrain
-        if (!this.#isBehind) this.#deliver(effect.answer)
-        // Report that the stream has caught up now, instead of waiting for an empty page, which may never come on a
-        // busy channel.
-        if (!effect.answer.more) this.#markCaughtUp(this.#cursor)
+        this.#takePage(effect.answer)
         this.#streams.resumeSoon(this)
         break
       case 'push':
@@ -233,7 +241,7 @@ export class Stream implements ResultHandler {
         else if (this.#streams.isBacklogged(this)) {
           this.#skip(effect.answer)
           this.#streams.resumeSoon(this)
-        } else if (!this.#isBehind) this.#deliver(effect.answer)
+        } else if (this.#flow !== 'blocked') this.#deliver(effect.answer)
         break
       case 'refuse':
         this.end(createErrorResponse(effect.code, effect.reason, effect))
@@ -244,10 +252,8 @@ export class Stream implements ResultHandler {
   /** Reads missed messages if the socket has room for them. */
   resume(): void {
     if (this.isClosed || this.isCurrent || this.channels.length === 0) return
-    this.#isBehind = this.socket.writableNeedDrain
-    if (this.#isBehind) return
-    this.#isSubscribed = false
-    this.#poll()
+    this.#flow = this.socket.writableNeedDrain ? 'blocked' : 'paging'
+    if (this.#flow === 'paging') this.#poll()
   }
 
   /** Called when the socket has sent all buffered data, so that the stream can continue. */
@@ -256,7 +262,7 @@ export class Stream implements ResultHandler {
     this.skippedBytes = 0
     this.request.connection.countUnsent(0)
     // Fetch the messages that were skipped while the socket was full. Until then, new messages are skipped, too.
-    if (this.#isBehind) this.#streams.resumeSoon(this)
+    if (this.#flow === 'blocked') this.#streams.resumeSoon(this)
     for (const child of this.#children ?? []) child.drained()
   }
 
@@ -265,8 +271,8 @@ export class Stream implements ResultHandler {
    * engine.
    */
   heartbeat(cursor = this.#cursor): void {
-    if (!this.#hasStarted || this.#isBehind || this.socket.writableNeedDrain) return
-    this.write(this.#format.heartbeat(cursor, cursor !== this.#cursor))
+    if (this.#nextNotice === 'started' || this.#flow === 'blocked' || this.socket.writableNeedDrain) return
+    this.write(this.#format.heartbeat(cursor ?? this.#resumeText, cursor !== this.#cursor))
     this.#cursor = cursor
   }
 
@@ -294,10 +300,7 @@ export class Stream implements ResultHandler {
     this.#streams.bus.step({ type: 'cancel', subscriber: this, isMoved: this.request.connection.isLeaving })
   }
 
-  /**
-   * Asks the engine for the messages after `#cursor`. Until the first messages have been written, `#cursor` may be a
-   * keyword such as `earliest`.
-   */
+  /** Asks the engine for the next page, or for pushes if the stream has all messages. */
   #poll(): void {
     const { bus, options } = this.#streams
     bus.step({
@@ -306,7 +309,7 @@ export class Stream implements ResultHandler {
       database: this.request.database,
       channels: this.channels,
       memberships: this.memberships,
-      from: parseFrom(this.#cursor),
+      from: this.#cursor === undefined ? this.#from : { cursor: this.#cursor },
       limit: options.pollLimitMax,
       bytes: options.pageBytes,
       waitMs: options.heartbeatMs,
@@ -314,33 +317,42 @@ export class Stream implements ResultHandler {
     })
   }
 
-  /** Tells the client its starting cursor, once. Later changes of the cursor are sent with messages or heartbeats. */
-  #start(cursor: string): void {
-    if (this.#hasStarted) return
-    this.#hasStarted = true
-    this.#cursor = cursor
-    this.owner.started(cursor, this.channels)
+  #takePage(page: Answer): void {
+    this.#tellStarted()
+    // Another subscription on the same connection may have filled the socket since this page was requested.
+    if (page.messages.length > 0 && this.socket.writableNeedDrain) this.#flow = 'blocked'
+    if (this.#flow === 'blocked') return
+    this.#flow = 'paging'
+    this.#deliver(page)
+    // Do not wait for an empty page, which may never come on a busy channel.
+    if (!page.more) this.#tellCaughtUp()
   }
 
-  #markCaughtUp(cursor: string): void {
-    if (!this.#isCatchingUp || this.#isBehind) return
-    this.#isCatchingUp = false
-    this.#cursor = cursor
-    this.owner.caughtUp(cursor)
+  /** Tells the client where it starts. Later changes of the cursor are sent with messages or heartbeats. */
+  #tellStarted(): void {
+    if (this.#nextNotice !== 'started') return
+    this.#nextNotice = this.#from === 'now' ? undefined : 'caughtUp'
+    this.owner.started(this.#resumeText, this.channels)
+  }
+
+  #tellCaughtUp(): void {
+    if (this.#nextNotice !== 'caughtUp') return
+    this.#nextNotice = undefined
+    this.owner.caughtUp(this.#resumeText)
   }
 
   #deliver(answer: Answer): void {
     if (answer.messages.length === 0 && !answer.gap) this.heartbeat(answer.cursor)
     else {
       if (answer.gap) this.request.reportGap(answer.gap, this.channels)
-      this.write(this.#format.answer(answer, this.#cursor))
+      this.write(this.#format.answer(answer, this.#resumeText))
       this.#counts.delivered += answer.messages.length
       this.#cursor = answer.cursor
     }
   }
 
   #skip(answer: Answer): void {
-    this.#isBehind = true
+    this.#flow = 'blocked'
     this.skippedBytes += sizeOf(answer)
   }
 }
@@ -373,6 +385,8 @@ export class Streams {
   #slow = 0
   readonly #all = new Set<Stream>()
   readonly #quota: Quota<Stream>
+  /** Streams for which a call of `resume` is waiting in the work queue. */
+  readonly #resuming = new Set<Stream>()
   /** Streams whose catching up is postponed, because their client has too much unread data on its connections. */
   readonly #postponed = new Set<Stream>()
   #timer: NodeJS.Timeout | undefined
@@ -458,10 +472,10 @@ export class Streams {
 
   /** Lets the stream read one page of missed messages soon. Other work runs between two pages. */
   resumeSoon(stream: Stream): void {
-    if (stream.isDue) return
-    stream.isDue = true
+    if (this.#resuming.has(stream)) return
+    this.#resuming.add(stream)
     this.context.workQueue.defer(() => {
-      stream.isDue = false
+      this.#resuming.delete(stream)
       if (!this.isBacklogged(stream)) stream.resume()
       else if (!stream.isClosed) this.#postponed.add(stream)
     }, stream.request.payer)
