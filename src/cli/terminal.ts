@@ -1,6 +1,8 @@
 // Output for the commands: data on standard output, messages for people on standard error, tables, progress and exit
 // statuses.
+
 import { stripVTControlCharacters } from 'node:util'
+import { missing } from '../core/log/missing.js'
 
 /**
  * The exit status of a failed command: 1 for a failure, 2 for wrong usage, 3 if no node is reachable or ready, 130 if
@@ -108,7 +110,7 @@ export const formatTable = (head: readonly string[], rows: readonly Cells[]): re
   const numeric = head.map((_, i) => texts.every((row) => /^[\d.,-]*$/.test(row[i] ?? '')))
   const line = (cells: readonly string[]): string =>
     cells
-      .map((cell, i) => (numeric[i] ? cell.padStart(widths[i] ?? 0) : cell.padEnd(widths[i] ?? 0)))
+      .map((cell, i) => (numeric[i] ? cell.padStart(widths[i] ?? missing()) : cell.padEnd(widths[i] ?? missing())))
       .join('  ')
       .trimEnd()
   return [head, ...texts].map(line)

@@ -258,7 +258,7 @@ export class Publishing {
    */
   #isEarly({ messages }: Publish): boolean {
     const { database = '', claim, number = 0 } = messages.find(({ claim }) => claim?.settled !== undefined) ?? {}
-    if (!claim || number <= (claim.settled ?? 0)) return false
+    if (!claim || number <= (claim.settled ?? missing())) return false
     return !this.#context.channels().claims.has(database, claim, number - 1)
   }
 

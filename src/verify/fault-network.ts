@@ -1,9 +1,11 @@
 // Network faults for `carillon verify`, without root rights. Each member is reached through a TCP proxy in this
 // process, which can reset, hold back or delay the traffic of chosen links in either direction. `FaultInjector` in faults.ts
 // calls it. Data is never dropped or reordered within a connection, just as with real TCP.
+
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import { formatUserAgent } from '../backend/mesh/dial.js'
+import { missing } from '../core/log/missing.js'
 import { sleep } from './context.js'
 
 const host = '127.0.0.1'
@@ -89,7 +91,7 @@ export class ProxyNetwork implements FaultyNetwork {
 
   /** Returns the port through which other nodes reach this one. */
   portOf(node: string): number {
-    return this.#proxies.get(node)?.port ?? 0
+    return this.#proxies.get(node)?.port ?? missing()
   }
 
   /** Closes the proxy of a killed node, so that connections are refused as without a proxy. */

@@ -6,7 +6,7 @@ import { fuzz, must } from '../support/fuzz.js'
 import { type Consumer, errorReply, type Health, type Sent, servers, World } from './world.js'
 
 // Seeded runs of the client's core with faults of nodes, proxies and tokens. Each run is stopped at some moment, and a
-// new client continues from the cursors. The subscribers must have each message once, or hear of a gap.
+// new client continues from the cursors. The subscribers must have each message once, or receive a gap.
 
 tap.jobs = 1
 const { batchCount } = outboxLimits

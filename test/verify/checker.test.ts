@@ -103,7 +103,7 @@ test('lost with all that had it is not promised', (t) => {
   t.end()
 })
 
-test('after all nodes died together, subscribers that miss a message must hear of a gap', (t) => {
+test('after all nodes died together, subscribers that miss a message must receive a gap', (t) => {
   const wiped = (story: Story): Story => {
     for (const node of nodes) story.fault('kill', node, 'begin')
     for (const node of nodes) story.fault('kill', node, 'end')

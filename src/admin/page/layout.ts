@@ -1,4 +1,5 @@
 // Computes where the nodes and links go in the status page's picture of the cluster.
+import { missing } from '../../core/log/missing.js'
 
 export interface Spot {
   readonly x: number
@@ -30,7 +31,7 @@ export const layout = (count: number, width: number, height: number): { spots: r
   const side = isNarrow ? 52 : Math.max(90, width * 0.13)
   const xs = stretch(angles.map(Math.cos), side, width - side)
   const ys = stretch(angles.map(Math.sin), radius + above, height - radius - below)
-  return { spots: angles.map((_, i) => ({ x: xs[i] ?? 0, y: ys[i] ?? 0 })), radius }
+  return { spots: angles.map((_, i) => ({ x: xs[i] ?? missing(), y: ys[i] ?? missing() })), radius }
 }
 
 /** Returns the two end points of the line between two nodes. The line stops at the edge of each node's circle. */

@@ -6,7 +6,7 @@ import { missing } from '../log/missing.js'
 import type { Results } from '../results.js'
 
 /**
- * The storage addresses (cells) of the records that are kept to remember one idempotency key or producer, in ascending
+ * The cells of the holders of one idempotency key or producer, in ascending
  * order of sequence number. A single address is stored without an array, which saves a fifth of a key's memory.
  */
 export type Holders = number | number[]
@@ -23,7 +23,7 @@ export interface ClaimAccount {
   readonly store: { releaseAll(holders: Holders): void }
   /** The records that remember each idempotency key or producer of this subject, the least recently used first. */
   readonly claims: Map<string, Holders>
-  /** The number of records that are kept to remember this user's idempotency keys or producers. */
+  /** The number of holders of this user's idempotency keys or producers. */
   size: number
 }
 
@@ -46,7 +46,7 @@ export class ClaimBudget {
 
   constructor(
     private readonly kind: 'keys' | 'producers',
-    /** The maximum number of records that may be kept to remember keys or producers, over all users. */
+    /** The maximum number of holders of keys or producers, over all users. */
     private readonly max: number,
   ) {}
 

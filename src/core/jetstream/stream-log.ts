@@ -213,7 +213,7 @@ export class StreamLog {
   }
 
   reached({ seqs }: ReadPosition): number {
-    return seqs[this.origin.slot] ?? 0
+    return seqs[this.origin.slot] ?? missing()
   }
 
   /** Returns the id of the message at this log position. The id is also a cursor. */

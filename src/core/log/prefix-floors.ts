@@ -3,6 +3,7 @@
 // The floors of channels with similar names are merged into one floor for their common prefix, as a router aggregates
 // routes. So a flood of channels `job:…` causes false gaps only for old cursors on other channels `job:…`, and not for
 // the rest of its database or for other databases.
+import { missing } from './missing.js'
 
 /** The number of prefixes for one log. Beyond it, the two prefixes that have most in common are merged. */
 export const prefixFloorsMax = 32
@@ -31,7 +32,10 @@ export class PrefixFloors {
     if (floors.length <= prefixFloorsMax) return
     const second = floors.reduce((best, floor) => (floor.common >= best.common ? floor : best))
     const first = floors.indexOf(second) - 1
-    const merged = { prefix: second.prefix.slice(0, second.common), seq: Math.max(second.seq, floors[first]?.seq ?? 0) }
+    const merged = {
+      prefix: second.prefix.slice(0, second.common),
+      seq: Math.max(second.seq, floors[first]?.seq ?? missing()),
+    }
     this.#replace(first, 2, merged)
   }
 

@@ -8,6 +8,7 @@
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
+import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import { type Page, type Sync, sameView, type View } from '../peer-messages.js'
@@ -302,10 +303,18 @@ export const collectLogEnds = ({ orderedLog, staging }: MemberContext): LogEnd[]
 export const collectDecisions = (sync: Sync, view: View, self: NodeId): Decision[] => {
   const views = new Map(sync.members.map((id, i) => [id, sync.views[i]]))
   return sync.target.map(([id, to], i) => {
-    const decider = sync.deciders[i] ?? id
+    const decider = sync.deciders[i] ?? missing()
     const theirs = views.get(decider)
     const ours = theirs !== undefined && sameView(theirs, views.get(self) ?? view.id)
     const wasMember = view.members.includes(id)
-    return { id, to, holder: sync.holders[i] ?? id, decided: sync.decided[i] ?? 0, decider, ours, wasMember }
+    return {
+      id,
+      to,
+      holder: sync.holders[i] ?? missing(),
+      decided: sync.decided[i] ?? missing(),
+      decider,
+      ours,
+      wasMember,
+    }
   })
 }

@@ -2,6 +2,7 @@
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { ticksPerMs } from '../log/lamport-order.js'
+import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
 import { collectLogEnds } from './catch-up.js'
@@ -104,7 +105,7 @@ const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: num
 
 /** Returns the median. Of two middle values it takes the greater, because the cluster's clock should never go back. */
 const medianOf = (values: readonly number[]): number =>
-  values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? 0
+  values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? missing()
 
 const remedy = 'the clock of this machine differs from those of most other nodes: set all clocks by NTP'
 

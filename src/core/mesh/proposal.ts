@@ -5,6 +5,7 @@
 // record that any surviving member holds is lost in a view change.
 
 import type { FailureDetector, PeerState } from '../cluster/failure-detector.js'
+import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import type { CoreOptions } from '../options.js'
@@ -161,7 +162,7 @@ export class Proposal {
         logs.set(origin, {
           origin,
           held: further(log?.held, seq, id),
-          committed: further(log?.committed, committed[i] ?? 0, id),
+          committed: further(log?.committed, committed[i] ?? missing(), id),
         })
       })
     }

@@ -2,6 +2,7 @@
 // store.
 
 import type { ClusterLog } from '../cluster/cluster-log.js'
+import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { BorrowedRecord, LogEnd } from '../log/record.js'
 import { createRun, type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
@@ -44,7 +45,7 @@ export class FollowedLog {
     staging.finish()
     committed.forEach(([id], i) => {
       const origin = orderedLog.add(id)
-      store.skip(origin, [], Math.min(lost[i] ?? 0, origin.committed))
+      store.skip(origin, [], Math.min(lost[i] ?? missing(), origin.committed))
     })
     const named = new Set(committed.map(([id]) => id))
     for (const [id, seq] of forgotten) this.#forget(id, seq, named.has(id), nowMs)

@@ -1,9 +1,11 @@
 // WebSocket framing (RFC 6455). Outgoing frames are built here, so that one encoding serves all subscribers. Incoming
 // frames are parsed by `ws`, but fed to it one at a time, so that a connection can be paused between frames and its
 // incomplete messages count towards the client's memory budget. websocket.ts uses both directions.
+
 import { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
 import { BusError } from '../../core/errors.js'
+import { missing } from '../../core/log/missing.js'
 import type { ConnectionHandler } from '../../http/connections/connection.js'
 import { chargedHeadBytes, type HttpRequest } from '../../http/request.js'
 import { toByteString } from '../../json/latin1.js'
@@ -127,7 +129,7 @@ export class FrameReader implements ConnectionHandler {
   read(bytes: Buffer, at: number, size: number): number {
     let end = at
     while (this.#missing === undefined && end < size) {
-      this.#head.push(bytes[end++] ?? 0)
+      this.#head.push(bytes[end++] ?? missing())
       this.#missing = parseRemainingLength(this.#head)
     }
     const taken = Math.min(this.#missing ?? 0, size - end)

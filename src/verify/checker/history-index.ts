@@ -42,7 +42,7 @@ export class CheckedMessage {
   ) {}
 
   get sentAt(): number {
-    return this.attempts[0]?.sent.at ?? 0
+    return this.attempts[0]?.sent.at ?? missing()
   }
 
   /** Time of the last result, or of the last attempt without one. */

@@ -1,5 +1,6 @@
 // Checks the presence member lists in a history for three errors: a member that is still listed after it has left (a
 // ghost), a member that is dropped although it is present (a false leave), and a member that never appears.
+import { missing } from '../../core/log/missing.js'
 import type { ConnectedPeriods, Span } from './connected-periods.js'
 import type { MemberChange, MemberList } from './history.js'
 import type { HistoryIndex } from './history-index.js'
@@ -108,7 +109,7 @@ class RoomHistory {
     this.checked++
     for (const member of members) {
       const closed = this.#closed.get(member)
-      if (closed?.phase === 'left' && this.#isOverdue(this.#goneAt.get(member) ?? 0, at))
+      if (closed?.phase === 'left' && this.#isOverdue(this.#goneAt.get(member) ?? missing(), at))
         this.#report('ghost', at, watcher, member, `as present, although it left at ${formatSeconds(closed.at)}`)
     }
     for (const [member, joinedAt] of this.#present)
