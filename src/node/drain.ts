@@ -31,7 +31,7 @@ export const handOver = async (node: NodeHandle, limitMs: number): Promise<void>
   if (isOnlySource(node)) node.report({ event: 'handover_incomplete', detail: { reason: incompleteHandover } })
 }
 
-const isOnlySource = (node: NodeHandle): boolean => {
+export const isOnlySource = (node: NodeHandle): boolean => {
   const others = node.ready ? node.status().members.filter(({ self }) => !self) : []
   const hasSuccessor = others.some(({ state, ready }) => state === 'apart' && !ready)
   return hasSuccessor && !others.some(({ state, ready }) => state === 'alive' && ready)

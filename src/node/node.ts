@@ -30,7 +30,7 @@ import { type Address, formatAddress, parseAddress } from '../runtime/address.js
 import { clock, random } from '../runtime/clock.js'
 import { reservePort, resolveAddresses } from '../runtime/listening.js'
 import { ClientPort } from './client-port.js'
-import { endSubscribers, handOver, noticeMs, releaseMs, waitUntil } from './drain.js'
+import { endSubscribers, handOver, isOnlySource, noticeMs, releaseMs, waitUntil } from './drain.js'
 import { LiveConfig } from './live-config.js'
 import { createLogger, logReport, type ProgramLogger } from './logger.js'
 import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.js'
@@ -322,7 +322,7 @@ export class NodeRuntime implements NodeHandle {
     const leftMs = (): number => (this.hasFailed ? 0 : Math.max(0, end - performance.now()))
     const waitMs = this.announceStop()
     if (waitMs > 0) await sleep(waitMs)
-    await handOver(this, leftMs() - releaseMs)
+    if (isOnlySource(this)) await handOver(this, leftMs() - releaseMs)
     this.#isDraining = true
     this.monitor.stop()
     for (const bridge of this.#bridges) bridge.close()
