@@ -326,6 +326,10 @@ export class Stream implements ResultHandler {
     this.#deliver(page)
     // Do not wait for an empty page, which may never come on a busy channel.
     if (!page.more) this.#tellCaughtUp()
+    // Unlike a message id, the page's cursor says which losses are excused. A client that pauses here needs it, or it
+    // would receive a gap when it resumes.
+    else if (page.cursor !== (page.messages.at(-1)?.id ?? page.cursor))
+      this.write(this.#format.heartbeat(page.cursor, true))
   }
 
   /** Tells the client where it starts. Later changes of the cursor are sent with messages or heartbeats. */

@@ -134,3 +134,22 @@ test('a user learns the addresses of nodes only by using one of them', async (t)
   t.equal(JSON.parse(await textFor({ admin: true }, 'https://example.com')).members.length, 2)
   t.equal((await ask(node.url, 'GET', '/cluster')).status, 401)
 })
+
+test('a socket that pauses between two pages of history resumes without a gap', async (t) => {
+  const server = await StreamingNode.set(t, { retentionCount: 5 })
+  const channels = ['quiet', 'busy']
+  for (const n of numbers(5)) await server.publish('quiet', { n, text: 'x'.repeat(30_000) })
+  for (const n of numbers(6)) await server.publish('busy', { n })
+  const socket = server.socket()
+  await socket.send({ type: 'subscribe', subscription: 1, channels, from: 'last:5' })
+  await frameOf(socket, 'caught_up', 1)
+  const from = socket.frames.items.find(({ type }) => type === 'heartbeat')?.['cursor']
+  t.type(from, 'string')
+  await socket.send({ type: 'subscribe', subscription: 2, channels, from })
+  await frameOf(socket, 'caught_up', 2)
+  t.strictSame(
+    socket.frames.items.filter(({ type }) => type === 'gap'),
+    [],
+  )
+  socket.close()
+})
