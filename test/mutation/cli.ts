@@ -12,7 +12,8 @@ const usage = `Usage: npm run test:mutation -- [options] [files or folders of sr
 
   --seed TEXT     the same seed draws the same mistakes from the same sources (random)
   --count N       the number of mistakes (60)
-  --tests PATH    use only these test files or folders; may be repeated (all but test/soak and test/interop)
+  --tests PATH    use only these test files or folders; may be repeated (all but test/soak, and of test/interop
+                  only those with NATS, Tryton and browsers)
   --seconds N     start no further test for a mistake after this long, and count it as a survivor (120)
 `
 
@@ -39,12 +40,19 @@ for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exi
 /** These tests compare the text of the sources, so they would fail for the wrong reason. */
 const readsSources = /mutants\.test\.ts$/
 
+const browserTests = 'test/interop/browser'
+
+/** Of the tests with other people's programs, only these three folders run code that no other test does. */
+const isDefaultTest = (file: string): boolean =>
+  !isIn(['test/soak', 'test/interop'], file) ||
+  isIn([browserTests, 'test/interop/jetstream', 'test/interop/tryton'], file)
+
 const sources = sandbox.files.filter(
   (file) => /^src\/.*\.ts$/.test(file) && (positionals.length === 0 || isIn(positionals, file)),
 )
 const tests = sandbox.files
   .filter((file) => file.endsWith('.test.ts') && !readsSources.test(file))
-  .filter((file) => (values.tests ? isIn(values.tests, file) : !isIn(['test/soak', 'test/interop'], file)))
+  .filter((file) => (values.tests ? isIn(values.tests, file) : isDefaultTest(file)))
 const [count, seconds] = [Number(values.count), Number(values.seconds)]
 if (values.help || !(sources.length > 0 && tests.length > 0 && count > 0 && seconds > 0)) {
   say(usage)
@@ -74,7 +82,10 @@ const chooseTests = (all: readonly Coverage[], { file, statementLine }: Mistake)
     ms / 4 ** test.split(/\W/).filter((each) => words.includes(each)).length
   // A line that no test has run may be new, or may run only in a process that its test kills.
   const exact = all.filter(({ lines }) => lines[file]?.includes(line))
-  return (exact.length > 0 ? exact : all.filter(({ lines }) => lines[file])).sort((a, b) => cost(a) - cost(b))
+  const inNode = exact.length > 0 ? exact : all.filter(({ lines }) => lines[file])
+  // Coverage is not measured inside a browser.
+  const inBrowser = isIn(['src/admin/page'], file) ? all.filter(({ test }) => isIn([browserTests], test)) : []
+  return [...new Set([...inNode, ...inBrowser])].sort((a, b) => cost(a) - cost(b))
 }
 
 /** Runs these tests against a mistake, until one fails twice in a row. A single failure could be chance. */
