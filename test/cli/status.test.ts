@@ -75,3 +75,69 @@ test('a watched status fits the terminal, with its first lines', (t) => {
   t.ok(text.every((line) => line.length <= 80))
   t.end()
 })
+
+const [own] = status.members as [Status['members'][number]]
+const other = { ...own, id: 'b' as Status['id'], name: 'node-2', self: false }
+
+/** Returns the lines that are not empty, with a bar between the cells of tables. */
+const show = (more: object): string[] =>
+  statusLines({ ...status, ...more }, 'http://a').flatMap(
+    (line) => stripVTControlCharacters(line).replace(/ {2,}/g, '|') || [],
+  )
+
+const figures = '1.2.3|2 h|3|1,500|20|http://127.0.0.1:2'
+
+test('a healthy node shows no warning and no empty table', (t) => {
+  t.strictSame(show({}), [
+    'node-1 at http://a is ready: 1 node',
+    'NAME|STATE|VERSION|UP|SUBSCRIBERS|IN/s|OUT/s|URL',
+    `node-1 *|ready|${figures}`,
+  ])
+  t.equal(show({ view: { members: ['a', 'b'] } }).length, 3, 'without --min-members, no majority is expected')
+  t.end()
+})
+
+test('each state of a member has its word, and only a running member has figures', (t) => {
+  const rows = [
+    [{ state: 'apart' }, `separated|${figures}`],
+    [{ state: 'apart', ready: false }, `joining|${figures}`],
+    [{ ready: false }, `not ready|${figures}`],
+    [{ inView: false }, `not ready|${figures}`],
+    [{ state: 'down', heardMs: 5000 }, `down 5 s|${own.url}`],
+    [{ state: 'left' }, `left|${own.url}`],
+    [{ uptimeSeconds: 0 }, `ready|${figures.replace('2 h', '1 s')}`],
+  ] as const
+  for (const [more, row] of rows) t.equal(show({ members: [{ ...other, ...more }] }).at(-1), `node-2|${row}`)
+  t.end()
+})
+
+test('an observer names its source, and is listed once', (t) => {
+  const observers = [own, { ...other, name: 'observer-2', ready: false }]
+  t.strictSame(show({ observer: { source: 'node-2' }, members: [own, other], observers }), [
+    'node-1 at http://a is ready: an observer that follows node-2',
+    'NAME|STATE|VERSION|UP|SUBSCRIBERS|IN/s|OUT/s|URL',
+    `node-1 *|observer|${figures}`,
+    `node-2|ready|${figures}`,
+    'OBSERVER|STATE|VERSION|UP|SUBSCRIBERS|IN/s|OUT/s|URL',
+    `observer-2|not ready|${figures}`,
+  ])
+  t.equal(
+    show({ observer: { source: '' }, members: [{ ...own, ready: false }] }).at(-1),
+    `node-1 *|not ready|${figures}`,
+  )
+  t.end()
+})
+
+test('workers, streams and the databases of Tryton have a table each', (t) => {
+  const workers = [{ name: 'w', ready: false, pid: 9, connections: 1000, delivered: 2 }]
+  t.equal(show({ workers }).at(-1), 'w|joining|9|1,000|2')
+  const feed = { database: 'erp', state: 'listening', heard: 1, waiting: 2, dropped: 3, losses: 4, lastLoss: 'reset' }
+  t.equal(show({ feeds: [feed] }).at(-1), 'erp|listening|1|2|3|4 (reset)')
+  const streams = [{ database: 'main', stream: 'S', state: 'lost', committed: 1, lag: 2, messages: 3, replicas: 5 }]
+  t.strictSame(show({ log: { kind: 'jetstream', state: 'away', reason: 'why', streams } }).slice(3), [
+    'log: JetStream, away: why',
+    'DATABASE|STREAM|STATE|COMMITTED|LAG|MESSAGES|REPLICAS',
+    'main|S|lost|1|2|3|5',
+  ])
+  t.end()
+})

@@ -297,3 +297,33 @@ test('variables are checked like flags', (t) => {
   )
   t.end()
 })
+
+test('options that contradict each other are refused together, and accepted alone', (t) => {
+  const [jetstream, peers] = ['nats://127.0.0.1:4222', ['127.0.0.1:7501']]
+  const jwt = { auth: 'jwt', jwtSecret: 'k'.repeat(32) }
+  const pairs = [
+    [{ jetstream }, { join: peers }, /have no peers/],
+    [{ jetstream }, { observe: peers }, /every node follows the streams/],
+    [{ jetstream }, { minMembers: 2 }, /replicas of its streams/],
+    [{ jetstream }, { workers: 2 }, /start further nodes/],
+    [{ jetstream }, { channelRetention: ['a=newest:1d'] }, /takes no age/],
+    [{ jetstream, jetstreamRetentionSeconds: 4000 }, { retentionSeconds: 5000 }, /must be 0, or at least/],
+    [{ observe: peers }, { join: peers }, /exclude each other/],
+    [{ proxies: 1 }, { trustProxy: ['10.0.0.0/8'] }, /exclude each other/],
+    [{ secret: 's'.repeat(32) }, { secretFile: 'file' }, /exclude each other/],
+    [{ ...jwt, token: 't'.repeat(32) }, { ...jwt, tokenFile: 'file' }, /exclude each other/],
+    [jwt, { auth: 'jwt', jwtKeyFile: 'file' }, /exclude each other/],
+  ] as const
+  for (const [one, other, words] of pairs) {
+    t.equal(refusal(one), 'taken')
+    t.equal(refusal(other), 'taken')
+    t.match(refusal({ ...one, ...other }), words)
+  }
+  t.end()
+})
+
+test('options of access control are refused without --auth, where they would protect nothing', (t) => {
+  for (const name of ['token', 'tokenFile', 'jwtKeyFile', 'revokedTokens'])
+    t.match(refusal({ [name]: 'x'.repeat(32) }), /no effect without --auth/)
+  t.end()
+})

@@ -1,0 +1,115 @@
+// What the doctor concludes from the reports of nodes, in states that real nodes hold only for a moment.
+// test/process/cli/doctor.test.ts runs the command against real nodes.
+import type { ServerResponse } from 'node:http'
+import { type Test, test } from 'tap'
+import { examineCluster } from '../../src/cli/doctor.js'
+import { serve } from '../support/embedded.js'
+
+interface Trouble {
+  /** Changes to the reports of the nodes a and b. A number is the status of a refusal. */
+  readonly a?: object
+  readonly b?: object | 401 | 403
+  /** How b appears in the list of members. */
+  readonly listed?: object
+  readonly events?: (response: ServerResponse) => void
+}
+
+/** Examines two nodes through the URL of the first. Returns the state and the first sentence of each finding. */
+const examine = async (t: Test, trouble: Trouble): Promise<string[]> => {
+  const { listed, events = (response) => response.end('event: position\n') } = trouble
+  const members: { url: string }[] = []
+  for (const name of ['a', 'b'] as const) {
+    const own = { id: name, name, ready: true }
+    const changes = trouble[name]
+    const { host } = await serve(t, ({ url }, response) => {
+      const report = {
+        ...own,
+        version: '1',
+        oldest: 'a',
+        view: { members: ['a', 'b'] },
+        members,
+        counters: {},
+        gauges: {},
+      }
+      const error = { code: changes === 401 ? 'unauthorized' : 'forbidden', message: 'no' }
+      if (url?.includes('/events')) events(response)
+      else if (typeof changes === 'number') response.writeHead(changes).end(JSON.stringify({ error }))
+      else response.end(JSON.stringify({ ...report, ...changes }))
+    })
+    const member = { ...own, url: `http://${host}`, address: `${name}:7500`, state: 'alive', unheard: [] }
+    members.push({ ...member, ...(name === 'b' && listed) })
+  }
+  const findings = await examineCluster({ server: [members[0]?.url ?? ''], database: 'main', timeout: 60 })
+  return findings.map(
+    ({ state, text }) => `${state} ${text.replace(/http:\/\/[\d.]+:\d+/g, 'URL').split(/\.( |$)/)[0]}`,
+  )
+}
+
+test('a healthy cluster is called healthy', async (t) => {
+  t.strictSame(await examine(t, {}), [
+    'ok Both nodes are ready and connected',
+    'ok Version 1 runs on a, b',
+    'ok Events arrive without delay through URL',
+  ])
+  t.equal((await examine(t, { listed: { state: 'left' } }))[0], 'ok The node is ready')
+  t.notMatch((await examine(t, { b: { unready: 'why' } })).join(), /are ready/)
+})
+
+const hidden = 'check The state of the cluster is hidden at some addresses, so it was not checked there'
+const cutOff = 'wrong b runs, but is cut off from the others'
+const refusals = [{ address: 'b:7500', reason: 'another secret' }]
+const refused = "wrong a can't connect to the node at b:7500: another secret"
+const respond = (status: number, body = ''): Trouble => ({ events: (response) => response.writeHead(status).end(body) })
+
+const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
+  'a dead node': [{ listed: { state: 'down', url: '' } }, 'wrong b is down'],
+  'a silent node': [{ listed: { state: 'suspect', url: '' } }, 'wrong b is silent'],
+  'a separated node': [{ listed: { state: 'apart', url: '' } }, 'wrong b is separated from the others'],
+  'a node without a client port': [{ listed: { url: '' } }],
+  'an unready node without a client port': [{ listed: { url: '', ready: false } }, 'wrong b is not ready'],
+  'a node that refuses the token': [{ b: 401 }, hidden],
+  'a node that forbids the token': [{ b: 403 }, hidden],
+  'a node that is thought dead': [{ listed: { state: 'down' } }, cutOff],
+  'a hidden node that is thought dead': [{ b: 403, listed: { state: 'down' } }, cutOff, hidden],
+  'a member that has become an observer': [{ b: { observer: {} }, listed: { state: 'down' } }],
+  'a warning that explains a cut': [{ b: { warnings: ['why'] }, listed: { state: 'down' } }, 'wrong b: why'],
+  'a refusal that explains all else': [
+    { a: { refusals, unready: 'alone', isAlone: true }, listed: { state: 'down' } },
+    refused,
+  ],
+  'a single node': [{ a: { isAlone: true } }, 'check There is only one node'],
+  'a joining node, which is no second cluster': [
+    { b: { ready: false, oldest: 'b', unready: 'joining' } },
+    'wrong b is not ready: joining',
+  ],
+  'two clusters': [
+    { b: { oldest: 'b', isAlone: true, view: { members: ['b'] } } },
+    'wrong These are 2 separate clusters, which do not share messages: (a, b) (b)',
+  ],
+  'a node that names no oldest member': [{ b: { oldest: undefined } }],
+  'a slow clock': [{ b: { clockAheadSeconds: -9 } }, 'wrong The clock of b is 9 s behind'],
+  'a link that works one way': [{ listed: { unheard: ['a'] } }, 'wrong b hears nothing from a'],
+  'an unfinished upgrade': [{ b: { version: '2' } }, 'wrong The nodes run different versions (a 1, b 2)'],
+  'an unfinished rotation': [
+    { a: { secretFingerprint: 'x' }, b: { secretFingerprint: 'y' } },
+    'wrong The nodes use different secrets (a x, b y)',
+  ],
+  'uneven load, which all nodes report': [{ a: { skew: 'Uneven' }, b: { skew: 'Very uneven' } }, 'check Uneven'],
+  'streams that need a token': [respond(401), 'check Event streams are refused (401)'],
+  'streams that need a right': [respond(403), 'check Event streams are refused (403)'],
+  'an admin port': [respond(404, '{"error":{"code":"not_found"}}')],
+  'a proxy without the route': [respond(404), 'wrong URL refuses event streams with status 404'],
+  'a proxy that drops streams': [
+    { events: (response) => response.destroy() },
+    'wrong No event stream opens through URL: other side closed',
+  ],
+}
+
+for (const [name, [trouble, ...expected]] of Object.entries(cases))
+  test(`the doctor judges ${name}`, async (t) => {
+    const findings = await examine(t, trouble)
+    t.strictSame(
+      findings.filter((finding) => !finding.startsWith('ok')),
+      expected,
+    )
+  })

@@ -1,0 +1,25 @@
+// `carillon health`, as the health check of a container runs it.
+import { test } from 'tap'
+import { Authority } from '../../support/certificates.js'
+import { run } from '../../support/cli.js'
+import { embed, serve } from '../../support/embedded.js'
+
+test('the check passes only if every given node is ready', async (t) => {
+  const { url } = await embed(t, { listen: '127.0.0.1:0' })
+  const { host } = await serve(t, (_request, response) => response.writeHead(503).end())
+  t.equal((await run(['health', '--server', url, '--timeout', '60'])).code, 0)
+  const failed = await run(['health', '--server', `${url},http://${host}`, '--timeout', '60'])
+  t.equal(failed.code, 1)
+  t.equal(failed.stderr, `carillon: http://${host} is not ready (503)\n`)
+})
+
+test('only the node on this machine, found by its own options, needs no valid certificate', async (t) => {
+  const { cert, key } = new Authority(t.testdir(), 'authority').issue('node')
+  const { url } = await embed(t, { listen: '127.0.0.1:0', tlsCert: cert, tlsKey: key })
+  const env = { CARILLON_LISTEN: `0.0.0.0:${new URL(url).port}`, CARILLON_TLS_CERT: cert }
+  t.equal((await run(['health', '--timeout', '60'], '', env)).code, 0)
+  t.match(await run(['health', '--server', url, '--timeout', '60']), {
+    code: 1,
+    stderr: /does not answer.*certificate/,
+  })
+})
