@@ -327,3 +327,23 @@ test('options of access control are refused without --auth, where they would pro
     t.match(refusal({ [name]: 'x'.repeat(32) }), /no effect without --auth/)
   t.end()
 })
+
+test('addresses of NATS and PostgreSQL, and words, are checked before a node starts', (t) => {
+  const bad = {
+    jetstream: ['a:4222', 'nats://', 'nats://a,http://b', 'nats://a,b c', `nats://${'a'.repeat(9000)}`, ['nats://a']],
+    jetstreamPrefix: ['a.b', 'a'.repeat(33), ['a']],
+    trytonListen: [['no url'], ['mysql://host/erp'], ['postgres://host'], [7], 'postgres://host/erp'],
+    name: [['a']],
+  }
+  for (const [name, values] of Object.entries(bad))
+    for (const value of values) t.match(refusal({ [name]: value }), /must be/, `${name} ${value}`.slice(0, 60))
+  t.equal(refusal({ jetstream: 'tls://a,b:4222,nats://c', jetstreamPrefix: 'a-b', allowHost: ['*'] }), 'taken')
+  t.end()
+})
+
+test('a certificate needs its key, and a CA for peers needs both', (t) => {
+  for (const name of ['tlsCert', 'tlsKey']) t.match(refusal({ [name]: 'file' }), /need each other/)
+  t.match(refusal({ peerCa: 'file' }), /authenticate each other/)
+  t.match(refusal({ auth: 'jwt' }), /needs a key that signs tokens/)
+  t.end()
+})

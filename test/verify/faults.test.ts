@@ -28,3 +28,14 @@ test('one or two nodes are struck one at a time', (t) => {
   t.ok(plans(4, ['cut']).every((strikes) => strikes.length === 1))
   t.end()
 })
+
+test('faults do not overlap if the user forbids it, and only a kill may take no time', (t) => {
+  const plan = (seed: number) =>
+    planFaults([...'abc'], { kinds: faultKinds, random: new Prng(`${seed}`), mayOverlap: false })
+  t.equal(Array.from({ length: 50 }, (_, seed) => plan(seed)).flat().length, 50)
+  const instant = plans(3)
+    .flat()
+    .filter(({ lastsMs }) => lastsMs === 0)
+  t.strictSame([...new Set(instant.map(({ kind }) => kind))], ['kill'])
+  t.end()
+})

@@ -1,0 +1,80 @@
+// The controls of the status page, and how it shows states that are rare in a real cluster.
+import tap, { type Test, test } from 'tap'
+import { publish, startNode } from '../../support/test-nodes.js'
+import { launch, View } from './view.js'
+
+tap.setTimeout(120_000)
+
+const browser = await launch(tap)
+
+const open = async (t: Test) => {
+  const node = await startNode(t, { name: 'node-1' })
+  const view = await View.open(browser, node.url)
+  t.teardown(() => view.close())
+  await view.shows('#sentence.good', /^The node is ready\.$/)
+  return { node, view, page: view.page }
+}
+
+test('the form for a token keeps the focus in place, and never leaves the token on the screen', async (t) => {
+  const { page } = await open(t)
+  const focused = () => page.evaluate('document.activeElement.id')
+  t.equal(await page.getAttribute('#token-button', 'aria-label'), 'Token: none is sent')
+  await page.click('#token-button')
+  t.equal(await page.getAttribute('#token-button', 'aria-expanded'), 'true')
+  t.equal(await focused(), 'token')
+  await page.keyboard.type('secret\n')
+  t.equal(await page.isVisible('#token-form'), false)
+  t.equal(await page.inputValue('#token'), '')
+  t.equal(await focused(), 'token-button')
+  t.equal(await page.getAttribute('#token-button', 'aria-label'), 'Token: one is sent')
+})
+
+test('the list of channels has figures, follows the search, and says why it is empty', async (t) => {
+  const { node, view, page } = await open(t)
+  await view.shows('#channel-news:not(.bad)', /^A channel appears with its first message\.$/)
+  for (const channel of ['a', 'a', 'b']) await publish(node, channel, { channel })
+  await view.shows('#channel-rows [data-title=Messages]', /^2$/)
+  await view.follow('a')
+  await view.shows('#top-tables', /Top databases on a/)
+  await view.follow('b')
+  await view.shows('#tail bdi', /^\{"channel":"b"\}$/)
+  t.equal(await page.locator('#tail li').count(), 1, 'the former channel is gone')
+  await page.fill('#channel', 'nothing')
+  await view.shows('#channel-news', /^No such channel/)
+})
+
+test('the page shows warnings, workers, broken links and the loss of all nodes', async (t) => {
+  const { node, view, page } = await open(t)
+  t.equal(await page.textContent('#node-titles th'), 'Node')
+  t.equal(await page.textContent('#node-rows .good'), 'ready')
+  t.equal(await page.textContent('#node-rows [data-title=Subscribers]'), '0')
+  t.equal(await page.textContent('#node-rows [data-title=Workers]'), 'none')
+  t.equal(await page.textContent('#coverage'), '')
+  const status = node.status()
+  const report = (changes: object) =>
+    page.route('**/cluster', (route) => route.fulfill({ json: { ...status, ...changes } }))
+
+  await report({ warnings: ['it is full'], workers: [{ ready: true }, { ready: false }] })
+  await view.shows('#sentence.warn', /^The node is ready\. A warning from this node: it is full\.$/)
+  await view.shows('#node-rows [data-title=Workers]', /^1 of 2$/)
+
+  const [own] = status.members
+  const other = (name: string, more: object) => ({ ...own, id: name, name, url: '', self: false, ...more })
+  const members = [own, other('node-2', { unheard: [own?.id] }), other('node-3', { state: 'down', heardMs: 5000 })]
+  await report({ members, warnings: ['it is full'] })
+  await view.shows('#sentence.bad', /^node-3 is down\.$/)
+  t.equal(await page.textContent('#node-rows .bad'), 'down for 5 s')
+  t.match(await page.textContent('#picture-title'), 'Broken links: 1.')
+  t.strictSame(await page.locator('#picture .name').allTextContents(), ['node-1', 'node-2', 'node-3'])
+  t.strictSame(await page.locator('#picture .note').allTextContents(), ['', '', 'down'])
+  const placed = ['[viewBox]', ' .disc[r]', ' .glyph[d]', ' .name[y]', ' .note[y]', ' .wire[x1]', ' .cut[transform]']
+  for (const part of placed) t.not(await page.locator(`#picture${part}`).count(), 0, part)
+
+  await report({ unready: 'NATS is away', log: { kind: 'jetstream', state: 'away', streams: [] } })
+  await view.shows('#sentence.bad', /^This node is not ready: NATS is away\.$/)
+  await view.shows('#jetstream.bad', /^JetStream is disconnected$/)
+
+  await page.route('**/cluster', (route) => route.abort())
+  await view.shows('.lost #sentence.bad', /^No node responds/)
+  t.equal(await page.title(), 'Carillon')
+})
