@@ -1,41 +1,120 @@
-import { test } from 'tap'
-import { SharedLimit } from '../../src/core/channels/quota.js'
-import type { NodeHandle } from '../../src/http/bus.js'
-import type { Counters } from '../../src/http/counters.js'
+// What a stream writes to its client for each result of the engine, above all while the socket is full. A real socket
+// cannot be made full at a chosen moment, so these tests use a stand-in.
+import { type Test, test } from 'tap'
+import type { Answer, Effect, From } from '../../src/core/step.js'
 import { httpDefaults } from '../../src/http/limits.js'
-import type { Stream } from '../../src/http/stream.js'
-import { Streams } from '../../src/http/stream.js'
-import { WorkQueue } from '../../src/runtime/work-queue.js'
+import { formatFrom, Stream, Streams } from '../../src/http/stream.js'
+import { FakeBus } from '../support/fake-bus.js'
 
-/** Streams that can all read on, each for this long. Returns the order in which they read. */
-const readOn = async (count: number, eachMs: number, turns: number): Promise<number[]> => {
-  let nowMs = 0
-  const streams = new Streams({
-    bus: {} as NodeHandle,
-    counters: {} as Counters,
-    options: httpDefaults,
-    connections: { isClosing: false, isBacklogged: () => false, unsent: new SharedLimit(1, 1) },
-    workQueue: new WorkQueue({ turnMs: 10 }, () => nowMs),
-    authenticator: undefined,
+const open = (t: Test, from: From) => {
+  const [bus, written, deferred] = [new FakeBus(), [] as string[], [] as (() => void)[]]
+  const socket = { writableNeedDrain: false, writableLength: 0, write: (text: string) => written.push(text) }
+  const connections = { unsent: { used: 0 }, isBacklogged: () => true }
+  const workQueue = { defer: (work: () => void) => deferred.push(work) }
+  const context = { bus, options: httpDefaults, connections, workQueue, counters: { events: { add() {} } } }
+  const streams = new Streams(context as never)
+  const request = { context, database: 'main', identity: {}, connection: { socket, countUnsent() {} }, reportGap() {} }
+  const stream = new Stream(streams, request as never, {
+    counts: streams.countsOf('test'),
+    format: {
+      answer: ({ gap, cursor }, at) => `${gap ? 'gap' : 'messages'} ${at}-${cursor}`,
+      heartbeat: (cursor) => `heartbeat ${cursor}`,
+    },
+    started: (cursor) => written.push(`started ${cursor}`),
+    caughtUp: (cursor) => written.push(`caught up ${cursor}`),
+    end() {},
   })
-  let done = 0
-  const resume = (): void => {
-    done++
-    nowMs += eachMs
+  streams.add(stream)
+  t.teardown(() => stream.close())
+  stream.follow({ channels: ['a'] } as never, from)
+  /** Passes a result whose only message, if its type has messages, has the id `cursor`. */
+  const give = (type: Effect['type'], cursor: string, more: Partial<Answer> = {}): void => {
+    const answer = { messages: [{ id: cursor, head: '', tail: '' }], cursor, ...more }
+    stream.settle({ type, cursor, channels: ['a'], answer } as never)
   }
-  for (let i = 0; i < count; i++) streams.resumeSoon({ resume, request: {} } as Stream)
-  const seen: number[] = []
-  for (let i = 0; i < turns; i++) {
-    await new Promise(setImmediate)
-    seen.push(done)
+  /** Runs the deferred work, and returns the positions from which the stream has asked so far. */
+  const asked = (): string[] => {
+    for (const work of deferred.splice(0)) work()
+    return bus.polls.map(({ from }) => formatFrom(from))
   }
-  return seen
+  const drain = (): void => {
+    socket.writableNeedDrain = false
+    stream.drained()
+  }
+  return { stream, streams, socket, connections, written, give, asked, drain }
 }
 
-test('streams that catch up read until the time budget is used', async (t) => {
-  t.strictSame(await readOn(5, 5, 4), [2, 4, 5, 5])
+test('a client is told once where it starts, and once that it has caught up', (t) => {
+  const { stream, written, give, asked } = open(t, 'earliest')
+  stream.heartbeat()
+  give('answer', '1', { more: true })
+  t.strictSame(asked(), ['earliest', '1'])
+  give('answer', '2')
+  give('subscribed', '3')
+  give('push', '4')
+  t.strictSame(written, ['started earliest', 'messages earliest-1', 'messages 1-2', 'caught up 2', 'messages 2-4'])
+  t.strictSame(asked(), ['earliest', '1'], 'a live stream asks no more')
+  t.end()
 })
 
-test('at least one does, and then others have their turn', async (t) => {
-  t.strictSame(await readOn(3, 1000, 3), [1, 2, 3])
+test('messages that meet a full socket are read again, and nothing overtakes them', (t) => {
+  const { stream, socket, written, give, asked, drain } = open(t, 'now')
+  give('subscribed', '1')
+  socket.writableNeedDrain = true
+  stream.heartbeat('2')
+  give('push', '3')
+  give('deferred', '3')
+  t.strictSame(asked(), ['now'])
+  drain()
+  drain()
+  give('push', '4')
+  stream.heartbeat('4')
+  t.strictSame(written, ['started 1'])
+  t.strictSame(asked(), ['now', '1'])
+  t.end()
+})
+
+test('a page that meets a full socket does not count as caught up', (t) => {
+  const { socket, written, give, asked, drain } = open(t, { cursor: '1' })
+  socket.writableNeedDrain = true
+  give('answer', '2')
+  give('subscribed', '2')
+  drain()
+  t.strictSame(written, ['started 1'])
+  t.strictSame(asked(), ['1', '1'])
+  t.end()
+})
+
+test('a gap without messages is written even to a full socket', (t) => {
+  const { socket, written, give } = open(t, { cursor: '1' })
+  socket.writableNeedDrain = true
+  give('answer', '2', { messages: [], gap: { reason: 'evicted' } })
+  t.strictSame(written, ['started 1', 'gap 1-2', 'caught up 2'])
+  t.end()
+})
+
+test('a client with too much unread on other connections is served again once it has read that', (t) => {
+  const { streams, connections, written, give, asked } = open(t, 'now')
+  give('subscribed', '1')
+  connections.unsent.used = 1
+  give('push', '2')
+  t.strictSame(asked(), ['now'])
+  connections.unsent.used = 0
+  streams.check(streams.nowMs)
+  t.strictSame(asked(), ['now', '1'])
+  t.strictSame(written, ['started 1'])
+  t.end()
+})
+
+test('a deferred stream goes on from the engine’s cursor, unless it has closed', (t) => {
+  const { stream, written, give, asked } = open(t, 'now')
+  give('subscribed', '1')
+  give('deferred', '2')
+  t.strictSame(asked(), ['now', '2'])
+  give('deferred', '3')
+  stream.close()
+  stream.write('late')
+  t.strictSame(asked(), ['now', '2'])
+  t.strictSame(written, ['started 1'])
+  t.end()
 })
