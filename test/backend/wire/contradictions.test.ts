@@ -1,0 +1,79 @@
+// Frames that are well formed, but contradict themselves. The core asserts what these checks promise, so a frame that
+// slipped through would stop the node.
+import fc from 'fast-check'
+import { test } from 'tap'
+import { decode, encode } from '../../../src/backend/wire/codec.js'
+import { bytes, count, list, oneOf, text, wholeMs } from '../../../src/backend/wire/fields.js'
+import { PeerError } from '../../../src/backend/wire/peer-error.js'
+import { packRecords, parseRecords } from '../../../src/backend/wire/records.js'
+import type { LinkMessage } from '../../../src/core/peer-messages.js'
+import { idOf } from '../mesh/support.js'
+import { anyMessage } from './messages.js'
+
+const sample = (wanted: string): Record<string, unknown> => ({
+  ...fc.sample(
+    anyMessage.filter(({ type }) => type === wanted),
+    { seed: 1, numRuns: 1 },
+  )[0],
+})
+
+const judge = (message: object): string => {
+  const decoded = decode(encode(message as LinkMessage))
+  return decoded instanceof PeerError ? decoded.message : 'taken'
+}
+
+const id = idOf(1)
+const record = { database: 'main', channel: 'a', head: '', tail: '}', seq: 1, time: 100 }
+
+test('lists that belong together must have the same length', (t) => {
+  const view = { ballot: 1, proposer: id }
+  const lists = {
+    state: { have: [[id, 1]], committed: [1] },
+    sync: { members: [id], views: [view], target: [[id, 1]], holders: [id], decided: [1], deciders: [id] },
+    following: { committed: [[id, 1]], lost: [0] },
+  }
+  for (const [type, own] of Object.entries(lists)) {
+    const message = { ...sample(type), ...own }
+    t.equal(judge(message), 'taken')
+    for (const name of Object.keys(own)) t.not(judge({ ...message, [name]: [] }), 'taken', `${type} without ${name}`)
+  }
+  t.end()
+})
+
+test('a page holds no record beyond the end that it announces', (t) => {
+  const part = { origin: id, since: 0, after: 0, to: 1, time: 100, lost: 0, floors: [], records: [record] }
+  const page = sample('page')
+  t.equal(judge({ ...page, parts: [part] }), 'taken')
+  for (const end of [{ to: 0 }, { time: 99 }])
+    t.match(judge({ ...page, parts: [{ ...part, ...end }] }), /beyond the announced end/)
+  t.end()
+})
+
+test('a relay carries neither a relay nor a message of an observer', (t) => {
+  const relay = (message: object) => ({ type: 'relay', from: id, to: idOf(2), message })
+  for (const inner of [relay(sample('leave')), { type: 'unfollow' }]) t.match(judge(relay(inner)), /in a relay/)
+  t.end()
+})
+
+test('the details of a record must fit each other', (t) => {
+  const transfer = (more: object) => parseRecords(packRecords([{ ...record, ...more }], 0), 0)[0]
+  const claim = { subject: '', key: 'p', holdMs: 5000 }
+  const details = { number: 5, since: 2, run: 3, publisher: 'ann' }
+  t.hasStrict(transfer({ claim, ...details }), details)
+  t.throws(() => transfer({ claim, ...details, run: 4 }), /contradict each other/)
+  t.throws(() => transfer({ claim }), /a producer without one/)
+  t.throws(() => parseRecords([Buffer.alloc(0), Buffer.from('}')], 0), /content without a record/)
+  t.end()
+})
+
+test('each kind of field refuses what lies just outside its range', (t) => {
+  const cases = [
+    [text(3, 1), ['', 'abcd', 'éé', 7]],
+    [bytes(1, 2), [Buffer.alloc(0), Buffer.alloc(3), 'a']],
+    [list(count, 1), [[1, 2], 'a']],
+    [oneOf('a', 'b'), [2]],
+  ] as const
+  for (const [field, values] of cases) for (const value of values) t.throws(() => field.parse(value), PeerError)
+  t.equal(wholeMs.parse(wholeMs.pack(-3)), 0, 'a negative duration must not break the link')
+  t.end()
+})
