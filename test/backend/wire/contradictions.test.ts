@@ -73,7 +73,7 @@ test('each kind of field refuses what lies just outside its range', (t) => {
     [list(count, 1), [[1, 2], 'a']],
     [oneOf('a', 'b'), [2]],
   ] as const
-  for (const [field, values] of cases) for (const value of values) t.throws(() => field.parse(value), PeerError)
+  for (const [field, values] of cases) for (const value of values) t.throws(() => field.parse(value), /^expected /)
   t.equal(wholeMs.parse(wholeMs.pack(-3)), 0, 'a negative duration must not break the link')
   t.end()
 })
