@@ -197,3 +197,72 @@ test('the partial list of a joining node, or an empty one, makes the client forg
   t.equal(pool.qualify(a, '/readyz'), '/readyz')
   t.end()
 })
+
+test('a client stays at its node when another fails or is released', (t) => {
+  const pool = new Pool(urls, () => 0, c)
+  pool.release(a)
+  pool.failed(b, 0)
+  t.equal(pool.pick(0), c)
+  t.end()
+})
+
+test('a node is avoided for as long as it has asked', (t) => {
+  const pool = new Pool([a], () => 0)
+  pool.failed(a, 0, 5000)
+  t.equal(pool.hasHealthy(4999, new Set()), false)
+  t.equal(pool.hasHealthy(5000, new Set()), true)
+  t.end()
+})
+
+test('after an observer has denied access, a member is asked, and then another observer', (t) => {
+  const pool = new Pool(urls, () => 0)
+  pool.takeList({ members: [{ url: c }], observers: [{ url: a }, { url: b }] })
+  pool.denied(a, 0)
+  t.equal(pool.pick(0), c)
+  pool.failed(c, 0)
+  t.equal(pool.pick(0), b)
+  pool.denied(c, 10_000)
+  t.equal(pool.hasHealthy(10_000, new Set()), true, "a member's denial says nothing about observers")
+  pool.failed(b, 10_000, 60_000)
+  pool.denied(a, 10_000)
+  t.equal(pool.hasHealthy(30_000, new Set([a, c])), false, 'a denial shortens no pause')
+  t.end()
+})
+
+test('a client leaves neither a proxy for an observer, nor a member for an observer that has not answered', (t) => {
+  const pool = new Pool([a, b], prng())
+  pool.takeList({ members: [{ url: b }], observers: [{ url: c }] })
+  t.equal(pool.hasObserverFor(b, 0), false)
+  pool.worked(c)
+  t.equal(pool.hasObserverFor(b, 0), true)
+  t.equal(pool.hasObserverFor(a, 0), false)
+  t.end()
+})
+
+test('a node that is no longer listed is kept if it was given, or is in use', (t) => {
+  const pool = new Pool([a], prng())
+  pool.learn(members(0, 0, 0))
+  for (const url of urls) pool.worked(url)
+  pool.pick(0, new Set([a, c]))
+  pool.learn([])
+  t.strictSame(pool.urls, [a, b])
+  t.end()
+})
+
+test("a joining node's name for its cluster counts until a ready node gives another", (t) => {
+  const pool = new Pool([a], prng())
+  for (const [ready, cluster] of [
+    [false, '1'],
+    [true, '2'],
+  ]) {
+    pool.takeList({ ready, cluster })
+    t.equal(pool.qualify(b, '/socket?resumes=1'), `/socket?resumes=1&cluster=${cluster}`)
+  }
+  t.end()
+})
+
+test('the limit on nodes does not apply to those that the application lists', (t) => {
+  const many = Array.from({ length: poolSettings.nodesMax + 1 }, (_, i) => `http://node-${i}`)
+  t.equal(new Pool(many, prng()).size, many.length)
+  t.end()
+})
