@@ -134,7 +134,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#owner = {
       step: (input) => this.#step(input),
       report: (error, onError, isHandled) => this.#report(error, onError, isHandled),
-      closeMs: options.attemptMs,
+      closeMs: Math.min(timerMaxMs, options.attemptMs),
     }
     watchPage(this.#closed.signal, (state) => this.#step({ type: 'page', state }))
     given.signal?.addEventListener('abort', this.#abort)

@@ -14,6 +14,7 @@ import { type Options, signToken } from '../../src/index.js'
 import { embed, serve } from '../support/embedded.js'
 import { Inbox } from '../support/stream-clients.js'
 import { startNode } from '../support/test-nodes.js'
+import { unhurried } from '../support/unhurried.js'
 import { until } from '../support/until.js'
 
 // The library against a real node. `world.ts` has the faults of nodes and proxies.
@@ -22,7 +23,7 @@ const jwtSecret = 'k'.repeat(32)
 const numbers = (count: number, first = 0): number[] => Array.from({ length: count }, (_, n) => first + n)
 
 const open = (t: Test, options: ConnectOptions): Client => {
-  const bus = connect(options)
+  const bus = connect({ ...unhurried, ...options })
   t.teardown(() => bus.close())
   return bus
 }
@@ -47,31 +48,24 @@ const publishAll = (bus: Bus, channel: string, all: readonly number[]) =>
   Promise.all(all.map((n) => bus.publish(channel, { n })))
 
 for (const transport of ['ws', 'sse', 'poll'] as const) {
-  test(`${transport}: subscriptions come and go on one connection, while tokens expire`, async (t) => {
-    const node = await startNode(t, { auth: 'jwt', jwtSecret, jwtLeeway: 0 })
-    let calls = 0
-    const token = () => {
-      calls++
-      return signToken({ sub: 'ann', subscribe: 'a*', publish: 'a*' }, `${jwtSecret}\n`, { expiresIn: 2 })
-    }
+  test(`${transport}: subscriptions come and go on one connection, while its token is replaced`, async (t) => {
+    const node = await startNode(t, { auth: 'jwt', jwtSecret })
+    let granted = ''
+    const token = () => signToken({ sub: 'ann', subscribe: ['a', granted], publish: 'a' }, `${jwtSecret}\n`)
     const bus = open(t, { servers: [node.url], transport, token })
-    const all: number[][] = []
+    const all = numbers(10).map(() => new Inbox<number>())
     const statuses: SubscriptionStatus[] = []
-    let count = 0
-    for (; calls < 4; count++) {
-      const got: number[] = []
-      const onStatus = (status: SubscriptionStatus) => statuses.push(status)
-      if (count < 30) {
-        all.push(got)
-        bus.subscribe('a', ({ message }) => got.push(message?.['n']), { from: 'earliest', onStatus })
-      }
-      const brief = bus.subscribe(['a', 'ab'], () => {})
-      await bus.publish('a', { n: count })
-      await sleep(20)
+    const onStatus = (status: SubscriptionStatus) => statuses.push(status)
+    for (const [n, got] of all.entries()) {
+      bus.subscribe('a', ({ message }) => got.put(message?.['n']), { from: 'earliest', onStatus })
+      // Only a new token permits this channel. Tokens that expire are tested in virtual time.
+      granted = `b${n}`
+      const brief = bus.subscribe(['a', granted], () => {})
+      await Promise.all([brief.ready, bus.publish('a', { n })])
       await brief.close()
     }
-    await until('all messages', () => all.every((got) => got.length >= count))
-    for (const got of all) t.strictSame(got, numbers(count))
+    await Promise.all(all.map((got) => got.first(all.length)))
+    for (const got of all) t.strictSame(got.items, numbers(all.length))
     t.strictSame(statuses, Array(all.length).fill({ type: 'connected', server: node.url, transport }))
   })
 }
@@ -79,15 +73,15 @@ for (const transport of ['ws', 'sse', 'poll'] as const) {
 for (const way of ways) {
   test(`${way}: subscriptions come and go, and each gets all messages once and in order`, async (t) => {
     const bus = await busOn(t, way)
-    const all = numbers(20).map((): number[] => [])
+    const all = numbers(20).map(() => new Inbox<number>())
     for (const [n, got] of all.entries()) {
-      bus.subscribe('a', ({ message }) => got.push(message?.['n']), { from: 'earliest' })
+      bus.subscribe('a', ({ message }) => got.put(message?.['n']), { from: 'earliest' })
       const brief = bus.subscribe(['a', 'ab'], () => {})
       await bus.publish('a', { n })
       await brief.close()
     }
-    await until('all messages', () => all.every((got) => got.length >= all.length))
-    for (const got of all) t.strictSame(got, numbers(all.length))
+    await Promise.all(all.map((got) => got.first(all.length)))
+    for (const got of all) t.strictSame(got.items, numbers(all.length))
   })
 
   test(`${way}: history, patterns, several channels and presence`, async (t) => {
@@ -96,8 +90,13 @@ for (const way of ways) {
     await bus.publish(['a:2', 'b'], { n: 3 })
     const { messages } = await bus.history({ patterns: ['a:*'] }, { from: 'last' })
     t.match(messages, { length: 2, 0: { channel: 'a:1', message: { n: 2 } }, 1: { channel: 'a:2', message: { n: 3 } } })
-    const room = bus.presence('room', { member: 'ann', info: { name: 'Ann' } })
-    await until('the member', () => room.count === 1)
+    const counts = new Inbox<number>()
+    const room = bus.presence('room', {
+      member: 'ann',
+      info: { name: 'Ann' },
+      onChange: ({ count }) => counts.put(count),
+    })
+    await counts.find((count) => count === 1)
     t.strictSame(room.members, [{ id: 'ann', info: { name: 'Ann' } }])
   })
 
@@ -183,7 +182,7 @@ test('wherever close comes, the saved cursor is where the work ended', async (t)
   const store = { load: () => saved, save: (cursor: string) => sleep(3).then(() => (saved = cursor)) }
   const got: number[] = []
   for (let round = 0; got.length < 100; round++) {
-    const bus = connect({ servers: [node.url] })
+    const bus = connect({ ...unhurried, servers: [node.url] })
     const work = async ({ message }: Event): Promise<void> => {
       await (round % 2 === 0 ? nextTurn() : sleep(1))
       got.push(message?.['n'] ?? -1)

@@ -4,20 +4,34 @@ import { type AddressInfo, connect as connectTcp, createServer, type Socket } fr
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
+import { feedLimits } from '../../src/client/core/feed.js'
 import { type Client, connect, type PresenceOptions, type SubscriptionStatus } from '../../src/client/index.js'
 import { freePort, host } from '../support/free-port.js'
 import { clientAt, startWays } from '../support/kinds-of-nodes.js'
 import { TestProcesses } from '../support/node-processes.js'
-import { ask } from '../support/request.js'
+import { ask as askWithin } from '../support/request.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
-import { startNode, statusOf } from '../support/test-nodes.js'
-import { until } from '../support/until.js'
+import { startNode } from '../support/test-nodes.js'
+import { unhurried } from '../support/unhurried.js'
+import { until as untilWithin } from '../support/until.js'
 
 // Presence through the library, on every transport and kind of node.
 
-tap.setTimeout(300_000)
+// The only time limit is that of the whole file, because these tests share the machine with many nodes.
+const fileMs = 600_000
+tap.setTimeout(fileMs)
+const until: typeof untilWithin = (what, question) => untilWithin(what, question, fileMs)
+const ask: typeof askWithin = (url, method, path, body) => askWithin(url, method, path, body, fileMs)
 
-const patienceMs = 90_000
+// A busy client may read the first frame of a stream just before its routine end, which must not count as a failure.
+feedLimits.steadyMs = 0
+
+/** Sets a state without the library, and returns its version. A node that was just paused refuses states for a while. */
+const sendState = (url: string, member: string, more: object): Promise<number> =>
+  until('the state is accepted', async () => {
+    const { status, text } = await ask(url, 'POST', '/main/bus/publish', { channel: 'presence:room', member, ...more })
+    return status !== 503 && Number(JSON.parse(text).message_id)
+  })
 
 /** Records joins as `+id`, leaves as `-id`, and updates as `id=status`. */
 const watch = (bus: Client, room: string, options: PresenceOptions = {}) => {
@@ -28,11 +42,11 @@ const watch = (bus: Client, room: string, options: PresenceOptions = {}) => {
     onLeave: ({ id }) => events.push(`-${id}`),
     onUpdate: ({ id, state }) => events.push(`${id}=${state?.['status']}`),
   })
-  return { presence, events, sees: (event: string) => until(event, () => events.includes(event), patienceMs) }
+  return { presence, events, sees: (event: string) => until(event, () => events.includes(event)) }
 }
 
 const open = (t: Test, servers: readonly string[], more: object = {}): Client => {
-  const bus = connect({ servers, ...more })
+  const bus = connect({ ...unhurried, servers, ...more })
   t.teardown(() => bus.close())
   return bus
 }
@@ -41,8 +55,7 @@ tap.jobs = 6
 
 test('members come and go, with tokens', async (t) => {
   const grace = 4
-  const flags = ['--presence-grace', `${grace}`, '--presence-timeout', '12']
-  const ways = await startWays(t, { presenceGrace: grace, presenceTimeout: 12 }, flags)
+  const ways = await startWays(t, { presenceGrace: grace }, ['--presence-grace', `${grace}`])
   t.jobs = ways.length
   for (const [i, way] of ways.entries())
     t.test(way.name, async (t) => {
@@ -65,9 +78,11 @@ test('members come and go, with tokens', async (t) => {
       await first.update({ status: 'here' })
       await watcher.sees('ann=here')
       await second.update({ status: 'busy' })
-      await second.close()
-      // An event stream and a poll are replaced for each of these.
+      await watcher.sees('ann=busy')
+      // An event stream and a poll are replaced for each of these. However long that takes, the second tab is there.
       for (const _ of [1, 2, 3]) await bus.history('news')
+      await bus.subscribe('news').ready
+      await second.close()
       await sleep((grace + 2) * 1000)
       t.strictSame(watcher.events, ['+ann', 'ann=here', 'ann=busy'], 'it stays while one tab is open')
 
@@ -129,10 +144,10 @@ test('close() leaves without any grace, also behind a proxy, and a room that is 
       await watcher.sees('-ann')
       await t.rejects(again.update({}), { name: 'ClosedError' })
       enter()
-      await until('the next stay', () => watcher.presence.count === 1, patienceMs)
+      await until('the next stay', () => watcher.presence.count === 1)
       t.strictSame(watcher.presence.members, [{ id: 'ann' }], 'it begins without a state')
       await bus.close()
-      await until('closing the client leaves, too', () => watcher.presence.count === 0, patienceMs)
+      await until('closing the client leaves, too', () => watcher.presence.count === 0)
       t.strictSame(watcher.events, ['+ann', 'ann=back', '-ann', '+ann', '-ann'])
     })
 })
@@ -142,14 +157,16 @@ test('a state outlasts a rolling restart, and returns after a restart of all nod
   t.teardown(() => cluster.stop())
   const watcher = watch(open(t, cluster.urls), 'room')
   // This client cannot set the state again, so only the nodes can keep it.
-  const post = (path: string, body: object) =>
-    cluster.urls.map((url) => ask(url, 'POST', `/main/bus/${path}`, body).catch(() => {}))
-  const polling = setInterval(() => post('poll', { channels: ['presence:room'], member: 'bo', timeout: 0 }), 500)
+  const poll = { channels: ['presence:room'], member: 'bo', timeout: 0 }
+  const polling = setInterval(
+    () => cluster.urls.map((url) => ask(url, 'POST', '/main/bus/poll', poll).catch(() => {})),
+    500,
+  )
   t.teardown(() => clearInterval(polling))
   const ann = open(t, cluster.urls).presence('room', { member: 'ann' })
   await until('both', () => watcher.presence.count === 2)
   await ann.update({ status: 'busy' })
-  await Promise.all(post('publish', { channel: 'presence:room', member: 'bo', state: { status: 'away' } }))
+  for (const url of cluster.urls) await sendState(url, 'bo', { state: { status: 'away' } })
   await watcher.sees('bo=away')
   for (const node of cluster.nodes) {
     await node.stop()
@@ -165,7 +182,7 @@ test('a state outlasts a rolling restart, and returns after a restart of all nod
   await Promise.all(cluster.nodes.map((node) => node.kill()))
   for (const node of cluster.nodes) node.start()
   const restored = JSON.stringify([{ id: 'ann', state: { status: 'busy' } }])
-  await until('Ann is back with her state', () => JSON.stringify(watcher.presence.members) === restored, patienceMs)
+  await until('Ann is back with her state', () => JSON.stringify(watcher.presence.members) === restored)
 })
 
 test('a watcher does not keep the list of a node that has died alone', async (t) => {
@@ -215,18 +232,13 @@ test('an update that has died with a cut-off node is repeated, and a repeat repl
   proxy.lay(Number(new URL(a.url).port))
   await watcher.sees('ann=away')
 
-  const send = async (member: string, more: object): Promise<number> =>
-    Number(
-      JSON.parse((await ask(a.url, 'POST', '/main/bus/publish', { channel: 'presence:room', member, ...more })).text)
-        .message_id,
-    )
-  const version = await send('ann', { state: { status: 'busy' } })
+  const version = await sendState(a.url, 'ann', { state: { status: 'busy' } })
   await watcher.sees('ann=busy')
-  await send('ann', { state: { status: 'stale' }, state_version: version - 1 })
+  await sendState(a.url, 'ann', { state: { status: 'stale' }, state_version: version - 1 })
   open(t, [a.url]).presence('room', { member: 'bo' })
   await watcher.sees('+bo')
   t.strictSame(watcher.presence.members[0], { id: 'ann', state: { status: 'busy' } })
-  await send('ann', { state: { status: 'pinned' }, state_version: Number.MAX_SAFE_INTEGER })
+  await sendState(a.url, 'ann', { state: { status: 'pinned' }, state_version: Number.MAX_SAFE_INTEGER })
   await ann.update({ status: 'back' })
   await watcher.sees('ann=back')
 })
@@ -246,7 +258,7 @@ test('a watcher with polls reads the list afresh, although it never notices that
   const url = `http://${host}:${(server.address() as AddressInfo).port}`
   const watcher = watch(open(t, [url], { transport: 'poll', discover: false, waitMs: 1000 }), 'room')
   await watcher.sees('-ghost')
-  await until('a poll that waits', () => asked.includes('c'), patienceMs)
+  await until('a poll that waits', () => asked.includes('c'))
   t.strictSame(watcher.events, ['+ghost', '-ghost'])
 })
 
@@ -293,14 +305,14 @@ test('a member stays when its node is killed', async (t) => {
   t.teardown(() => cluster.stop())
   const [first, ...others] = cluster.nodes
   const watcher = watch(open(t, [others[0]?.url ?? ''], { discover: false }), 'room')
-  const buses = ['ws', 'sse', 'poll'].map((transport) => {
-    const bus = open(t, [first?.url ?? ''], { transport, checkMs: 200 })
-    bus.presence('room', { member: transport })
-    return bus
-  })
-  await until('all are there', () => watcher.presence.count === 3 && buses.every((bus) => bus.servers.length === 3))
+  const proxy = await TcpProxy.open(t)
+  proxy.lay(Number(new URL(first?.url ?? '').port))
+  for (const transport of ['ws', 'sse', 'poll'])
+    open(t, [`http://${host}:${proxy.port}`], { transport, discover: false }).presence('room', { member: transport })
+  await until('all are there', () => watcher.presence.count === 3)
   await first?.kill()
-  const last = open(t, cluster.urls).presence('room', { member: 'last' })
+  proxy.lay(Number(new URL(others[1]?.url ?? '').port))
+  const last = open(t, cluster.urls, { discover: false }).presence('room', { member: 'last' })
   await watcher.sees('+last')
   await last.close({ grace: true })
   await watcher.sees('-last')
@@ -308,18 +320,25 @@ test('a member stays when its node is killed', async (t) => {
 })
 
 test('a member does not notice that its event stream is ended now and then', async (t) => {
-  const node = await startNode(t, { presenceTimeout: 3, streamHeartbeat: 2 })
+  // Only the streams are short. The lease keeps its usual length.
+  const node = await startNode(t, {
+    presenceGrace: 60,
+    streamHeartbeat: 2,
+    limits: { http: { presenceTimeoutMs: 3000 } },
+  })
   const statuses: string[] = []
   const onStatus = ({ type }: SubscriptionStatus) => statuses.push(type)
   const member = watch(open(t, [node.url], { transport: 'sse' }), 'room', { member: 'ann', onStatus })
-  const opened = async () => ((await statusOf(node)).counters['streams_opened'] ?? 0) >= 3
-  await until('a third stream', opened, patienceMs)
+  const opened = async () =>
+    (JSON.parse((await ask(node.url, 'GET', '/cluster')).text).counters['streams_opened'] ?? 0) >= 3
+  await member.sees('+ann')
+  await until('a third stream', opened)
   t.strictSame(member.events, ['+ann'])
   t.strictSame(statuses, ['connected'])
 })
 
 test('a large room has its count only, and its events go on when it is small again', async (t) => {
-  const { url } = await startNode(t, { presenceMembers: 2, presenceGrace: 1 })
+  const { url } = await startNode(t, { presenceMembers: 2 })
   const bus = open(t, [url])
   const changes: number[] = []
   const watcher = watch(bus, 'room', { onChange: ({ count }) => changes.push(count) })

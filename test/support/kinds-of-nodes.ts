@@ -5,6 +5,7 @@ import { Cli } from './cli.js'
 import { freePort, host } from './free-port.js'
 import { ask } from './request.js'
 import { secret, startNode } from './test-nodes.js'
+import { unhurried } from './unhurried.js'
 import { until } from './until.js'
 
 const jwtSecret = 'k'.repeat(32)
@@ -19,7 +20,7 @@ export interface Way {
 /** Returns a client with a token of these claims. It stays at its node, and closes when the test ends. */
 export const clientAt = (t: Test, { url, transport }: Way, claims: TokenClaims): Client => {
   const token = () => signToken(claims, jwtSecret)
-  const bus = connect({ servers: [url], transport, token, discover: false, onError: () => {} })
+  const bus = connect({ ...unhurried, servers: [url], transport, token, discover: false, onError: () => {} })
   t.teardown(() => bus.close())
   return bus
 }

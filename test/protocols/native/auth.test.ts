@@ -16,6 +16,8 @@ const scene = async (t: Test): Promise<{ server: StreamingNode; trytond: FakeTry
     auth: `trytond=${trytond.url}`,
     authCache: 0.1,
     token,
+    // The fake trytond shares this process, so on a busy machine a check would time out and end a stream too early.
+    limits: { auth: { authTimeout: 3600 } },
   })
   return { server, trytond }
 }
