@@ -30,3 +30,22 @@ test('a line that would revoke nothing by mistake is refused', (t) => {
   t.throws(() => readRevokedTokens('sub api-key:shop', 'revoked'), { message: /remove the key from --token-file/ })
   t.end()
 })
+
+test('of several times the latest counts, in any order', (t) => {
+  const iat = Date.parse(time) / 1000
+  for (const start of ['before', 'sub bob before']) {
+    const lines = [`${start} ${time}`, `${start} 2020-01-01T00:00Z`]
+    for (const order of [lines, lines.toReversed()]) {
+      const revoked = readRevokedTokens(order.join('\n'), 'revoked')
+      t.equal(revoked.has({ sub: 'bob', iat: iat - 1 }), true)
+      t.equal(revoked.has({ sub: 'bob', iat }), false)
+    }
+  }
+  t.end()
+})
+
+test('an empty file and a time without a zone are refused', (t) => {
+  t.throws(() => readRevokedTokens('\n', 'revoked'), /is empty/)
+  t.throws(() => readRevokedTokens('before 2026-12-18T10:00:00', 'revoked'), /line 1/)
+  t.end()
+})

@@ -27,3 +27,18 @@ test('a ticket lasts as long as it says, also at the end of a second', (t) => {
   }
   t.end()
 })
+
+test('a ticket lasts for ticketTimeout, but not beyond its token', (t) => {
+  const tickets = new Tickets([], { ticketTimeout: 29.5, jwtLeeway: 0 })
+  const permissions = new TokenPermissions({}, { expires: 2000, untilMs: 0, source: { alg: 'HS256', key: 'k' } })
+  const issued = [1000, 1990, 2003].map((seconds) => tickets.issue(permissions, 1000 * seconds))
+  t.strictSame(
+    issued.map(({ expires_in }) => expires_in),
+    [29.5, 10, 0],
+  )
+  t.strictSame(
+    issued.map(({ ticket }) => decodeJwt(ticket).exp),
+    [1030, 2000, 2000],
+  )
+  t.end()
+})

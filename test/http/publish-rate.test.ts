@@ -239,3 +239,43 @@ test('sockets and requests share one rate, and refusals are counted', async (t) 
   const metrics = await (await fetch(`${server.node.url}/metrics`)).text()
   t.match(metrics, /^carillon_limits_reached_total\{limit="publish_rate"\} 2$/m)
 })
+
+test('large and bad requests cost by their size, but bad ones deepen no debt', (t) => {
+  const { rate, charge } = rateOf(1, 1, { publishUnitBytes: 100 })
+  rate.charge(1, { identity: anonymous, payer: 'large' }, 500)
+  rate.chargeRefused({ payer: 'small and bad' }, 0)
+  for (const _ of [1, 2]) rate.chargeRefused({ payer: 'large and bad' }, 300)
+  rate.expire()
+  t.equal(charge(1, 'large'), 5)
+  t.equal(charge(1, 'small and bad'), 1)
+  t.equal(charge(1, 'large and bad'), 3)
+  t.end()
+})
+
+test('without a limit, bad requests are not tracked either', (t) => {
+  const { rate } = rateOf(0, 1)
+  rate.chargeRefused({ payer: 'ann' }, 0)
+  t.equal(rate.clients, 0)
+  t.end()
+})
+
+test('a refused client is asked to wait for at least a second', (t) => {
+  const { charge } = rateOf(1e7, 1)
+  charge(1)
+  t.equal(charge(1), 1)
+  t.end()
+})
+
+test('a connection is paused only for its rate, and never that of a proxy', (t) => {
+  const { rate } = rateOf(1, 1, { trustedProxies: ['10.0.0.9'] })
+  t.equal(rate.pauseMs({ limit: 'publish_rate' }, '10.0.0.1'), httpDefaults.publishPauseMs)
+  t.equal(rate.pauseMs({ limit: 'publish_rate' }, '10.0.0.9'), 0)
+  t.equal(rate.pauseMs({ limit: 'pipeline' }, '10.0.0.1'), 0)
+  t.end()
+})
+
+test('the prefix of an address may reach beyond its gap, and other text is not shortened', (t) => {
+  t.equal(addressKey('1::3:4:5:6:7:8'), '1:0:3:4')
+  t.equal(addressKey('not:an:address:at:all'), 'not:an:address:at:all')
+  t.end()
+})

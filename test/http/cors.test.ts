@@ -1,0 +1,83 @@
+// Which pages may read a node's responses, and what the operator learns about the others.
+import { test } from 'tap'
+import { BusError } from '../../src/core/errors.js'
+import type { Report } from '../../src/core/report.js'
+import type { Status } from '../../src/core/status.js'
+import { Cors } from '../../src/http/access/cors.js'
+import { stopClock } from '../support/clock.js'
+
+const createCors = (origins: readonly string[], urls: readonly string[] = [], allowsNodes = true) => {
+  const reports: Report[] = []
+  const node = {
+    status: () => ({ members: urls.map((url) => ({ url })) }) as unknown as Status,
+    report: (report: Report) => reports.push(report),
+  }
+  return { cors: new Cors(origins, node, allowsNodes), node, reports }
+}
+
+const vary = ['Vary', 'Origin']
+const allowing = (origin: string) => [
+  'Access-Control-Allow-Origin',
+  origin,
+  'Access-Control-Expose-Headers',
+  'Retry-After',
+]
+
+test('a response names an allowed origin, and tells caches if it depends on the origin', (t) => {
+  const origin = 'http://app:3000'
+  t.strictSame(createCors(['*']).cors.headers({ origin }), allowing('*'))
+  t.strictSame(createCors(['http://app:*']).cors.headers({ origin }), [...vary, ...allowing(origin)])
+  t.strictSame(createCors(['http://app']).cors.headers({ origin }), vary)
+  t.strictSame(createCors([]).cors.headers({ origin }), [])
+  t.end()
+})
+
+test('a preflight allows each well-formed header once, if the node allows other origins at all', (t) => {
+  const asking = { origin: 'http://app', 'access-control-request-headers': 'authorization, x-own, not valid' }
+  t.match(createCors(['http://app']).cors.preflight('POST', asking)[5], /^Authorization, .*x-request-id, x-own$/)
+  t.strictSame(createCors([]).cors.preflight('POST', asking), ['Allow', 'POST'])
+  t.end()
+})
+
+test('the pages of nodes are allowed, but not the site of a proxy, and not on the admin port', (t) => {
+  const urls = ['http://127.0.0.1:7400', 'https://node:7401', 'https://proxy']
+  const origins = [...urls, 'http://localhost:7400', 'https://localhost:7401']
+  const { cors } = createCors([], urls)
+  t.strictSame(
+    origins.filter((origin) => cors.allows(origin)),
+    [urls[0], urls[1], 'http://localhost:7400'],
+  )
+  t.equal(cors.isNodeAt('node:7401'), true)
+  t.equal(createCors([], urls, false).cors.allows('https://node:7401'), false)
+  t.end()
+})
+
+test('a starting node allows no other nodes, and looks again after a second', (t) => {
+  const clock = stopClock(t)
+  const { cors, node } = createCors([], ['http://node:7400'])
+  const { status } = node
+  node.status = () => {
+    throw new BusError('not_ready', 'the node is starting')
+  }
+  t.equal(cors.allows('http://node:7400'), false)
+  node.status = status
+  t.equal(cors.allows('http://node:7400'), false)
+  clock.ms += 1000
+  t.equal(cors.allows('http://node:7400'), true)
+  t.end()
+})
+
+test('a refused origin is logged once with advice, up to a limit, and again after a reload', (t) => {
+  const { cors, reports } = createCors([])
+  for (const origin of [undefined, 'http://own', 'http://app', 'http://app', 'null'])
+    cors.headers({ host: 'own', origin })
+  t.equal(reports.length, 2)
+  t.match(reports[0], { event: 'origin_refused', detail: { advice: /--cors-origin http:\/\/app;/ } })
+  t.match(reports[1], { detail: { advice: /not as a file/ } })
+  for (let i = 0; i < 200; i++) cors.headers({ origin: `http://app${i}` })
+  t.equal(reports.length, 100)
+  cors.applyConfig([])
+  cors.headers({ origin: 'http://app' })
+  t.equal(reports.length, 101)
+  t.end()
+})
