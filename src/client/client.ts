@@ -5,7 +5,8 @@
 // uses the same class over an in-process transport.
 import { type CarillonError, ClosedError } from './core/errors.js'
 import type { Content, Event, Gap, Message } from './core/event.js'
-import type { PageState, SubscriptionInterest } from './core/feed.js'
+import type { PageState } from './core/feed.js'
+import type { SubscriptionInterest } from './core/feed-entry.js'
 import { type ClientInput, ClientMachine } from './core/machine.js'
 import type { ClientEffect } from './core/network.js'
 import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'

@@ -12,7 +12,7 @@ export {
 } from './client.js'
 export * from './core/errors.js'
 export type { Content, Event, Gap, Message } from './core/event.js'
-export type { SubscriptionStatus } from './core/feed.js'
+export type { SubscriptionStatus } from './core/feed-entry.js'
 export type { BackoffOptions, ConnectOptions, Token, TransportName } from './core/options.js'
 export type { Published, PublishOptions } from './core/outbox.js'
 export type { Revoked } from './core/revoke-call.js'

@@ -5,7 +5,7 @@ import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { Event } from './core/event.js'
 import { messageOf } from './core/failure.js'
-import type { FeedSubscriber, SubscriptionInterest, SubscriptionStatus } from './core/feed.js'
+import type { FeedSubscriber, SubscriptionInterest, SubscriptionStatus } from './core/feed-entry.js'
 import type { ClientInput } from './core/machine.js'
 
 /** Stores a cursor, so that a subscription continues where it stopped before a restart. */

@@ -1,7 +1,8 @@
 import { test } from 'tap'
 import { Backlog, backlogSizes } from '../../src/client/core/backlog.js'
 import { extractElements, extractProperty } from '../../src/client/core/event.js'
-import { feedLimits } from '../../src/client/core/feed.js'
+import { answerMs } from '../../src/client/core/feed-connection.js'
+import { upgradeDelay } from '../../src/client/core/transport-choice.js'
 import { type Consumer, errorReply, servers, World } from './world.js'
 
 const transports = ['ws', 'sse', 'poll'] as const
@@ -97,9 +98,9 @@ test('auto takes the best transport that opens, and later tries the best again',
   world.run(6000)
   t.strictSame(transportsOf(consumer), ['poll'])
   world.blocked.delete('sse')
-  world.run(feedLimits.upgrade.firstMs)
+  world.run(upgradeDelay.firstMs)
   world.blocked.clear()
-  world.run(2 * feedLimits.upgrade.firstMs + 5000)
+  world.run(2 * upgradeDelay.firstMs + 5000)
   t.strictSame(transportsOf(consumer), ['poll', 'sse', 'ws'])
   t.strictSame(consumer.numbers, numbers(1000))
   t.end()
@@ -318,7 +319,7 @@ for (const transport of transports) {
     if (transport !== 'poll') t.equal(world.wires.length, 2, 'an idle client has made one connection and one probe')
     world.set('http://a', 'paused')
     tick(world, 1)
-    world.run((transport === 'poll' ? 15_500 : 10_500) + feedLimits.answerMs)
+    world.run((transport === 'poll' ? 15_500 : 10_500) + answerMs)
     t.strictSame(consumer.numbers, [0])
     t.end()
   })

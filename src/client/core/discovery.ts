@@ -1,6 +1,7 @@
 // Asks `/cluster` for the other nodes while no stream brings their list, and probes the nodes that are new to the client.
 import { type Failure, parseJson } from './failure.js'
-import { type Feed, feedLimits } from './feed.js'
+import type { Feed } from './feed.js'
+import { answerMs } from './feed-connection.js'
 import type { Attempt, Exchange, Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
@@ -19,7 +20,6 @@ export class Discovery {
   /** The requests in progress, by URL. */
   readonly #open = new Map<string, Exchange>()
   #nextMs = 0
-  #isIdle = false
 
   constructor(
     private readonly network: Network,
@@ -30,13 +30,12 @@ export class Discovery {
   evaluate(isPublishing: boolean): void {
     const { network, feed } = this
     const { options, pool, now } = network
-    this.#isIdle = feed.isEmpty && !isPublishing
+    const isIdle = feed.isEmpty && !isPublishing
     // A node is used only after it has answered, because its address may be unreachable from here.
     for (const server of pool.toProbe)
       this.#ask({ server, token: '' }, '/readyz', (_, failure) => failure ?? pool.worked(server))
     pool.toProbe.clear()
-    for (const exchange of this.#open.values())
-      exchange.limitMs = this.#isIdle ? idleTimeoutMs : feedLimits.answerMs * feed.patience
+    for (const exchange of this.#open.values()) exchange.limitMs = isIdle ? idleTimeoutMs : answerMs * network.patience
     const isWanted = feed.lacksList || (isPublishing && feed.server === undefined)
     if (!options.discover || !isWanted || !network.isDue(this.#nextMs)) return
     const token = this.tokens.get()
@@ -68,7 +67,7 @@ export class Discovery {
       this.#open.delete(url)
       then(text, failure)
     }
-    const exchange = this.network.fetch(attempt, { path }, feedLimits.answerMs, {
+    const exchange = this.network.fetch(attempt, { path }, answerMs, {
       answered: ({ text }) => end(text),
       failed: (failure) => end('', failure),
     })
@@ -83,6 +82,6 @@ export class Discovery {
     // A status below 500 means that a proxy hides `/cluster` or that the token is refused. The node itself may be
     // healthy.
     const isHidden = failure.status !== undefined && failure.status < 500
-    if (!isHidden && !this.#isIdle && this.network.pool.urls.length > 1) this.feed.leave(server, failure)
+    if (!isHidden && this.network.pool.urls.length > 1) this.feed.leave(server, failure)
   }
 }

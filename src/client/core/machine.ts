@@ -2,7 +2,8 @@
 // for `Client` to perform.
 import { Discovery } from './discovery.js'
 import { ClosedError } from './errors.js'
-import { Feed, type FeedSubscriber, type PageState } from './feed.js'
+import { Feed, type PageState } from './feed.js'
+import type { FeedSubscriber } from './feed-entry.js'
 import { type ClientEffect, type ClientTime, Network, type NetworkInput } from './network.js'
 import type { ClientOptions } from './options.js'
 import { Outbox, type PublishCall } from './outbox.js'

@@ -102,6 +102,12 @@ export class Network {
   wakeAt = Number.POSITIVE_INFINITY
   /** The estimated upload speed, in characters per millisecond. */
   uploadRate = assumedUploadRate
+  /**
+   * The factor by which a WebSocket's timeouts are multiplied. The client sees nothing of a large frame until the frame
+   * is complete, so on a slow link a fixed timeout would expire on every retry. The factor doubles when a working
+   * socket times out, and halves with each heartbeat received.
+   */
+  patience = 1
   /** How often the user has come back to the page. Each return ends all back-offs. */
   pageReturns = 0
   readonly pool: Pool

@@ -184,7 +184,7 @@ export class Pool {
     // The failed node may have been the only source of lists, so give every other known address a new chance.
     for (const other of this.#nodes.values()) if (!other.proven) this.toProbe.add(other.url)
     const { firstMs, maxMs } = poolSettings.avoid
-    const windowMs = Math.min(maxMs, firstMs * 2 ** Math.min(node.failures++, 30))
+    const windowMs = Math.min(maxMs, firstMs * 2 ** node.failures++)
     node.avoidUntilMs = nowMs + Math.max(hintMs, windowMs * (0.5 + this.#random() / 2))
   }
 

@@ -1,0 +1,138 @@
+// One WebSocket, event stream or poll of the client. A `FeedConnection` knows how its transport requests subscriptions,
+// and how long it may be silent. `Feed` decides which subscriptions it carries, and what follows its end.
+import { type FeedEntry, isMember } from './feed-entry.js'
+import type { Attempt, Exchange, ExchangeListener, Network } from './network.js'
+import type { TransportName } from './options.js'
+
+/** The maximum number of messages per subscription in the response to one poll. */
+const pollLimit = 500
+
+/** How late a ping, or the response of `/cluster`, may be before the client fails over to another node. */
+export const answerMs = 3000
+
+export class FeedConnection implements Attempt {
+  readonly server: string
+  token: string
+  readonly exchange: Exchange
+  /** The subscriptions whose frames are accepted, by their numbers. */
+  readonly entries = new Map<number, FeedEntry>()
+  /** True once the WebSocket has opened and can send frames. */
+  isOpen = false
+  /** True once a node has sent a frame on this connection, which proves that the transport works. */
+  isLive = false
+  /** True once the node has shown that it sends a ping or its list of nodes every `checkMs`. */
+  isPinged = false
+  #numbers = 0
+
+  /** Opens the connection. `isReturn` is true if the previous one went to the same server, and did not fail. */
+  constructor(
+    private readonly network: Network,
+    readonly transport: TransportName,
+    { server, token, isReturn }: Attempt & { readonly isReturn: boolean },
+    wanted: readonly FeedEntry[],
+    { opened, frames, answered, progress, failed }: Required<ExchangeListener>,
+  ) {
+    const { attemptMs, checkMs, discover } = network.options
+    const watch = `&ping=${checkMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
+    const path = `${network.path}/${transport === 'ws' ? 'socket' : 'events'}?resumes=1${discover ? watch : ''}`
+    this.server = server
+    this.token = token
+    if (transport === 'ws') this.exchange = network.connect(this, path, { opened, frames, failed })
+    else if (transport === 'sse') {
+      const body = JSON.stringify({ subscriptions: wanted.map((entry) => this.#request(entry)) })
+      this.exchange = network.fetch(this, { path, body }, attemptMs, { frames, failed })
+    } else this.exchange = this.#poll(wanted, isReturn, { answered, progress, failed })
+  }
+
+  #poll(wanted: readonly FeedEntry[], isReturn: boolean, listener: ExchangeListener): Exchange {
+    const { path, options } = this.network
+    const subscriptions = wanted.map((entry) => this.#request(entry, isReturn && entry.server === this.server))
+    // Check whether this server has already accepted every subscription. If not, the poll must return immediately, so
+    // that the new subscriptions get a cursor and miss nothing.
+    const isKnown = wanted.every(({ server }) => server === this.server)
+    if (isKnown) for (const entry of wanted) entry.state = 'on'
+    // Let the poll wait for new messages only if all subscriptions have caught up. Otherwise the application would
+    // not be told that it has caught up until the next message arrives.
+    const isCurrent = wanted.every(
+      ({ subscriber, awaitsState }) => subscriber.backlog.hasReachedPresent && !awaitsState,
+    )
+    const ms = isKnown && isCurrent ? options.waitMs : 0
+    const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: ms / 1000 })
+    return this.network.fetch(this, { path: `${path}/poll`, body }, ms + options.attemptMs, listener)
+  }
+
+  /**
+   * Builds the request for one subscription, and gives the subscription a new number, so that frames sent under its
+   * previous number are ignored.
+   */
+  #request(entry: FeedEntry, isNextPoll = false): object {
+    this.drop(entry)
+    this.entries.set(this.#numbers, entry)
+    return entry.request(this.#numbers++, isNextPoll)
+  }
+
+  /** Ignores all further frames of a subscription, until it is requested again. */
+  drop(entry: FeedEntry): void {
+    this.entries.delete(entry.number ?? -1)
+    Object.assign(entry, { state: 'off', number: undefined })
+  }
+
+  /** Sends the frames that give a WebSocket this token and exactly these subscriptions. */
+  updateSocket(wanted: ReadonlySet<FeedEntry>, token: string | undefined): void {
+    const { network, exchange, entries } = this
+    if (!this.isOpen) return
+    if (token !== undefined && token !== this.token) {
+      this.token = token
+      network.send(exchange, { type: 'authenticate', id: 0, token })
+    }
+    for (const [subscription, entry] of entries) {
+      if (entry.state !== 'off' && !wanted.has(entry)) {
+        // Unsubscribe, but keep the entry so that frames already in flight are still accepted. Otherwise a slow
+        // subscriber would have to fetch those messages twice.
+        entry.state = 'off'
+        network.send(exchange, { type: 'unsubscribe', subscription })
+      }
+      if (entry.isRemoved) entries.delete(subscription)
+    }
+    for (const entry of wanted) {
+      if (entry.state !== 'off' || token === undefined) continue
+      network.send(exchange, { type: 'subscribe', ...this.#request(entry) })
+      if (exchange.limitMs > network.options.attemptMs * network.patience) exchange.sinceMs = network.now.ms
+    }
+    this.limitSilence()
+  }
+
+  /**
+   * True if an event stream or poll must be reopened because the subscriptions or the token have changed. Always false
+   * while a subscription is still waiting for the node to accept it.
+   */
+  isOutdated(wanted: ReadonlySet<FeedEntry>, token: string): boolean {
+    const requested = [...this.entries.values()].filter(({ state }) => state !== 'off')
+    if (requested.some((entry) => entry.state === 'pending' && wanted.has(entry))) return false
+    if (wanted.size === 0 || [...wanted].some(({ state }) => state === 'off')) return true
+    // Reopen the request if this client has left a presence room, because the node lists the client as present for as
+    // long as the old request is open.
+    if (requested.some((entry) => isMember(entry) && !wanted.has(entry))) return true
+    return this.transport === 'sse' && (token !== this.token || requested.length > wanted.size)
+  }
+
+  /**
+   * Sets how long the connection may be silent: briefly while a request is unanswered, and longer between heartbeats.
+   */
+  limitSilence(): void {
+    const { options, pool, patience } = this.network
+    // A missing ping is a reason to leave only if there is another node to go to.
+    const pingMs = this.isPinged && pool.size > 1 ? options.checkMs + answerMs : Number.POSITIVE_INFINITY
+    const states = [...this.entries.values()].map(({ state }) => state)
+    const idleMs = states.includes('on') ? Math.min(options.silenceMs, pingMs) : Number.POSITIVE_INFINITY
+    this.exchange.limitMs = patience * (states.includes('pending') ? options.attemptMs : idleMs)
+  }
+
+  /**
+   * True if the node may have closed this event stream on purpose. Nodes periodically close the streams of clients that
+   * are in a presence room, to check that the client is still there and reconnects.
+   */
+  get endsRoutinely(): boolean {
+    return this.transport === 'sse' && this.isLive && [...this.entries.values()].some(isMember)
+  }
+}

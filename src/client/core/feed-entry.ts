@@ -1,0 +1,157 @@
+// One subscription inside the client's state machine: what it asks a node for, what it makes of the node's frames, and
+// which statuses the application receives. A `FeedEntry` outlives the connections that carry it.
+import type { Backlog } from './backlog.js'
+import type { CarillonError } from './errors.js'
+import { createEvent, type Frame, type Gap } from './event.js'
+import type { Network } from './network.js'
+import type { TransportName } from './options.js'
+
+/** The state of a subscription. */
+export type SubscriptionStatus =
+  /** The subscription is established at `server`, and will miss no message from now on. */
+  | { readonly type: 'connected'; readonly server: string; readonly transport: TransportName }
+  /** The node or the token function has failed. The client tries again after `ms` milliseconds. */
+  | { readonly type: 'waiting'; readonly server: string; readonly why: string; readonly ms: number }
+  /** The subscription has ended and delivers no more messages. If there is no `error`, the application closed it. */
+  | { readonly type: 'ended'; readonly error?: CarillonError }
+
+/** What a subscription asks a node for. */
+export interface SubscriptionInterest {
+  readonly channels: readonly string[]
+  readonly patterns?: readonly string[] | undefined
+  /** The id under which the client is a member of the subscribed rooms, for as long as the subscription is active. */
+  readonly member?: string | undefined
+  readonly visit?: string | undefined
+  readonly info?: unknown
+  /**
+   * True if only the channel's newest message matters, as for a room's member list. Each new connection then asks for
+   * the newest message instead of resuming from a cursor, because the previous node may have died with a list that the
+   * other nodes never saw. If the channel has no message, the subscriber receives a gap event with the reason `empty`.
+   */
+  readonly isState?: true
+}
+
+/**
+ * A subscription as `Client` passes it to this state machine: what it asks for, and the backlog that receives its
+ * events.
+ */
+export interface FeedSubscriber extends SubscriptionInterest {
+  readonly backlog: Backlog
+  /** True if each message should also carry its raw JSON text. */
+  readonly withText: boolean
+  /**
+   * How long the first connection may take, in milliseconds, before the subscription fails. Undefined means no limit.
+   */
+  readonly connectMs: number | undefined
+  /** Called when the backlog has received new events or a new cursor. */
+  received(): void
+  changed(status: SubscriptionStatus): void
+}
+
+export class FeedEntry {
+  /** The deadline for the subscription's first connection. It becomes Infinity once the subscription has connected. */
+  connectByMs: number
+  /** The server that was last reported to the application in a `connected` status. Undefined after a failure. */
+  server: string | undefined
+  /**
+   * The reason that was last reported to the application in a `waiting` status, kept to avoid reporting it twice. Empty
+   * once connected.
+   */
+  why = ''
+  /** The subscription's number on the current connection. Only frames that carry this number are accepted. */
+  number: number | undefined
+  /**
+   * Whether the subscription is not requested (`off`), requested but not yet answered (`pending`), or accepted by the
+   * node (`on`).
+   */
+  state: 'off' | 'pending' | 'on' = 'off'
+  /** When to request the subscription again, after a node has refused it for lack of capacity. */
+  retryMs = 0
+  failures = 0
+  /**
+   * True if a node refused the subscription as `forbidden`, and the client is trying once more with a newer token or
+   * cookie.
+   */
+  hasRenewed = false
+  /** True once any node has accepted the subscription. */
+  wasServed = false
+  /** True if a node refused the subscription as `forbidden`, and the client is asking a second node. */
+  hasAppealed = false
+  /**
+   * Calls of the application's token function are numbered. This subscription is not requested again until the call
+   * with this number has finished.
+   */
+  awaitedCall = 0
+  /**
+   * For a subscription that needs only its channel's newest message (`isState`): when it last asked the node for that
+   * message.
+   */
+  #stateMs = 0
+  /** True while the subscription waits for the node to send the channel's newest message. */
+  awaitsState = false
+  /** True once the subscription has ended. Frames that still arrive for it are ignored. */
+  isRemoved = false
+
+  constructor(
+    private readonly network: Network,
+    readonly subscriber: FeedSubscriber,
+    /** How many times the token function had been called when the subscription was created. */
+    readonly callsBefore: number,
+  ) {
+    this.connectByMs = network.now.ms + (subscriber.connectMs ?? Number.POSITIVE_INFINITY)
+  }
+
+  /** Returns the request for this subscription under a new number. `isNextPoll`: the same server served its last poll. */
+  request(subscription: number, isNextPoll: boolean): object {
+    const { channels, patterns, member, visit, info, isState, backlog } = this.subscriber
+    const { now, options } = this.network
+    // A subscription that tracks only a channel's newest message must fetch that message again periodically, because
+    // behind a proxy each poll may reach a different node. Doing so on every poll would be a busy loop, because such a
+    // poll returns immediately.
+    if (isState && (!isNextPoll || now.ms >= this.#stateMs + options.waitMs)) {
+      this.#stateMs = now.ms
+      this.awaitsState = true
+    }
+    this.number = subscription
+    this.state = 'pending'
+    return { subscription, channels, patterns, member, visit, info, from: this.awaitsState ? 'last' : backlog.end }
+  }
+
+  /** Adds a frame's event to the backlog, or only its cursor if it has no event. */
+  take(frame: Frame, text: string, cursor: string, transport: TransportName): void {
+    const { backlog, withText } = this.subscriber
+    const isPresent = showsPresent(frame, transport, backlog.end)
+    const event = createEvent(frame, withText ? text : undefined) ?? (isPresent && this.awaitsState && noState)
+    if (isPresent) backlog.reachPresent()
+    if (event) this.awaitsState = false
+    if (event) backlog.add(event, cursor, text.length)
+    else backlog.advance(cursor)
+  }
+
+  accepted(server: string, transport: TransportName): void {
+    if (this.state === 'pending') this.state = 'on'
+    if (this.server !== server) this.tell({ type: 'connected', server, transport })
+    Object.assign(this, { server, why: '', connectByMs: Number.POSITIVE_INFINITY, wasServed: true })
+    Object.assign(this, { failures: 0, hasRenewed: false, hasAppealed: false })
+  }
+
+  wait(server: string, why: string, ms: number): void {
+    Object.assign(this, { server: undefined, why })
+    this.tell({ type: 'waiting', server, why, ms })
+  }
+
+  tell(status: SubscriptionStatus): void {
+    this.network.notify(() => this.subscriber.changed(status))
+  }
+}
+
+const noState: Gap = { type: 'gap', reason: 'empty' }
+
+export const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.member !== undefined
+
+/**
+ * True if this frame shows that the subscription has caught up with the newest message. `from` is the subscription's
+ * position before the frame. A subscription that starts from `now` is caught up from the beginning.
+ */
+const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean =>
+  from === 'now' || type === 'caught_up' || (transport === 'poll' && type === 'heartbeat' && !more)
