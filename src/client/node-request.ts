@@ -101,7 +101,7 @@ class PublishConnection {
     const [http, { Duplex }] = [process.getBuiltinModule('node:http'), process.getBuiltinModule('node:stream')]
     const stream = new Duplex({ read: () => {}, write: (_bytes, _encoding, done) => done() })
     const request = new http.ClientRequest({ createConnection: () => stream, headers: { connection: 'keep-alive' } })
-    const failed = (error: unknown): unknown => this.#listener === listener && this.#fail(error)
+    const failed = (error: unknown): void => this.#fail(error)
     const read = async (response: IncomingMessage): Promise<void> => {
       const { statusCode: status = 0, headers } = response
       let text = ''

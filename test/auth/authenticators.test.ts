@@ -56,8 +56,8 @@ test('either right lets a token connect', async (t) => {
 
 test('the refusal of a genuine token names its subject', async (t) => {
   const { admit } = withTokens()
-  await t.rejects(admit(await signed({ exp: 1 })), { subject: 'ann' })
-  await t.rejects(admit(await signed({ sub: 17, nbf: 9e9 })), { subject: '17' })
+  await t.rejects(admit(await signed({ exp: 1 })), { code: 'unauthorized', subject: 'ann' })
+  await t.rejects(admit(await signed({ sub: 17, nbf: 9e9 })), { code: 'unauthorized', subject: '17' })
 })
 
 test('a token is verified once, and holds until it expires', async (t) => {

@@ -11,12 +11,11 @@ import {
 import { signToken } from '../../src/index.js'
 import { Inbox } from '../support/stream-clients.js'
 import { startNode } from '../support/test-nodes.js'
-import { unhurried } from '../support/unhurried.js'
 
 const jwtSecret = 'k'.repeat(32)
 
 const open = (t: Test, options: ConnectOptions): Client => {
-  const bus = connect({ ...unhurried, onError: () => {}, backoff: { firstMs: 10, maxMs: 50 }, ...options })
+  const bus = connect({ onError: () => {}, backoff: { firstMs: 10, maxMs: 50 }, ...options })
   t.teardown(() => bus.close())
   return bus
 }

@@ -1,7 +1,9 @@
 // The connections on which the client publishes in Node.js, against a server that controls every byte.
 import { once } from 'node:events'
-import { type AddressInfo, createServer, type Socket } from 'node:net'
+import net, { type AddressInfo, createServer, type Socket } from 'node:net'
+import { Duplex } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import tls from 'node:tls'
 import { type Test, test } from 'tap'
 import type { NetworkInput } from '../../src/client/core/network.js'
 import { responseMax } from '../../src/client/io.js'
@@ -85,11 +87,12 @@ const cases: readonly (readonly [what: string, respond: Respond, outcome: string
 
 for (const [what, respond, outcome, connections] of cases)
   test(`on a used connection: ${what}`, async (t) => {
-    const { ask, sockets } = await serve(t)
+    const { ask, sockets, closed } = await serve(t)
     await ask(ok())
     t.equal(await ask(respond), outcome)
     t.equal(await ask(ok()), '200 "é"')
     t.equal(sockets.length, connections)
+    if (connections > 1) await closed()
   })
 
 test('an idle connection is dropped when the server ends it or writes to it', async (t) => {
@@ -171,4 +174,71 @@ test('a response may take longer than its connection may be idle', async (t) => 
   const asked = ask((socket) => setTimeout(() => socket.write(ok()), 20))
   Date.now = now
   t.equal(await asked, '200 "é"')
+})
+
+/** Replaces new sockets by streams, so that a test decides what arrives in one turn of the event loop. */
+const fakeSockets = (t: Test) => {
+  const sockets: (Duplex & { readonly target: unknown; keepsAlive: boolean })[] = []
+  const connect = (target: unknown) => {
+    const socket: (typeof sockets)[0] = Object.assign(
+      new Duplex({ read() {}, write: (_bytes, _encoding, done) => done() }),
+      {
+        target,
+        keepsAlive: true,
+        setNoDelay: () => socket,
+        setTimeout: () => socket,
+        ref: () => Object.assign(socket, { keepsAlive: true }),
+        unref: () => Object.assign(socket, { keepsAlive: false }),
+      },
+    )
+    sockets.push(socket)
+    t.teardown(() => socket.emit('error', new Error('the test is over')))
+    return socket
+  }
+  t.capture(net, 'connect', connect)
+  t.capture(tls, 'connect', connect)
+  const open = withOwnConnections(() => ({ abort: () => {} }))
+  const ask = (url = 'http://a/publish'): Promise<NetworkInput> =>
+    new Promise((resolve) =>
+      open({ type: 'fetch', io: 1, url, method: 'POST', headers: {}, body: '{}', isStream: false }, resolve),
+    )
+  return { sockets, ask }
+}
+
+test('a connection that has ended while its response was being parsed is not used again', async (t) => {
+  const { sockets, ask } = fakeSockets(t)
+  const asked = ask()
+  for (const part of [chunked, null]) sockets[0]?.push(part)
+  t.equal((await asked).type, 'response')
+  void ask()
+  t.equal(sockets.length, 2)
+})
+
+test("the end of one response's parser does not fail the next request, and only requests keep the process alive", async (t) => {
+  const { sockets, ask } = fakeSockets(t)
+  for (const _ of [1, 2, 3]) {
+    const asked = ask()
+    await nextTurn()
+    t.equal(sockets[0]?.keepsAlive, true)
+    sockets[0]?.push(chunked)
+    t.equal((await asked).type, 'response')
+    t.equal(sockets[0]?.keepsAlive, false)
+  }
+})
+
+test('each origin has connections of its own, on its default port, and only for publishes', async (t) => {
+  const { sockets, ask } = fakeSockets(t)
+  await Promise.all([ask(), sockets[0]?.push(ok())])
+  for (const url of ['https://a/publish', 'https://[::1]/publish', 'http://a/publish', 'http://a/poll']) void ask(url)
+  t.strictSame(
+    sockets.map(({ target }) => target),
+    [80, { host: 'a', port: 443, servername: 'a' }, { host: '::1', port: 443, servername: '' }],
+  )
+})
+
+test('an error page that trickles in does not count as progress', async (t) => {
+  const { sockets, ask } = fakeSockets(t)
+  const asked = ask()
+  for (const part of ['HTTP/1.1 502 No\r\n\r\n', 'one', 'two', null]) await nextTurn(sockets[0]?.push(part))
+  t.equal((await asked).type, 'response')
 })

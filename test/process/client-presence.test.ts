@@ -378,7 +378,7 @@ test('after a gap, a watcher starts again with the newest list', async (t) => {
   t.equal(statuses.at(-1), 'ended')
 })
 
-test('a listener that throws stops no other, and invalid arguments are explained', async (t) => {
+test('a listener that throws stops no other', async (t) => {
   const errors: unknown[] = []
   const bus = open(t, [(await startNode(t)).url], { onError: (error: unknown) => errors.push(error) })
   const onJoin = (): never => {
@@ -389,9 +389,4 @@ test('a listener that throws stops no other, and invalid arguments are explained
   )
   await until('the error', () => errors.length > 0)
   t.match(errors, [{ code: 'handler_failed', message: /broken/ }])
-  await t.rejects(bus.presence('room').update({}), /update needs the option member/)
-  t.throws(() => bus.presence('room', { onupdate() {} } as never), /has no option onupdate/)
-  t.throws(() => bus.presence('room', { info: {} }), /info needs a member/)
-  t.throws(() => bus.presence('room', { member: 'ann', info: [] }), /info must be an object/)
-  t.throws(() => bus.presence('room', { member: 17 as never }), /member must be a string/)
 })

@@ -61,7 +61,7 @@ export const addressKey = (address: string): string => {
   const [head = '', tail] = address.split('::')
   const groups = head === '' ? [] : head.split(':')
   const missing = tail === undefined ? 0 : 8 - groups.length - (tail === '' ? 0 : tail.split(':').length)
-  const all = [...groups, ...new Array<string>(Math.max(0, missing)).fill('0'), ...(tail ? tail.split(':') : [])]
+  const all = [...groups, ...new Array<string>(missing).fill('0'), ...(tail ? tail.split(':') : [])]
   return all.slice(0, 4).join(':')
 }
 
