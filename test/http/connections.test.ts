@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import type { Effect } from '../../src/core/step.js'
 import type { ResultHandler } from '../../src/http/bus.js'
+import type { Connection } from '../../src/http/connections/connection.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { empty } from '../support/fake-bus.js'
 import { get, openPort, poll, post, publish, rest } from './in-memory.js'
@@ -233,4 +234,103 @@ test('a poll that the core postpones is asked again from its new cursor, for the
     await rest()
     t.hasStrict(bus.polls.at(-1), { from: { cursor: '1.b' }, waitMs })
   }
+})
+
+test('a protocol gets no input while it is paused or its client does not read, and none after its end', async (t) => {
+  const { server, connect } = openPort(t)
+  const socket = connect()
+  const [connection] = [...server.connections] as [Connection]
+  const seen: string[] = []
+  const read = (bytes: Buffer, at: number): number => {
+    seen.push(bytes.toString('latin1', at, at + 1))
+    if (seen.at(-1) === '.') connection.destroy()
+    return at + 1
+  }
+  const note = (what: string) => () => seen.push(what)
+  connection.protocol = {
+    isBusy: false,
+    isIdle: false,
+    read,
+    drained: note('drained'),
+    inputEnded: note('ended'),
+    closed: note('closed'),
+  }
+  const sharedBuffer = Buffer.from('ab')
+  connection.pause()
+  connection.received(sharedBuffer, 2)
+  sharedBuffer.fill(0)
+  t.strictSame(seen, [])
+  connection.resume()
+  await rest()
+  t.strictSame(seen.splice(0), ['a', 'b'])
+  for (const [input, expected] of [
+    [['c'], ['c', 'drained']],
+    [
+      ['.d', null],
+      ['.', 'closed'],
+    ],
+  ] as const) {
+    socket.stopReading().write(large.cursor)
+    await socket.send(...input)
+    t.strictSame(seen, [])
+    await socket.readAgain()
+    t.strictSame(seen.splice(0), expected)
+  }
+})
+
+test('a closing port still takes the rest of a request, and lets a last response reach its client', async (t) => {
+  const { server, connect } = openPort(t)
+  const [sending, spare] = [await connect().send('G'), await connect().send(publish('User-Agent: Mozilla/5'))]
+  await connect().send(poll())
+  server.move({ polls: 1 })
+  const closed = server.close(600_000)
+  t.strictSame((await sending.send('E', health.slice(2))).statuses, [200])
+  t.equal(spare.state, 'ended')
+  server.connections.destroy()
+  await closed
+})
+
+test('a move takes each waiting poll once, and leaves browsers alone that publish or are between polls', async (t) => {
+  const { bus, server, connect } = openPort(t)
+  const browser = 'User-Agent: Mozilla/5'
+  const others = [await connect().send(poll(browser)), await connect().send(publish(browser).slice(0, -1))]
+  bus.answer(empty)
+  await connect().send(poll())
+  for (const _ of [1, 2]) server.move({ polls: 5 })
+  t.equal(server.moved, 1)
+  t.strictSame(
+    others.map(({ state }) => state),
+    ['open', 'open'],
+  )
+})
+
+test('a connection that has failed frees its place', async (t) => {
+  const { connect } = openPort(t, { connectionsMax: 1 })
+  connect().emit('error', new Error('a TLS socket stays open after an error'))
+  await rest()
+  t.strictSame((await connect().send(health)).statuses, [200])
+})
+
+test('a body holds memory for what has arrived, not for what is announced', async (t) => {
+  const { connect } = openPort(t, { inboundBytes: 1000 })
+  t.strictSame((await connect().send(post('/main/bus/publish', { text: large.cursor }).slice(0, 200))).statuses, [])
+})
+
+test('a body that nobody needs is skipped, and its request is answered without waiting for it', async (t) => {
+  const { connect } = openPort(t, { inboundBytes: 0 })
+  for (const [request, status] of [
+    [`${get('/livez', 'Content-Length: 2')}{}`, 200],
+    [publish('Content-Encoding: gzip'), 415],
+  ] as const) {
+    const socket = await connect().send(request.slice(0, -1))
+    t.strictSame(socket.statuses, [status])
+    t.strictSame((await socket.send(`}${health}`)).statuses, [status, 200])
+  }
+})
+
+test('a response has the current date, and no length if it can have no body', async (t) => {
+  t.capture(Date, 'now', () => 0)
+  const { text } = await openPort(t).connect().send(health.replace('GET', 'OPTIONS'))
+  t.match(text, /Date: Thu, 01 Jan 1970 00:00:00 GMT/)
+  t.notMatch(text, /Content-Length/)
 })

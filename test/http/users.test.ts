@@ -2,14 +2,16 @@
 import { type Test, test } from 'tap'
 import { secretKeys } from '../../src/auth/keys.js'
 import { signToken } from '../../src/auth/sign-token.js'
+import { deferred } from '../../src/client/subscription.js'
 import { authDefaults } from '../../src/config/limits.js'
 import { defaults } from '../../src/config/options.js'
 import { BusError } from '../../src/core/errors.js'
-import type { Authenticator } from '../../src/http/access/authenticator.js'
+import { type Authenticator, anonymous } from '../../src/http/access/authenticator.js'
 import type { HttpOptions } from '../../src/http/limits.js'
 import { createAuthenticator } from '../../src/node/node.js'
 import { bearer, secret } from '../support/auth-server.js'
 import { empty } from '../support/fake-bus.js'
+import { StreamingNode } from '../support/streaming-node.js'
 import { get, openPort, poll, post, publish, rest } from './in-memory.js'
 
 const apiKey = 'a-key-of-a-server'
@@ -150,4 +152,59 @@ test('a batch that has lost a race for a key is told which of its messages are s
   const messages = Array(2).fill({ channel: 'a', message: {} })
   const { text } = await connect().send(post('/main/bus/publish', { messages }))
   t.match(text, / 409 .*"index":1.*"outcome":"partial".*"message_ids":\["c1"/s)
+})
+
+test('a request waits for a slow check of its client, and is dropped if that client has gone meanwhile', async (t) => {
+  const { bus, connect, guard } = openGuarded(t)
+  const check = deferred()
+  guard.admit = () => check.promise.then(() => anonymous)
+  const [patient, gone] = [await connect().send(publish()), await connect().send(publish())]
+  gone.destroy()
+  await rest()
+  t.equal(bus.publishes.length, 0)
+  check.settle()
+  await rest()
+  t.strictSame(patient.statuses, [200])
+  t.equal(bus.publishes.length, 1)
+})
+
+test('a repeated request is not authenticated again, until its token has expired', async (t) => {
+  const { connect, guard, clock } = openGuarded(t)
+  const socket = await connect().send(publish(ann))
+  guard.admit = () => Promise.reject(new BusError('unauthorized', 'expired'))
+  await socket.send(publish(ann))
+  clock.ms += 7_200_000
+  t.strictSame((await socket.send(publish(ann))).statuses, [200, 200, 401])
+})
+
+test('when memory for bodies is full, the user who holds most loses its oldest unfinished body', async (t) => {
+  const { connect } = openGuarded(t, { inboundBytes: 10 * 28 })
+  const begin = (who: string) => connect().send(publish(who).slice(0, -1))
+  const finished = await (await begin(ann)).send('}')
+  const hoarded = await Promise.all(Array(10).fill(ann).map(begin))
+  t.strictSame((await (await begin(bo)).send('}')).statuses, [200])
+  t.strictSame(
+    hoarded.flatMap(({ statuses }) => statuses),
+    [429],
+  )
+  t.strictSame(hoarded[0]?.statuses, [429])
+  t.strictSame(finished.statuses, [200])
+})
+
+test("a socket's new token must keep its user, the channels of its URL, and a member's info", async (t) => {
+  const node = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
+  const sign = (more = {}) => signToken({ sub: 'ann', subscribe: '*', publish: '*', ...more }, secret)
+  const [reader, member] = ['?channel=a', '?channel=presence:room&member=ann']
+  const cases = [
+    [reader, { sub: 'bo' }, 'error'],
+    [reader, { subscribe: 'b' }, 'error'],
+    [reader, { info: {} }, 'authenticated'],
+    [member, { info: {} }, 'error'],
+    [member, {}, 'authenticated'],
+  ] as const
+  for (const [query, claims, type] of cases) {
+    const socket = node.socket(query, { headers: { authorization: `Bearer ${await sign()}` } })
+    await socket.send({ type: 'authenticate', id: 1, token: await sign(claims) })
+    t.equal((await socket.frames.find(({ id }) => id === 1)).type, type)
+  }
 })
