@@ -3,7 +3,8 @@ import { test } from 'tap'
 import { BusError } from '../../src/core/errors.js'
 import type { Report } from '../../src/core/report.js'
 import type { Status } from '../../src/core/status.js'
-import { Cors } from '../../src/http/access/cors.js'
+import { AllowedHosts } from '../../src/http/access/allowed-hosts.js'
+import { Cors, isOrigin, isSameOrigin } from '../../src/http/access/cors.js'
 import { stopClock } from '../support/clock.js'
 
 const createCors = (origins: readonly string[], urls: readonly string[] = [], allowsNodes = true) => {
@@ -79,5 +80,49 @@ test('a refused origin is logged once with advice, up to a limit, and again afte
   cors.applyConfig([])
   cors.headers({ origin: 'http://app' })
   t.equal(reports.length, 101)
+  t.end()
+})
+
+test('an allowed origin must be written as browsers send it', (t) => {
+  const valid = ['*', 'https://app', 'http://localhost:*', 'capacitor://localhost']
+  const invalid = ['app', 'https://', 'https://App', 'https://app/', 'https://app:443']
+  t.strictSame([...valid, ...invalid].filter(isOrigin), valid)
+  t.end()
+})
+
+test("a page is the node's own by Host, or by the headers of a trusted proxy", (t) => {
+  t.equal(isSameOrigin('https://site', { host: 'SITE.:443' }, false), true)
+  for (const [origin, host] of [
+    ['site', 'site'],
+    ['http://site:1', 'site:2'],
+    ['http://[', '['],
+  ] as const)
+    t.equal(isSameOrigin(origin, { host }, false), false, origin)
+  for (const headers of [
+    { 'x-forwarded-host': 'site:8443' },
+    { forwarded: 'host="site:8443"' },
+    { 'x-forwarded-port': '8443' },
+  ])
+    for (const isTrusted of [true, false])
+      t.equal(isSameOrigin('https://site:8443', { host: 'site', ...headers }, isTrusted), isTrusted)
+  t.end()
+})
+
+test('an open node answers for names that no attacker can own, and for those that it was given', (t) => {
+  const own = ['10.0.0.1:7400', '[::ffff:10.0.0.1]', 'push', 'push.internal', 'node.example:7400']
+  const all = [...own, 'given.example.', 'app.example', 'evil.example']
+  const findAllowed = (allowedHosts: string[], corsOrigins: string[], hasAccessControl = false): string[] => {
+    const hosts = new AllowedHosts(
+      { allowedHosts, corsOrigins },
+      (host) => host === 'node.example:7400',
+      hasAccessControl,
+    )
+    return all.filter((host) => hosts.isAllowed(host))
+  }
+  t.strictSame(findAllowed([], []), own)
+  t.strictSame(findAllowed(['given.example'], ['https://app.example']), all.slice(0, -1))
+  t.strictSame(findAllowed(['*'], []), all)
+  t.strictSame(findAllowed([], ['*']), all)
+  t.strictSame(findAllowed([], [], true), all)
   t.end()
 })

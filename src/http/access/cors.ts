@@ -69,7 +69,7 @@ export const isSameOrigin = (origin: string, headers: IncomingHttpHeaders, isBeh
   if (!/^https?:\/\//i.test(origin)) return false
   const place = parseHost(origin.replace(/^https?:\/\//i, ''))
   const hosts = [headers.host ?? '', ...(isBehindProxy ? forwardedHosts(headers) : [])]
-  return place !== undefined && hosts.some((host) => host !== '' && parseHost(host) === place)
+  return place !== undefined && hosts.some((host) => parseHost(host) === place)
 }
 
 /**
