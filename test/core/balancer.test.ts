@@ -205,3 +205,52 @@ test('a node that is slightly too full moves no more clients than its excess', (
   t.ok(own.subscribers >= 1000, `${own.subscribers} are left of a fair share of 1,000`)
   t.end()
 })
+
+const loadsOf = (...counts: number[]): Load[] =>
+  counts.map((subscribers, i) => ({ id: `${i}`, subscribers, weight: 1, room: 1e6 }))
+
+/** Returns a function that shows the same loads to the first node's balancer for some seconds, and lists its moves. */
+const createWatcher = () => {
+  const balancer = new Balancer()
+  let second = 0
+  return (length: number, loads: readonly Load[]): number[] =>
+    Array.from({ length }, () => balancer.check(loads[0] as Load, loads, 1000 * second++))
+}
+
+const sum = (counts: readonly number[]): number => counts.reduce((a, b) => a + b)
+
+test('the skew is that of the node that is furthest from its share', (t) => {
+  t.equal(measureSkew(loadsOf(150, 70, 80)), 0.5)
+  t.end()
+})
+
+test('a small skew starts no moves, but does not stop those that have begun', (t) => {
+  const watch = createWatcher()
+  t.equal(sum(watch(20, loadsOf(1080, 920))), 0)
+  watch(5, loadsOf(1200, 800))
+  t.not(sum(watch(1, loadsOf(1080, 920))), 0)
+  t.equal(sum(watch(1, loadsOf(1040, 960))), 0)
+  t.end()
+})
+
+test('a node backs off step by step, and starts afresh after a minute of even load', (t) => {
+  const watch = createWatcher()
+  t.strictSame(
+    [26, 36, 96].map((seconds) => sum(watch(seconds, loadsOf(1000, 0)))),
+    [150, 30, 6],
+  )
+  watch(70, loadsOf(500, 500))
+  t.equal(sum(watch(15, loadsOf(1000, 0))), 150)
+  t.end()
+})
+
+test('successful rounds grow only up to a limit', (t) => {
+  const watch = createWatcher()
+  const withGain = (gain: number): Load[] => loadsOf(1000, 1000 - gain, gain, 0, 0)
+  watch(10, withGain(0))
+  t.strictSame(
+    [0, 50, 100].map((gain) => sum(watch(6, withGain(gain)))),
+    [150, 400, 400],
+  )
+  t.end()
+})

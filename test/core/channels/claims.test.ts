@@ -6,7 +6,7 @@ import type { CoreOptions } from '../../../src/core/options.js'
 import type { Outcome } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
-import { message } from '../../support/single-node.js'
+import { message, SingleNode } from '../../support/single-node.js'
 import { numbered, retried, retrySkippedNumber, wakeOldAttempt } from '../mesh/key-scenarios.js'
 import { read, tipOf } from '../mesh/scenarios.js'
 
@@ -100,6 +100,8 @@ test('a producer that skips numbers keeps a limited number of holders', (t) => {
   const { node, send } = start()
   for (let i = 0; i < holdersMax + 10; i++) send(numbered(2 * i, 1))
   t.equal(node.status.gauges['producers'], holdersMax)
+  t.equal(isRepeat(send(retried(0))()), false, 'the lowest numbers are forgotten')
+  t.equal(isRepeat(send(retried(0))()), true, 'but not the latest message')
   t.end()
 })
 
@@ -204,5 +206,99 @@ test('a request that overtakes the previous one is refused if it is too large to
   const { send } = start({ unacknowledgedBytes: 10_000 / earlyLimits.bytesShare })
   t.equal(send(numbered(5, 10, 0))(), undefined, 'a small request waits')
   t.equal(send(numbered(15, 100, 0))()?.ok, false)
+  t.end()
+})
+
+const withKey = (key: string, text: string) => message('a', text, { key, digest: text })
+
+const faultsOf = (outcome: Outcome | undefined) => outcome?.faults?.map(({ index }) => index)
+
+test('a key is refused with another message, even after the first message was evicted', (t) => {
+  const { publish } = start({ retentionCount: 1 })
+  publish([withKey('k', 'first'), message('a', 'next')])
+  const single = publish([withKey('k', 'other')])
+  t.match(single, { code: 'key_conflict' })
+  t.equal(faultsOf(single), undefined)
+  t.strictSame(faultsOf(publish([withKey('new', 'new'), withKey('k', 'other')])), [1])
+  t.equal(isRepeat(publish([withKey('new', 'new')])), false, 'the refused batch has stored nothing')
+  t.end()
+})
+
+test('a batch that uses one key or number for different messages is refused as a whole', (t) => {
+  const { node, publish } = start()
+  t.strictSame(faultsOf(publish(['x', 'y', 'x'].map((text) => withKey('k', text)))), [1])
+  t.strictSame(faultsOf(publish([...retried(0), ...retried(0).map((each) => ({ ...each, channel: 'b' }))])), [1])
+  t.strictSame(node.texts(), [])
+  t.end()
+})
+
+test('a batch that loses a key to a concurrent request is stored without that message', (t) => {
+  const { net, nodes, node, send } = start({}, ['a', 'b'])
+  net.delay = () => 50
+  send([withKey('k', 'winner')])
+  net.pass(20)
+  const batch = send([withKey('own', 'own'), withKey('k', 'loser')], nodes[1])
+  net.pass(500)
+  t.equal(batch()?.ok, true)
+  t.strictSame(faultsOf(batch()), [1])
+  t.strictSame(node.texts(), ['winner', 'own'])
+  t.end()
+})
+
+test('a full budget forgets the producer that has been idle for longest', (t) => {
+  const { publish } = start({ keysMax: 2 })
+  for (const key of ['busy', 'idle']) publish(numbered(0, 1, 0, key))
+  publish(numbered(1, 1, 1, 'busy'))
+  publish(numbered(0, 1, 0, 'new'))
+  t.equal(isRepeat(publish(numbered(1, 1, 1, 'busy'))), true)
+  t.equal(isRepeat(publish(numbered(0, 1, 0, 'idle'))), false)
+  t.end()
+})
+
+test('each further subject takes room in the budget, until its keys have expired', (t) => {
+  const { net, node, publish } = start({ keysMax: 10, retentionMs: 1000 })
+  for (let i = 0; i < 10; i++) publish(keyed('k', `user ${i}`))
+  t.equal(node.gauge('keys'), 5)
+  net.pass(12_000)
+  t.equal(node.engine.channels[0]?.orderedLog.records.count, 0, 'no record is left')
+  for (let i = 0; i < 10; i++) publish(keyed(`k${i}`))
+  t.equal(node.gauge('keys'), 10)
+  t.end()
+})
+
+test('a producer keeps its later numbers when its first ones expire', (t) => {
+  const { net, node, publish } = start({ retentionMs: 5000 })
+  publish(numbered(0, 1))
+  net.pass(14_000)
+  publish(numbered(5, 1))
+  net.pass(2000)
+  t.equal(node.gauge('producers'), 1)
+  t.equal(isRepeat(publish(retried(5))), true)
+  t.end()
+})
+
+test('a number that a request skips can still be stored', (t) => {
+  const { node, publish } = start()
+  publish(numbered(0, 3).toSpliced(1, 1))
+  publish(retried(1))
+  t.strictSame(node.texts(), [0, 2, 1])
+  t.end()
+})
+
+test('a lost number can still be stored after a retry has joined two later ranges', (t) => {
+  const { node, publish } = start()
+  for (const number of [0, 2, 4, 3, 1, 0, 1, 2, 3, 4]) publish(retried(number))
+  t.strictSame(node.texts(), [0, 2, 4, 3, 1])
+  t.end()
+})
+
+test('an early request continues in the step after its predecessor, and not at the next sweep', (t) => {
+  const node = new SingleNode()
+  node.pass(10)
+  const publisher = {}
+  node.publish(numbered(1, 1, 0), { publisher })
+  node.publish(numbered(0, 1))
+  node.pass(2)
+  t.equal(node.outcomeOf(publisher)?.ok, true)
   t.end()
 })

@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import type { Channels } from '../../../src/core/channels/channels.js'
 import { missing } from '../../../src/core/log/missing.js'
-import { message, SingleNode } from '../../support/single-node.js'
+import { entry, message, SingleNode } from '../../support/single-node.js'
 
 const accountOf = ({ usage }: Channels) => [...usage.budgets.keys.accounts.values()][0] ?? missing()
 
@@ -24,6 +24,42 @@ test('the audit names each kind of damage to holders and payers', (t) => {
     node.poll('now', ['a', 'b'], { subscriber: { payer: 'ann' } })
     damage(node.engine.channels[0] ?? missing())
     t.strictSame(node.engine.audit(), [finding])
+  }
+  t.end()
+})
+
+const originOf = ({ orderedLog }: Channels) => orderedLog.origins[0] ?? missing()
+const entryOf = (store: Channels, seq: number) => originOf(store).at(seq) ?? missing()
+
+/** Moves the Lamport time of the second record before that of the first. */
+const swapTimes = (store: Channels): void => {
+  const { slab, index } = entryOf(store, 2)
+  slab.times[index] = 1
+}
+
+const storeDamages: readonly (readonly [RegExp, (store: Channels) => unknown])[] = [
+  [/I1: the committed vector is off/, (store) => originOf(store).committed--],
+  [/I1: \S+ committed 3 of 2/, (store) => originOf(store).committed++],
+  [/I3: \S+ 2 out of order/, swapTimes],
+  [/I7: \S+ lost 3, committed 2/, (store) => Object.assign(originOf(store), { evictedUpTo: 3 })],
+  [/I7: a floor 3 of/, (store) => store.open('main', 'a').raise(originOf(store), 3, 0)],
+  [/I9: records own \d+ of \d+ bytes/, (store) => entry(originOf(store), 3, 3, 'a', { tail: 'x'.repeat(1000) })],
+  [/I9: records own 2 of 3 cells/, (store) => entry(originOf(store), 3, 3)],
+  [/I9: the sums are off/, (store) => store.count++],
+  [/I9: the sums are off/, (store) => entryOf(store, 1).strip()],
+  [/I9: a has a foreign record at 0/, (store) => Object.assign(entryOf(store, 1), { kept: false })],
+  [/I9: a is not in order at 1/, swapTimes],
+  [/I11: k has wrong holders/, (store) => accountOf(store).claims.set('k', [])],
+  [/I11: k has wrong holders/, (store) => accountOf(store).claims.set('k', Array(2).fill(entryOf(store, 1).cell))],
+  [/I11: other has wrong holders/, (store) => accountOf(store).claims.set('other', entryOf(store, 1).cell)],
+]
+
+test('the audit names each kind of damage to logs and rings', (t) => {
+  for (const [finding, damage] of storeDamages) {
+    const node = new SingleNode()
+    node.publish([message('a', 1, { key: 'k' }), message('a', 2)])
+    damage(node.engine.channels[0] ?? missing())
+    t.match(node.engine.audit().join('\n'), finding)
   }
   t.end()
 })

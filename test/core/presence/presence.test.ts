@@ -5,7 +5,7 @@ import { play } from '../../support/play.js'
 import { SingleNode } from '../../support/single-node.js'
 import * as all from './scenarios.js'
 
-const { enter, leastDuring, leaveOf, listOf, membership, room, stateOf, ...scenarios } = all
+const { enter, leastDuring, leaveOf, listOf, membership, openTab, record, room, stateOf, withAnn, ...scenarios } = all
 
 for (const [name, scenario] of Object.entries(scenarios))
   test(name, (t) => {

@@ -21,7 +21,7 @@ export const listOf = (
   return tail === undefined ? undefined : JSON.parse(`{${tail}`)
 }
 
-const record = (channel: string, tail: string): OwnedMessage => ({
+export const record = (channel: string, tail: string): OwnedMessage => ({
   database: leaseDatabaseOf('main'),
   channel,
   head: '',
@@ -36,7 +36,7 @@ export const leaveOf = (id: string, visit: string, channel = room): OwnedMessage
   record(joinPresenceName(channel, id, visit, 'left'), 'left')
 
 /** Opens a stream of Ann in this visit. */
-const openTab = (node: SingleNode, visit: string): Subscriber =>
+export const openTab = (node: SingleNode, visit: string): Subscriber =>
   node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), visit }] }).subscriber
 
 /** Returns the lowest count of members during this time. */
@@ -51,7 +51,7 @@ export const leastDuring = (node: SingleNode, ms: number): number => {
 }
 
 /** Returns a node on which Ann has been present for a while. */
-const withAnn = (options: ConstructorParameters<typeof SingleNode>[0] = {}): [SingleNode, Subscriber] => {
+export const withAnn = (options: ConstructorParameters<typeof SingleNode>[0] = {}): [SingleNode, Subscriber] => {
   const node = new SingleNode(options)
   const tab = enter(node, 'ann')
   node.pass(12_000)
