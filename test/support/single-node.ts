@@ -61,13 +61,14 @@ export class SingleNode {
   constructor(
     options: Partial<CoreOptions> = {},
     public ms = 1000,
+    Log = MeshLog,
   ) {
     const chance = ++made / 1000
     this.engine = new Engine({
       options: { ...coreDefaults, address: '', ...options },
       random: () => chance,
       now: this.now,
-      Log: MeshLog,
+      Log,
     })
   }
 

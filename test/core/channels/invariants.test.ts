@@ -46,7 +46,7 @@ const storeDamages: readonly (readonly [RegExp, (store: Channels) => unknown])[]
   [/I9: records own \d+ of \d+ bytes/, (store) => entry(originOf(store), 3, 3, 'a', { tail: 'x'.repeat(1000) })],
   [/I9: records own 2 of 3 cells/, (store) => entry(originOf(store), 3, 3)],
   [/I9: the sums are off/, (store) => store.count++],
-  [/I9: the sums are off/, (store) => entryOf(store, 1).strip()],
+  [/I9: the sums are off/, (store) => entryOf(store, 1).slab.sizes.fill(1)],
   [/I9: a has a foreign record at 0/, (store) => Object.assign(entryOf(store, 1), { kept: false })],
   [/I9: a is not in order at 1/, swapTimes],
   [/I11: k has wrong holders/, (store) => accountOf(store).claims.set('k', [])],

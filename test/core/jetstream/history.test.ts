@@ -261,3 +261,157 @@ test('costly patterns get a part of a page in each step', (t) => {
   t.match([...node.answers.values()].at(-1), { messages: [{ channel: '0:found' }] })
   t.end()
 })
+
+/** Returns a node whose stream has this many messages on the channel `a`, and the cursor before them. */
+const withOld = (count: number, options?: Partial<CoreOptions>) => {
+  const { site, node, send } = begin(options)
+  const cursor = node.ask('now', ['a'])?.cursor ?? ''
+  for (const n of range(count)) send(message('a', n))
+  return { site, node, send, cursor, stream: site.log.stream('main') }
+}
+
+test('a read ends when its last subscriber has left', (t) => {
+  const { node } = withOld(12)
+  const [left = {}, staying = {}] = range(2).map(() => node.poll('earliest', ['a']))
+  node.hear({ type: 'cancel', subscriber: left })
+  node.listen()
+  t.equal(node.answers.get(left), undefined)
+  t.equal(node.answers.get(staying)?.messages.length, 12)
+  node.hear({ type: 'cancel', subscriber: node.poll('earliest', ['a']) })
+  node.listen()
+  t.equal(fetchesOf(node), 4)
+  t.equal(node.engine.waiting, 0)
+  t.end()
+})
+
+test('a read is refused if its stream has been deleted, replaced or shortened', (t) => {
+  const faults: readonly ((site: SimulatedCluster) => unknown)[] = [
+    ({ log }) => log.streams.clear(),
+    ({ log }) => Object.assign(log.stream('main'), { id: log.stream('other').id }),
+    ({ log }) => log.stream('main').last--,
+  ]
+  for (const fault of faults) {
+    const { site, node } = withOld(3)
+    fault(site)
+    const poll = node.poll('earliest', ['a'])
+    node.listen(1)
+    t.match(node.refusals.get(poll), { code: 'not_ready', reason: /cannot return old messages/ })
+  }
+  t.end()
+})
+
+test('reads that NATS does not answer make room for the next, and their late pages are ignored', (t) => {
+  const { site, node } = withOld(3)
+  const polls = range(historyLimits.pages, 1).map((limit) => node.poll('earliest', ['a'], { limit }))
+  const late = node.line.events.splice(0)
+  t.equal(late.length, historyLimits.pages, 'clients without a subject do not wait for each other')
+  site.pass(historyLimits.waitMs - 100)
+  t.equal(node.refusals.size, 0)
+  const next = node.poll('earliest', ['a'])
+  site.pass(100)
+  t.equal(node.answers.get(next)?.messages.length, 3)
+  node.line.events.push(...late)
+  node.listen()
+  t.strictSame(
+    polls.filter((poll) => node.answers.has(poll)),
+    [],
+  )
+  t.end()
+})
+
+test('a full answer ends its read, and one message always fits', (t) => {
+  for (const terms of [{ limit: 1 }, { bytes: 1 }]) {
+    const { node } = withOld(12)
+    t.match(node.ask('earliest', ['a'], terms), { messages: { length: 1 }, more: true })
+    t.equal(fetchesOf(node), 1)
+    t.strictSame(node.pages({ last: 3 }, ['a'], terms).map(textsOf), [[9], [10], [11]])
+  }
+  t.end()
+})
+
+test('messages that the stream has deleted are one gap, at the place where they are missing', (t) => {
+  const { node, stream, cursor } = withOld(6)
+  stream.remove(4)
+  t.strictSame(readAll(node, { cursor }, ['a']), [0, 1, 2, 'gap', 4, 5])
+  t.strictSame(readAll(node, { last: 3 }, ['a']), [2, 4, 5])
+  stream.purge(1)
+  t.strictSame(readAll(node, { cursor }, ['a']), ['gap', 1, 2, 'gap', 4, 5])
+  t.end()
+})
+
+test('the rings serve what the stream has deleted', (t) => {
+  for (const deleted of [
+    [1, 2, 3, 4, 5],
+    [2, 3, 4, 5],
+    [4, 5],
+  ]) {
+    const { node, stream, cursor } = withOld(6, { retentionCount: 3 })
+    for (const seq of deleted) stream.remove(seq)
+    const older = range(3).filter((n) => !deleted.includes(n + 1))
+    t.strictSame(readAll(node, { cursor }, ['a']), [...older, ...(older.length < 3 ? ['gap'] : []), 3, 4, 5])
+  }
+  t.end()
+})
+
+test('a poll that finds nothing in the stream waits for the rest of its time', (t) => {
+  const { site, node, send, cursor } = withOld(0)
+  send(message('a', 'expired', { ttlMs: 10 }))
+  site.pass(100)
+  site.pageMs = 900
+  const poll = node.poll({ cursor }, ['a'], { waitMs: 2000 })
+  node.listen()
+  site.pass(700)
+  t.equal(node.answers.get(poll), undefined)
+  site.pass(900)
+  t.strictSame(node.answers.get(poll)?.messages, [])
+  t.equal(fetchesOf(node), 1)
+  t.end()
+})
+
+test('a Tryton client gets no empty slice, because it would ignore its cursor', (t) => {
+  const { site, node, send, cursor } = withOld(0)
+  for (const n of range(12)) send(message('a', n, n < 11 ? { ttlMs: 10 } : {}))
+  site.pageMs = historyLimits.sliceMs
+  t.equal(node.ask({ cursor }, ['a'])?.messages.length, 0)
+  t.equal(node.ask({ cursor }, ['a'], { lenientMs: 1000 })?.messages.length, 1)
+  t.end()
+})
+
+test('a replaced state is left out, even if the newer one lies beyond the answer', (t) => {
+  const { node, send } = begin({ retentionCount: 1, channelRetention: ['state=newest'] })
+  send(['state', 'a', 'a', 'a', 'state'].map((channel, n) => message(channel, n)))
+  t.strictSame(readAll(node, 'earliest', ['a', 'state'], 1), [1, 2, 3, 4])
+  t.end()
+})
+
+test('last stops searching at the newest state, and at the beginning of the stream', (t) => {
+  const { node, send, stream } = withOld(100, { retentionBytes: 1, channelRetention: ['state=newest'] })
+  send([message('state', 1), message('b', 2)])
+  t.strictSame(readAll(node, { last: 5 }, ['state']), [1])
+  stream.purge(90)
+  t.strictSame(readAll(node, { last: 5 }, ['b']), [2])
+  t.equal(fetchesOf(node), 2)
+  t.end()
+})
+
+test('the pages of last on several channels leave out what is not among the last of its own channel', (t) => {
+  const { node, send } = begin()
+  for (const [n, channel] of ['a', 'b', 'b', 'b'].entries()) send(message(channel, n))
+  for (const channels of [['a', 'b'], [patternName('*')]]) t.strictSame(readAll(node, { last: 1 }, channels, 1), [0, 3])
+  t.end()
+})
+
+test('a node that has loaded only recent messages reads the stream for last unless its rings have enough', (t) => {
+  const { site, send } = withOld(2)
+  send(message('old', 'old'))
+  site.pass(70_000, 1000)
+  send([message('a', 2), message('a', 'expired', { ttlMs: 1 })])
+  const late = site.start('late', { retentionMs: 5000 })
+  site.pass(100)
+  t.strictSame(readAll(late, { last: 1 }, ['a']), [2])
+  t.strictSame(readAll(late, { last: 1 }, ['presence:none']), [])
+  t.equal(fetchesOf(late), 0)
+  t.strictSame(readAll(late, { last: 2 }, ['a']), [1, 2])
+  t.strictSame(readAll(late, { last: 1 }, ['a', 'old']), ['old', 2])
+  t.end()
+})

@@ -1,0 +1,180 @@
+// The pages that a node sends, as a receiver sees them. The test plays the receiver.
+import { test } from 'tap'
+import { patternName } from '../../../src/core/channels/names.js'
+import { windowLimits } from '../../../src/core/cluster/page-sender.js'
+import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
+import type { Fetch, Page } from '../../../src/core/peer-messages.js'
+import { compare } from '../../support/compare.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message, nodeId, SingleNode } from '../../support/single-node.js'
+
+const request: Fetch = { type: 'fetch', stream: 5, taken: 0, purpose: 'join', have: [], until: [] }
+
+const start = (options: Partial<CoreOptions> = {}) => {
+  const node = new SingleNode(options)
+  let taken = 0
+  /** Returns the pages that have been sent since the last call, or are sent within this time. */
+  const collect = (ms = 20): Page[] => {
+    node.pass(ms)
+    const pages = node.effects
+      .splice(0)
+      .flatMap((each) => (each.type === 'send' && each.message.type === 'page' ? each.message : []))
+    taken = pages.at(-1)?.number ?? taken
+    return pages
+  }
+  /** Opens the stream, or acknowledges all of its pages. */
+  const fetch = (more: Partial<Fetch> = {}, ms?: number): Page[] => {
+    node.received(nodeId(1), { ...request, taken, ...more })
+    return collect(ms)
+  }
+  const fetchAll = (more: Partial<Fetch> = {}): Page[] => {
+    const pages = fetch(more)
+    while (!pages.at(-1)?.isComplete && pages.length < 100) pages.push(...fetch())
+    return pages
+  }
+  /** Publishes messages of 1 kB. */
+  const fill = (count: number, channel = 'a'): void => {
+    for (let n = 0; n < count; n++) node.publish(message(channel, 'x'.repeat(1000)))
+  }
+  return { node, id: node.engine.id, collect, fetch, fetchAll, fill }
+}
+
+const partsOf = (pages: readonly Page[]) => pages.flatMap(({ parts }) => parts)
+const seqsOf = (pages: readonly Page[]) => partsOf(pages).flatMap(({ records }) => records.map(({ seq }) => seq))
+const floorsOf = (pages: readonly Page[]) =>
+  partsOf(pages).flatMap(({ floors }) => floors.map(({ channel, seq }) => `${channel} ${seq}`))
+const countsOf = (pages: readonly Page[]) => pages.map((page) => seqsOf([page]).length)
+
+test('a stream begins with an empty page, and then follows the end of the log', (t) => {
+  const { node, fetch, collect, fill } = start()
+  fill(3)
+  node.pass(1)
+  t.strictSame(countsOf(fetch({}, 0)), [0, 3])
+  node.received(nodeId(2), { ...request, until: [[node.engine.id, 3]] })
+  collect(0)
+  fill(2)
+  t.strictSame(collect(1), [], 'new commits are collected for a moment')
+  t.strictSame(seqsOf(collect()), [4, 5])
+  t.strictSame(collect(1000), [])
+  t.end()
+})
+
+test('a repeated request gets an empty page, and that of an earlier stream gets nothing', (t) => {
+  const { fetch, fill } = start()
+  fill(1)
+  const last = fetch().at(-1)
+  t.strictSame(fetch(), [])
+  t.match(fetch(), { length: 1, 0: { previous: last?.number, parts: { length: 0 } } })
+  t.strictSame(fetch({ stream: 4, taken: 0 }), [])
+  t.end()
+})
+
+test('a stream ends when its receiver is silent, and the receiver is told to begin again', (t) => {
+  const { fetch, collect, fill } = start()
+  fetch()
+  collect(4 * coreDefaults.suspectMs)
+  fill(1)
+  t.match(fetch(), { length: 1, 0: { previous: 0, isComplete: false } })
+  t.end()
+})
+
+test("an observer's stream ends with its first complete page, or when the node stops", (t) => {
+  const { node, fetch, fill } = start()
+  fetch({ purpose: 'follow' })
+  fill(100)
+  t.strictSame([...fetch(), ...fetch()], [])
+  fetch({ purpose: 'follow', stream: 6, taken: 0 }, 0)
+  node.step({ type: 'drain' })
+  t.strictSame(fetch({ purpose: 'follow', stream: 6 }), [])
+  t.end()
+})
+
+test('a stream carries only the requested range, as far as the sender has it', (t) => {
+  const fetchRange = (have: number, until: number) => {
+    const { id, fetch, fill } = start({ retentionCount: 3 })
+    fill(5)
+    const pages = fetch({ have: [[id, have]], until: [[id, until]] })
+    return { seqs: seqsOf(pages), floors: floorsOf(pages), to: partsOf(pages).at(-1)?.to, left: pages[0]?.remaining }
+  }
+  t.strictSame(fetchRange(0, 1), { seqs: [], floors: ['a 1'], to: 1, left: 0 })
+  t.strictSame(fetchRange(2, 4), { seqs: [3, 4], floors: [], to: 4, left: 2 })
+  t.strictSame(fetchRange(1, 9), { seqs: [3, 4, 5], floors: ['a 2'], to: 5, left: 3 })
+  t.strictSame(fetchRange(7, 9), { seqs: [], floors: [], to: undefined, left: 0 })
+  t.end()
+})
+
+test('a running stream sends a floor only for a record that it could not send', (t) => {
+  const { node, fetch, collect, fill } = start({ retentionCount: 1 })
+  node.poll('now', [patternName('*')])
+  fill(2, 'old')
+  t.strictSame(floorsOf(fetch()), ['old 1'])
+  fill(1, 'old')
+  fill(2, 'new')
+  const pages = collect()
+  t.strictSame(floorsOf(pages), ['new 4'])
+  t.equal(pages.at(-1)?.isComplete, true)
+  t.end()
+})
+
+test('floors follow the records in pages of limited size, and until then all channels count as evicted', (t) => {
+  const { fetch, fetchAll, fill } = start({ retentionCount: 1, frameBytes: 1 })
+  fetch()
+  for (const channel of ['a', 'b']) fill(2, channel)
+  t.strictSame(
+    fetchAll().map((page) => [...seqsOf([page]), ...floorsOf([page]), `lost ${page.parts[0]?.lost}`]),
+    [
+      [2, 'lost 3'],
+      [4, 'lost 3'],
+      ['a 1', 'lost 3'],
+      ['b 3', 'lost 0'],
+    ],
+  )
+  t.end()
+})
+
+test('a page ends between two batches if it can', (t) => {
+  const { node, fetchAll } = start({ frameBytes: 7000 })
+  for (const count of [1, 4, 4, 12]) node.publish(Array(count).fill(message('a', 'x'.repeat(1000))))
+  t.strictSame(countsOf(fetchAll()).slice(0, 3), [0, 5, 4])
+  t.end()
+})
+
+test('the records of several origins are sent in Lamport order', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { frameBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  for (const [i, node] of [a, b, b, a, b].entries()) {
+    node.publish(message(`${i}`, i))
+    net.pass(20)
+  }
+  const pages: Page[] = []
+  net.lose = (_, __, frame) => frame.type === 'page' && pages.push(frame) > 0
+  net.step(a, { type: 'received', from: b.id, message: request })
+  net.pass(20)
+  t.equal(
+    partsOf(pages)
+      .flatMap(({ records }) => records.map(({ channel }) => channel))
+      .join(''),
+    '01234',
+  )
+  t.end()
+})
+
+test('the window doubles with each round trip, and shrinks when pages queue', (t) => {
+  const { fetch, collect, fill } = start({ frameBytes: 1 })
+  fill(300)
+  const first = seqsOf(fetch()).length
+  compare(t, first * 1000, '<=', windowLimits.least)
+  t.equal(seqsOf(fetch({}, 40)).length, 2 * first)
+  t.equal(seqsOf(fetch({}, 80)).length, 4 * first)
+  collect(2000)
+  t.equal(seqsOf(fetch()).length, first)
+  t.end()
+})
+
+test('the large window of a view change does not shrink because there was little to send', (t) => {
+  const { fetch, fill } = start()
+  fetch({ purpose: 'sync' })
+  fill(300)
+  t.equal(seqsOf(fetch()).length, 300)
+  t.end()
+})
