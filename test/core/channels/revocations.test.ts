@@ -42,3 +42,39 @@ test('a lift in all databases readmits the tokens without a time of issue that o
   t.equal(liftIn('*'), undefined)
   t.end()
 })
+
+const ban = { kind: 'ban', subject: 'ann', database: 'main', atMs: 100, untilMs: 9e12 } as const
+
+test('a node has a revocation if it has exactly that one, or a later one of its kind and database', (t) => {
+  const node = new SingleNode()
+  const { revocations } = node.engine
+  node.publish(toMessage(ban))
+  for (const same of [{}, { atMs: 99, untilMs: 0 }]) t.equal(revocations.has({ ...ban, ...same }), true)
+  for (const other of [{ atMs: 101 }, { untilMs: 0 }, { database: 'other' }, { kind: 'tokens' }] as const)
+    t.equal(revocations.has({ ...ban, ...other }), false, JSON.stringify(other))
+  t.end()
+})
+
+test("a user's connections are checked after a new revocation, but not after a repeat or its end", (t) => {
+  const node = new SingleNode()
+  const { changed } = node.engine.revocations
+  const revocation = toMessage({ ...ban, kind: 'tokens' })
+  node.publish(revocation)
+  t.equal(changed.delete('ann'), true)
+  node.publish(revocation)
+  node.ms += revocationLimits.keptMs.tokens
+  node.pass(1000)
+  t.equal(changed.size, 0)
+  t.end()
+})
+
+test('a revocation applies to its own database or to all, and an earlier lift does not end it', (t) => {
+  const node = new SingleNode()
+  const findIn = (wanted: string) =>
+    node.engine.revocations.find('ann', (database) => database === wanted, undefined, 200)?.kind
+  node.publish([toMessage({ ...ban, atMs: 99, untilMs: 0 }), toMessage({ ...ban, kind: 'tokens' })])
+  t.strictSame(['main', 'other'].map(findIn), ['tokens', undefined])
+  node.publish(toMessage({ ...ban, database: '*' }))
+  t.strictSame(['main', 'other'].map(findIn), ['ban', 'ban'])
+  t.end()
+})
