@@ -63,20 +63,11 @@ interface ClaimsContext {
  */
 export class Claims {
   readonly #context: ClaimsContext
-  /**
-   * For each node's log, the sequence number up to which the idempotency keys and producer entries of its records have
-   * been expired.
-   */
+  /** For each origin, the sequence number up to which its holders have expired. */
   readonly #expiredUpTo = new WeakMap<OriginLog, number>()
-  /**
-   * Caches the last result of `#findAccount`. A producer's messages in one request share one `Claim` object, so the
-   * lookup runs once per request.
-   */
+  /** The last result of `#findAccount`. The messages of a producer's request share one `Claim`, and so one lookup. */
   #recent: { readonly claim: Claim; readonly account: ClaimAccount } | undefined
-  /**
-   * The producer `Claim` object from the last call of `hold`. All messages of a request share that object, so a
-   * different object means that a new request begins.
-   */
+  /** The producer's `Claim` that `hold` saw last. A different object means that a new request begins. */
   #lastHeld: Claim | undefined
 
   constructor(context: ClaimsContext) {
@@ -137,56 +128,62 @@ export class Claims {
     }
   }
 
-  /**
-   * Makes a record the "holder" of its idempotency key or producer number: the record that is kept to detect later
-   * duplicates. If both sides of a network split accepted the same key or number, every node picks the same holder: the
-   * one from which more message ids can be computed, or else the later one.
-   */
+  /** Makes a record a holder of its claim, and lets go of the holders that it makes unnecessary. */
   hold(entry: Entry): void {
-    const { database, claim, number } = entry
+    const { database, claim } = entry
     if (!claim) return
-    const isNewRequest = this.#lastHeld !== claim
-    if (claim.digest === undefined) this.#lastHeld = claim
-    if (!isNewRequest && this.#extend(entry, claim)) return
     const account = this.#findAccount(database, claim)
+    const isNewRequest = this.#lastHeld !== claim
+    if (!isNewRequest && this.#extend(account, claim, entry)) return
+    if (claim.digest === undefined) this.#lastHeld = claim
+    // There may be a million keys, so each keeps only the fields that it needs, and shares its account's subject.
+    else entry.claim = { subject: account.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
     const cells = listCells(account.claims.get(claim.key))
-    const index = this.#search(cells, number)
-    const previous = this.#entryOrNone(cells[index - 1])
-    const next = this.#entryOrNone(cells[index])
-    const rival = next?.number === number ? next : undefined
-    const isAdjacent = previous !== undefined && previous.number + 1 >= entry.since
-    entry.since = Math.min(entry.since, next?.since ?? number, isAdjacent ? previous.since : number)
-    // Extend the range of the producer's earlier records back to the new record's `since`. After a network split, the
-    // ranges of stored sequence numbers from the two sides may overlap, and `#cover` expects all records in a merged
-    // range to have the same start.
-    for (let i = rival ? index : index - 1; i >= 0 && this.#entry(cells[i] ?? missing()).since > entry.since; i--)
-      this.#entry(cells[i] ?? missing()).since = entry.since
-    if (rival && (rival.run === entry.run ? !precedes(rival, entry) : rival.run > entry.run)) {
-      entry.claim = undefined
-      return
+    const before = cells.length
+    if (!this.#insert(cells, entry)) return
+    if (isNewRequest) {
+      if (claim.settled) this.#dropSettled(cells, claim.settled)
+      // This moves the claim to the end of the map, which a full budget evicts last.
+      account.claims.delete(claim.key)
     }
-    entry.isHolder = true
-    cells.splice(index, rival ? 1 : 0, entry.cell)
-    // For an idempotency key, store a slimmer object that omits `keyCheckedUpTo` and shares the user's subject string.
-    // This matters because there may be a million keys.
-    if (claim.digest !== undefined)
-      entry.claim = { subject: account.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
-    const settled = isNewRequest && claim.settled ? this.#takeSettled(cells, claim.settled) : []
-    if (cells.length > holdersMax) settled.push(...cells.splice(cells[0] === entry.cell ? 1 : 0, 1))
-    if (isNewRequest) account.claims.delete(claim.key)
+    if (cells.length > holdersMax) this.#drop(cells, cells[0] === entry.cell ? 1 : 0)
     account.claims.set(claim.key, cells.length === 1 ? (cells[0] as number) : cells)
-    for (const cell of settled) letGo(this.#entry(cell))
-    if (rival) letGo(rival)
-    account.budget.add(account, (rival ? 0 : 1) - settled.length)
+    account.budget.add(account, cells.length - before)
   }
 
-  /**
-   * A fast path for consecutive messages of one producer: the new record replaces the previous one as the record that
-   * remembers the producer's sequence numbers. Returns false if the new record does not directly follow the previous
-   * one.
-   */
-  #extend(entry: Entry, claim: Claim): boolean {
-    const { claims } = this.#findAccount(entry.database, claim)
+  /** Adds a record to the holders of its claim. Returns false if its number already has a better holder. */
+  #insert(cells: number[], entry: Entry): boolean {
+    const index = this.#search(cells, entry.number)
+    this.#joinRanges(cells, index, entry)
+    const rival = this.#entryOrNone(cells[index])
+    if (rival?.number === entry.number) {
+      // Both sides of a network split may have accepted the same key or number. Every node then keeps the same holder:
+      // the one from which more message ids can be computed, or else the later one.
+      if (rival.run === entry.run ? !precedes(rival, entry) : rival.run > entry.run) {
+        rival.since = entry.since
+        entry.claim = undefined
+        return false
+      }
+      this.#drop(cells, index)
+    }
+    entry.isHolder = true
+    cells.splice(index, 0, entry.cell)
+    return true
+  }
+
+  /** Gives a new holder at `index`, and the earlier holders in its range, the same start, as `#cover` expects. */
+  #joinRanges(cells: readonly number[], index: number, entry: Entry): void {
+    const { number, since } = entry
+    const previous = this.#entryOrNone(cells[index - 1])
+    const next = this.#entryOrNone(cells[index])
+    const isAdjacent = previous !== undefined && previous.number + 1 >= since
+    entry.since = Math.min(since, next?.since ?? number, isAdjacent ? previous.since : number)
+    for (let i = index - 1; i >= 0 && this.#entry(cells[i]).since > entry.since; i--)
+      this.#entry(cells[i]).since = entry.since
+  }
+
+  /** The fast path within a request: replaces the producer's last holder, if the record directly follows it. */
+  #extend({ claims }: ClaimAccount, claim: Claim, entry: Entry): boolean {
     const holders = claims.get(claim.key)
     const previous = this.#entryOrNone(typeof holders === 'number' ? holders : holders?.[holders.length - 1])
     if (!previous || !continues(previous, entry)) return false
@@ -200,27 +197,25 @@ export class Claims {
   }
 
   /**
-   * Removes from `cells`, and returns, the records for sequence numbers below `settled`, which the producer has
-   * promised not to retry (as in RIFL, Lee et al., SOSP 2015). A record is removed only if a later record's range
-   * includes its number. So a delayed old attempt is still recognized, and is not stored again.
+   * Drops the holders of numbers below `settled`, which the producer will not retry (as in RIFL, Lee et al., SOSP 2015).
+   * A holder stays unless the next one covers its number, so that a delayed old attempt is still recognized.
    */
-  #takeSettled(cells: number[], settled: number): number[] {
-    const taken: number[] = []
+  #dropSettled(cells: number[], settled: number): void {
     const end = this.#search(cells, settled)
     let kept = 0
     for (let i = 0; i < end; i++) {
       const cell = cells[i] as number
-      if ((this.#entryOrNone(cells[i + 1])?.since ?? settled) <= this.#entry(cell).number) taken.push(cell)
+      if ((this.#entryOrNone(cells[i + 1])?.since ?? settled) <= this.#entry(cell).number) letGo(this.#entry(cell))
       else cells[kept++] = cell
     }
-    cells.splice(kept, taken.length)
-    return taken
+    cells.splice(kept, end - kept)
   }
 
-  /**
-   * Forgets the idempotency keys and producer entries that have expired. Within one node's log, they expire in the
-   * order of the records' sequence numbers.
-   */
+  #drop(cells: number[], index: number): void {
+    letGo(this.#entry(cells.splice(index, 1)[0]))
+  }
+
+  /** Releases the holders that have expired. Those of one origin expire in the order of its log. */
   expire(nowMs: number, eviction: Eviction): void {
     const { orderedLog, budgets } = this.#context
     const hasHolders = budgets.keys.holders + budgets.producers.holders > 0
@@ -234,10 +229,7 @@ export class Claims {
       else this.#expiredUpTo.set(origin, origin.committed)
   }
 
-  /**
-   * Forgets the idempotency keys and producer entries of this log's records up to sequence number `seq`, because the
-   * log is being discarded.
-   */
+  /** Releases the holders of an origin up to `seq`, because its log is being discarded. */
   forget(origin: OriginLog, seq: number): void {
     this.#releaseWhile(origin, (entry) => entry.seq <= seq)
   }
@@ -255,9 +247,8 @@ export class Claims {
     if (!entry.isHolder || !claim) return
     const account = this.#findAccount(database, claim)
     const cells = listCells(account.claims.get(claim.key))
-    cells.splice(this.#search(cells, entry.number), 1)
+    this.#drop(cells, this.#search(cells, entry.number))
     if (cells.length === 0) account.claims.delete(claim.key)
-    letGo(entry)
     account.budget.add(account, -1)
   }
 
@@ -295,14 +286,14 @@ export class Claims {
     let high = cells.length
     while (low < high) {
       const middle = (low + high) >> 1
-      if (this.#entry(cells[middle] ?? missing()).number < number) low = middle + 1
+      if (this.#entry(cells[middle]).number < number) low = middle + 1
       else high = middle
     }
     return low
   }
 
-  #entry(cell: number): Entry {
-    return this.#context.orderedLog.records.entry(cell)
+  #entry(cell: number | undefined): Entry {
+    return this.#context.orderedLog.records.entry(cell ?? missing())
   }
 
   #entryOrNone(cell: number | undefined): Entry | undefined {
