@@ -27,33 +27,33 @@ export const listBytesMax = 750_000
 
 const never = Number.NEGATIVE_INFINITY
 
-/**
- * One presence room: the channel that carries its member list, and the internal channels that record its members'
- * leases, departures and states.
- */
+/** One room: the channel of its member list, and the channels of its members' leases, departures and states. */
 interface RoomState extends Writer {
   readonly database: string
   readonly name: string
   list: Channel | undefined
-  /**
-   * The room's channels in the internal presence database. The value is the content of the channel's lease if that
-   * lease was unexpired at the last check, and otherwise undefined.
-   */
+  /** The room's channels in the lease database, each with its lease's content if that was valid at the last check. */
   readonly records: Map<Channel, string | undefined>
   /** The earliest time at which the room's published list may be out of date, so that the room must be checked. */
   dueMs: number
   listedMs: number
-  /**
-   * If the room's last list was published at or before this time, it must be published again even if nothing has
-   * changed.
-   */
+  /** A list that was published at or before this time must be published again, even if nothing has changed. */
   staleMs: number
 }
 
-/** A member list, as it is published on a room's presence channel. */
+/** A member list that has been published. `members` is undefined if the list gave only their count. */
 interface RoomList {
   readonly count: number
-  readonly members?: readonly { readonly id: string; readonly info?: unknown }[]
+  readonly members: ReadonlyMap<string, { readonly info?: unknown }> | undefined
+}
+
+/** What the records of a room say about its users, by their ids. */
+class Census {
+  /** One unexpired lease of each user who has any. */
+  readonly leases = new Map<string, Entry>()
+  /** The time until which each user counts as present. */
+  readonly ends = new Map<string, number>()
+  readonly states = new Map<string, PresenceState>()
 }
 
 /**
@@ -86,11 +86,8 @@ export class Rooms {
     private readonly options: CoreOptions,
     private readonly results: Pick<Results, 'contain'>,
     private readonly leases: Pick<Leases, 'hasLeft'>,
-    /**
-     * True if this node is the one that publishes the member lists of this database. Only on JetStream does the answer
-     * differ between databases.
-     */
-    private readonly announces: (database: string) => boolean = () => true,
+    /** True if this node is the announcer of this database. Only JetStream has one for each database. */
+    private readonly announces: (database: string) => boolean,
   ) {}
 
   /**
@@ -186,73 +183,50 @@ export class Rooms {
     }
   }
 
-  /**
-   * The interval at which member lists and members' states are published again, so that they do not expire while the
-   * room is in use.
-   */
+  /** How often member lists and states are published again, so that they do not expire while the room is in use. */
   get #refreshMs(): number {
     return Math.min(this.options.presenceTimeoutMs, this.options.retentionMs / 2)
   }
 
+  /** Brings the states and the member list of a room up to date, and schedules the room's next check. */
   #check(room: RoomState, nowMs: number, out: OwnPublishes): void {
-    const { presenceTimeoutMs, presenceMembersMax } = this.options
     const last = room.list?.ring.at(0)
-    const before = last ? parse<RoomList>(`{${last.tail}`) : { count: 0 }
-    const { leases, ends, states } = this.#takeCensus(room, nowMs)
-    // The expiry time to assume for a listed user who has no lease record at all. Expired leases are kept for at least
-    // one presence timeout, so that user's lease must have expired at least this long ago.
-    const forgottenMs = nowMs - presenceTimeoutMs - recoveryMs
-    const isSpared = (id: string): boolean => !leases.has(id) && this.#spares(room, ends.get(id) ?? forgottenMs, nowMs)
-    const earlier = new Map(before.members?.map((member) => [member.id, member]))
-    const spared = [...(before.members ? earlier : ends).keys()].filter(isSpared)
-    // If the last list had only a count and no ids, do not let users with expired leases raise the count. There is no
-    // way to tell whether that list included them.
-    const most = before.members ? Number.POSITIVE_INFINITY : Math.max(before.count, leases.size)
-    const count = Math.min(leases.size + spared.length, most)
-    for (const [id, state] of states)
-      if (leases.has(id) || isSpared(id)) this.#keepState(room, state, 'present', out)
-      else this.#keepState(room, state, earlier.has(id) ? 'left' : 'absent', out)
-    const refreshMs = (last?.bornMs ?? nowMs) + this.#refreshMs
-    if (count > 0) room.dueMs = Math.min(room.dueMs, refreshMs)
-    const isStale = last !== undefined && (last.bornMs <= room.staleMs || (count > 0 && nowMs >= refreshMs))
-    const hasNames = count <= presenceMembersMax && (before.members !== undefined || count === leases.size)
-    const ids = hasNames ? [...leases.keys(), ...spared.filter((id) => earlier.has(id))].sort() : []
-    const entryOf = (id: string): string => {
-      const entry = leases.get(id)?.tail ?? stringify({ id, info: earlier.get(id)?.info })
-      const state = states.get(id)
-      return state?.text ? `${entry.slice(0, -1)},"state":${state.text},"state_version":${state.version}}` : entry
-    }
-    const members = ids.map(entryOf).join()
-    const isListed = hasNames && members.length <= listBytesMax
-    const content = isListed ? `"count":${count},"members":[${members}],` : `"count":${count}}`
-    if (!isStale && (last ? last.tail.startsWith(content) : count === 0)) return
-    const tail = isListed ? content + changesText(ids, earlier) : content
+    const before = parseList(last)
+    const census = this.#takeCensus(room, nowMs)
+    const isPresent = (id: string): boolean => census.leases.has(id) || this.#spares(room, census.ends.get(id), nowMs)
+    for (const [id, state] of census.states)
+      if (isPresent(id)) this.#keepState(room, state, 'present', out)
+      else this.#keepState(room, state, before.members?.has(id) ? 'left' : 'absent', out)
+    const { count, ids } = chooseMembers(census, before, isPresent)
+    const hasNames = count === ids.length && count <= this.options.presenceMembersMax
+    const members = hasNames ? formatMembers(ids.sort(), census, before) : undefined
+    const content = members ? `"count":${count},"members":${members},` : `"count":${count}}`
+    const isSame = last ? last.tail.startsWith(content) : count === 0
+    const refreshMs = last && count > 0 ? last.bornMs + this.#refreshMs : Number.POSITIVE_INFINITY
+    const isStale = last !== undefined && (last.bornMs <= room.staleMs || nowMs >= refreshMs)
+    room.dueMs = Math.min(room.dueMs, refreshMs)
+    if (isSame && !isStale) return
+    const tail = members ? content + formatChanges(ids, before) : content
     out.add(room, { database: room.database, channel: room.name, head: '', tail })
     room.listedMs = nowMs
     room.dueMs = nowMs
   }
 
   /**
-   * True if a user whose lease expires at `endMs` must still be listed. That includes an expired lease whose renewal
+   * True if a user whose lease ends at `knownEndMs` must still be listed. That includes an expired lease whose renewal
    * this node may have missed during an outage. In that case the room is checked again when the extension ends.
    */
-  #spares(room: RoomState, endMs: number, nowMs: number): boolean {
+  #spares(room: RoomState, knownEndMs: number | undefined, nowMs: number): boolean {
+    // Expired leases are kept for one presence timeout, so a lease that is gone has ended at least that long ago.
+    const endMs = knownEndMs ?? nowMs - this.options.presenceTimeoutMs - recoveryMs
     const outage = this.#outages.find(({ fromMs, untilMs }) => fromMs <= endMs && nowMs < untilMs)
     if (outage) room.dueMs = Math.min(room.dueMs, outage.untilMs)
     return outage !== undefined || endMs > nowMs
   }
 
-  /**
-   * Reads all presence records of a room, and schedules the room's next check for when the first lease expires. Returns
-   * three maps keyed by user id: `leases` has one unexpired lease, `ends` the time until which the user counts as
-   * present, and `states` the latest state.
-   */
-  #takeCensus(room: RoomState, nowMs: number) {
-    const [leases, ends, states] = [
-      new Map<string, Entry>(),
-      new Map<string, number>(),
-      new Map<string, PresenceState>(),
-    ]
+  /** Reads all records of a room, and schedules the room's next check for when the first lease expires. */
+  #takeCensus(room: RoomState, nowMs: number): Census {
+    const { leases, ends, states } = new Census()
     room.dueMs = Number.POSITIVE_INFINITY
     for (const channel of room.records.keys()) {
       const record = channel.ring.at(0)
@@ -293,14 +267,37 @@ export class Rooms {
   }
 }
 
+/** Returns the number of a room's members, and the ids of those who may be named. */
+const chooseMembers = ({ leases, ends }: Census, before: RoomList, isPresent: (id: string) => boolean) => {
+  const spared = [...(before.members ?? ends).keys()].filter((id) => !leases.has(id) && isPresent(id))
+  const count = leases.size + spared.length
+  if (before.members) return { count, ids: [...leases.keys(), ...spared] }
+  // A list without ids does not say whether it included the users with expired leases, so they cannot raise the count.
+  return { count: Math.min(count, Math.max(before.count, leases.size)), ids: [...leases.keys()] }
+}
+
+/** Returns the JSON array of these members with their states, or undefined if it is too large for a list. */
+const formatMembers = (ids: readonly string[], { leases, states }: Census, before: RoomList): string | undefined => {
+  const format = (id: string): string => {
+    const entry = leases.get(id)?.tail ?? stringify({ id, info: before.members?.get(id)?.info })
+    const state = states.get(id)
+    return state?.text ? `${entry.slice(0, -1)},"state":${state.text},"state_version":${state.version}}` : entry
+  }
+  const members = ids.map(format).join()
+  return members.length <= listBytesMax ? `[${members}]` : undefined
+}
+
 /** Returns the end of a list's JSON, which names the members that have joined and left since the previous list. */
-const changesText = (ids: readonly string[], earlier: ReadonlyMap<string, unknown>): string => {
+const formatChanges = (ids: readonly string[], { members: earlier = new Map() }: RoomList): string => {
   const present = new Set(ids)
   const joined = stringify(ids.filter((id) => !earlier.has(id)))
   return `"joined":${joined},"left":${stringify([...earlier.keys()].filter((id) => !present.has(id)))}}`
 }
 
 // Payloads are stored as UTF-8 with one character for each byte, so JSON is converted through latin1.
-const parse = <Value>(bytes: string): Value => JSON.parse(Buffer.from(bytes, 'latin1').toString())
+const parseList = (record: Entry | undefined): RoomList => {
+  const { count = 0, members } = record ? JSON.parse(Buffer.from(`{${record.tail}`, 'latin1').toString()) : {}
+  return { count, members: members && new Map(members.map((member: { id: string }) => [member.id, member])) }
+}
 
 const stringify = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('latin1')
