@@ -1,9 +1,9 @@
 // Serves subscribers that need older messages than this node has in memory, by fetching pages from the JetStream
 // stream.
 //
-// `StreamHistory` shares the page fetches fairly among users. A `HistoryRead` builds one answer from the pages, by the same
-// rules as for messages in memory: it skips duplicates and expired messages, and takes only the newest message of a
-// channel whose retention rule says so.
+// `StreamHistory` shares the page fetches fairly among users. A `HistoryRead` decides which pages one answer needs. It
+// follows the same rules as the rings: `SeenClaims` recognizes duplicates, and `Findings` keeps only the newest messages
+// of a channel where a retention rule or `last:N` says so.
 
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
@@ -95,20 +95,11 @@ const busy = overloaded('history', 'too many reads of old messages wait for JetS
  * request share one read, because thousands may fall behind together.
  */
 export class StreamHistory {
-  /**
-   * The reads in progress, keyed by what they ask for. A read moves to the end of the map after each page, so that the
-   * others get their turn.
-   */
+  /** The reads by what they ask for. A read moves to the end after each page, so that the others get their turn. */
   readonly #reads = new Map<string, HistoryRead>()
   readonly #bySubscriber = new WeakMap<Subscriber, HistoryRead>()
-  /**
-   * The page requests to JetStream that are in flight, by request id. Every request is answered, either with a page or
-   * with a failure.
-   */
-  readonly #pages = new Map<
-    number,
-    { readonly read: HistoryRead; readonly payer: string | undefined; readonly until: number }
-  >()
+  /** The page requests in flight, by request id. Each is answered with a page or with a failure. */
+  readonly #pages = new Map<number, Readonly<{ read: HistoryRead; payer: string | undefined; until: number }>>()
 
   constructor(readonly database: DatabaseContext) {}
 
@@ -193,20 +184,6 @@ export class StreamHistory {
 }
 
 /**
- * A message that the read has found and may include in its answer. In a `last:N` read, newer messages may still push it
- * out of the last N on some or all of its channels.
- */
-interface Found {
-  readonly message: OwnedMessage
-  readonly place: number
-  readonly storedMs: number
-  channels: readonly string[]
-}
-
-const bytesOf = ({ channel, head, tail }: OwnedMessage): number =>
-  head.length + tail.length + (isJoined(channel) ? channel.length : 0)
-
-/**
  * Collects one answer by reading a range of the stream forwards, page after page.
  *
  * For a cursor, `earliest` or a time, the range extends to the present. NATS cannot read backwards, so for `last:N` the
@@ -224,55 +201,20 @@ class HistoryRead {
   pageMs: number
   readonly #beganMs: number
   readonly #origin: number
-  /**
-   * Set for `from=last:N`: `count` is N, and `upTo` is the log position from which the last N messages are counted
-   * backwards.
-   */
+  /** Set for `from=last:N`: `count` is N, and the messages are counted backwards from the log position `upTo`. */
   readonly #last: { readonly count: number; readonly upTo: number } | undefined
-  /**
-   * The channels that still need messages, each with the number of messages that were found for it in the ranges
-   * already searched.
-   */
-  readonly #names: Map<string, number>
   readonly #globs: readonly Glob[]
-  readonly #retentionOf: ReturnType<typeof createRetentionLookup>
-  /**
-   * The range of the stream that is being read (the "window") covers the log positions above `#low` and up to `#high`.
-   * It has been read up to `#place`.
-   */
+  readonly #found: Findings
+  readonly #claims = new SeenClaims()
+  /** The window that is being read: the log positions above `#low` and up to `#high`. It is read up to `#place`. */
   #low = 0
   #high = 0
   #place = 0
   #next: PageRange['from'] = 0
-  readonly #found = new Set<Found>()
-  #bytes = 0
-  /**
-   * For each channel of which only the newest messages are wanted, the candidates found so far in the range that is
-   * being read.
-   */
-  readonly #newest = new Map<string, Found[]>()
   #gap: GapReason | undefined
   #isFresh: boolean
-  /**
-   * Set if the poll can be served from this node's memory after all: either entirely (`all`), or from `#place` onwards
-   * (`rest`).
-   */
+  /** Set if the rings can serve the poll after all: either entirely (`all`), or from `#place` onwards (`rest`). */
   #inRings: 'all' | 'rest' | undefined
-  /**
-   * For each idempotency key or producer sequence number seen so far, the log position of the original message. It is
-   * used to skip duplicates.
-   */
-  readonly #claims = new Map<string, number>()
-  /**
-   * The stream sequence numbers from which this read has seen every idempotency key: `own` for the poll's channels, and
-   * `all` for all channels.
-   */
-  #knownFrom = { own: 0, all: 0 }
-  /**
-   * Up to this stream sequence number, pages must be fetched without a channel filter, because duplicate detection
-   * needs the idempotency keys of all channels.
-   */
-  #scansUpTo = 0
 
   constructor(
     readonly key: string,
@@ -289,15 +231,11 @@ class HistoryRead {
     const count = start.missed ? 0 : (last ?? reported?.time)
     this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
     this.#globs = log.store.channels.findAll(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
-    this.#names = new Map(poll.channels.map((name) => [name, 0]))
-    this.#retentionOf = createRetentionLookup(context.options)
+    this.#found = new Findings(poll, database, this.#last?.count)
     this.#gap = start.missed
     this.#isFresh = start.isFresh || start.missed !== undefined
     const high = this.#last?.upTo ?? Number.POSITIVE_INFINITY
-    this.#openWindow(
-      high,
-      this.#last && this.#globs.length === 0 ? historyLimits.window.first : Number.POSITIVE_INFINITY,
-    )
+    this.#openWindow(high, this.#isSearching ? historyLimits.window.first : Number.POSITIVE_INFINITY)
     if (recentMs !== undefined) this.#next = { sinceMs: Math.max(0, reader.serverMs - recentMs) }
   }
 
@@ -307,12 +245,7 @@ class HistoryRead {
     this.#low = size < seqAfter(high) ? Math.max(this.#origin, endOf(seqAfter(high) - 1 - size)) : this.#origin
     this.#place = this.#low
     this.#next = seqAfter(this.#low)
-    this.#knownFrom = { own: this.#next, all: this.#next }
-    this.#scansUpTo = 0
-  }
-
-  get #bytesMax(): number {
-    return this.poll.bytes ?? this.database.context.options.answerBytes
+    this.#claims.startAt(this.#next)
   }
 
   get #end(): number {
@@ -321,15 +254,15 @@ class HistoryRead {
 
   get range(): PageRange {
     const from = this.#next
-    const scans = this.#globs.length > 0 || (typeof from === 'number' && from <= this.#scansUpTo)
-    const channels = scans ? undefined : [...this.#names.keys()]
-    const bytes = this.#place === this.#origin ? 2 * this.#bytesMax : undefined
+    const scans = this.#globs.length > 0 || (typeof from === 'number' && from <= this.#claims.scansUpTo)
+    const channels = scans ? undefined : [...this.#found.wanted.keys()]
+    const bytes = this.#place === this.#origin ? 2 * this.#found.bytesMax : undefined
     return { from, until: seqAfter(this.#end) - 1, channels, bytes }
   }
 
   /** True while a `last:N` read is still searching backwards for its oldest message. */
   get #isSearching(): boolean {
-    return this.#last !== undefined && this.#globs.length === 0 && this.#names.size > 0
+    return this.#last !== undefined && this.#globs.length === 0 && this.#found.wanted.size > 0
   }
 
   /**
@@ -357,10 +290,8 @@ class HistoryRead {
     const hasNothing = this.#found.size === 0 && (isComplete || !this.#last)
     if (hasNothing && this.#place >= log.keptFrom(this.poll)) this.#inRings = 'rest'
     if (isComplete || this.#inRings) return true
-    return (
-      this.hasAdvanced &&
-      (this.pageMs >= this.#beganMs + historyLimits.sliceMs || this.#bytes > historyLimits.heldBytes)
-    )
+    const { sliceMs, heldBytes } = historyLimits
+    return this.hasAdvanced && (this.pageMs >= this.#beganMs + sliceMs || this.#found.bytes > heldBytes)
   }
 
   /**
@@ -385,8 +316,8 @@ class HistoryRead {
   /** Adds the matching messages of a page to the answer. Returns false if the answer is full. */
   #readMessages({ start, end, messages: streamMessages }: StreamPage): boolean {
     const { results, options } = this.database.context
-    if (typeof this.#next !== 'number') this.#knownFrom = { own: start, all: start }
-    if (streamMessages.length <= end - start) this.#knownFrom.all = end + 1
+    if (typeof this.#next !== 'number') this.#claims.startAt(start)
+    if (streamMessages.length <= end - start) this.#claims.skipOthers(end)
     for (const streamMessage of streamMessages) {
       const { storedMs } = streamMessage
       this.#next = streamMessage.seq
@@ -394,9 +325,12 @@ class HistoryRead {
       for (const [i, message] of messages.entries()) {
         const place = placeOf(streamMessage.seq, i, messages.length)
         const channels = place > this.#place ? this.#select(message, place, streamMessage) : []
-        if (channels.length > 0 && this.#goesBack(message, streamMessage)) return true
-        const isNew = !this.#repeats(message, place, streamMessage)
-        if (isNew && channels.length > 0 && !this.#add({ message, place, storedMs, channels })) return false
+        if (channels.length > 0 && this.#claims.rewindsFor(message, streamMessage)) {
+          this.#next = unseenFrom(streamMessage)
+          return true
+        }
+        const isNew = !this.#claims.repeats(message, place, streamMessage)
+        if (isNew && channels.length > 0 && !this.#found.add({ message, place, storedMs, channels })) return false
         this.#place = Math.max(this.#place, place)
       }
       // Stop partway through the page if pattern matching has taken too much work. The rest of the page is fetched
@@ -420,89 +354,19 @@ class HistoryRead {
     if (ttlMs !== undefined && storedMs + ttlMs <= reader.serverMs) return []
     // Skip old member lists: only a room's current list may be read, and every node keeps that one in memory.
     if (isPresenceName(channel) && !log.origin.at(place)) return []
-    return names.filter((name) => this.#names.has(name) || this.#globs.some((glob) => glob.matches(name)))
+    return names.filter((name) => this.#found.wanted.has(name) || this.#globs.some((glob) => glob.matches(name)))
   }
 
-  /**
-   * If this message could be a duplicate of an earlier one that the read has not seen, rewinds the read and returns
-   * true. A producer's retry is always on the same channel as its original, but an idempotency key may have been used
-   * on any channel.
-   */
-  #goesBack({ claim }: OwnedMessage, message: StreamMessage): boolean {
-    const from = unseenFrom(message)
-    const { own, all } = this.#knownFrom
-    if (!claim || from >= Math.min(message.seq, claim.digest === undefined ? own : all)) return false
-    this.#next = from
-    this.#knownFrom = { own: Math.min(own, from), all: from }
-    this.#scansUpTo = message.seq
-    return true
-  }
-
-  /**
-   * True if a message is a duplicate. The rule is the same as for live messages: the same key must have been stored
-   * earlier, but too late for the publishing node to have seen it.
-   */
-  #repeats({ claim, number }: OwnedMessage, place: number, message: StreamMessage): boolean {
-    if (!claim) return false
-    const key = `${claim.subject}\0${claim.key}\0${number}`
-    const first = this.#claims.get(key) ?? 0
-    if (first < place && first > endOf(unseenFrom(message) - 1)) return true
-    this.#claims.set(key, place)
-    return false
-  }
-
-  /** Adds a message to the answer. Returns false if the answer has no room for it. */
-  #add(found: Found): boolean {
-    const { name: database, log } = this.database
-    const bytes = bytesOf(found.message)
-    const isFull = this.#found.size >= this.poll.limit || this.#bytes + bytes > this.#bytesMax
-    const countOf = (name: string): number | undefined =>
-      this.#retentionOf(database, name).isState ? 1 : this.#last?.count
-    const replaces = (name: string): boolean =>
-      countOf(name) === this.#newest.get(name)?.length && this.#newest.has(name)
-    if (isFull && !this.#last && this.#found.size > 0 && !found.channels.some(replaces)) return false
-    this.#found.add(found)
-    this.#bytes += bytes
-    for (const name of found.channels) {
-      const count = countOf(name)
-      if (count === undefined) continue
-      const newest = this.#newest.get(name) ?? []
-      this.#newest.set(name, newest)
-      const channel = log.store.channels.find(database, name)
-      if (channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.place) this.#remove(found, name)
-      else if (newest.push(found) + (this.#names.get(name) ?? 0) > count) this.#remove(newest.shift() as Found, name)
-    }
-    return true
-  }
-
-  #remove(found: Found, name: string): void {
-    found.channels = found.channels.filter((each) => each !== name)
-    if (found.channels.length === 0 && this.#found.delete(found)) this.#bytes -= bytesOf(found.message)
-  }
-
-  /**
-   * Called when a range of the stream has been read completely. If a `from=last` read still needs messages, starts on a
-   * larger, earlier range and returns true.
-   */
+  /** Ends a window. If a `from=last` read still needs messages, opens a larger, earlier window and returns true. */
   #widen({ first }: StreamDescription): boolean {
     if (!this.#last || this.#globs.length > 0) return false
-    const isAtStart = this.#low <= Math.max(this.#origin, endOf(first - 1))
-    for (const [name, before] of this.#names) {
-      const count = before + (this.#newest.get(name)?.length ?? 0)
-      const isState = this.#newest.has(name) && this.#retentionOf(this.database.name, name).isState
-      if (isAtStart || isState || count >= this.#last.count) this.#names.delete(name)
-      else this.#names.set(name, count)
-    }
-    this.#newest.clear()
-    if (this.#names.size === 0) this.#place = this.#last.upTo
+    this.#found.endWindow(this.#low <= Math.max(this.#origin, endOf(first - 1)))
+    if (!this.#isSearching) this.#place = this.#last.upTo
     else this.#openWindow(this.#low, (seqAfter(this.#high) - seqAfter(this.#low)) * historyLimits.window.growth)
-    return this.#names.size > 0
+    return this.#isSearching
   }
 
-  /**
-   * Builds the answer from the messages found. Returns undefined if the poll should be served from this node's memory
-   * instead.
-   */
+  /** Builds the answer from the messages found. Returns undefined if the rings should serve the poll instead. */
   makeAnswer(): Answer | undefined {
     const { log, context } = this.database
     if (this.#inRings) return undefined
@@ -511,36 +375,23 @@ class HistoryRead {
         ? withReported(log.idAt(place), { time: count, origins: [log.origin.id], seqs: [upTo] })
         : log.idAt(place)
     const { count = 0, upTo = 0 } = this.#last ?? {}
-    if (this.#isSearching)
-      return {
-        messages: [],
-        cursor: cursorAt(this.#origin, count - Math.min(...this.#names.values()), this.#high),
-        more: true,
-      }
-    let left = this.#bytesMax
-    const page = [...this.#found]
-      .sort((a, b) => a.place - b.place)
-      .filter(({ message }, i) => {
-        left -= bytesOf(message)
-        return i === 0 || (i < this.poll.limit && left >= 0)
-      })
+    if (this.#isSearching) {
+      const lacking = count - Math.min(...this.#found.wanted.values())
+      return { messages: [], cursor: cursorAt(this.#origin, lacking, this.#high), more: true }
+    }
+    const page = this.#found.firstPage()
     const isCut = page.length < this.#found.size
     const place = isCut ? (page.at(-1)?.place ?? 0) : this.#place
-    const messages = page.map(
-      ({ message: { channel, head, tail, attributes, publisher }, place, storedMs, channels }) => {
-        const provenance = { publisher, ageMs: this.database.reader.serverMs - storedMs }
-        return onChannels({ channel, head, tail, id: log.idAt(place), late: false, attributes, provenance }, channels)
-      },
-    )
+    const messages = page.map(({ message, place, storedMs, channels }) => {
+      const { channel, head, tail, attributes, publisher } = message
+      const provenance = { publisher, ageMs: this.database.reader.serverMs - storedMs }
+      return onChannels({ channel, head, tail, id: log.idAt(place), late: false, attributes, provenance }, channels)
+    })
     // With a single channel, the cursor need not remember the `last:N` search: all messages after the first one
     // returned are among the last N too, so the next pages simply read forwards.
     const isSingle = this.poll.channels.length === 1 && this.#globs.length === 0
-    const answer = context.results.makeAnswer(
-      messages,
-      cursorAt(place, count, isSingle ? 0 : upTo),
-      this.#gap,
-      messages[0]?.id,
-    )
+    const cursor = cursorAt(place, count, isSingle ? 0 : upTo)
+    const answer = context.results.makeAnswer(messages, cursor, this.#gap, messages[0]?.id)
     return place < this.tip ? { ...answer, more: true } : answer
   }
 
@@ -554,6 +405,137 @@ class HistoryRead {
     return { ...poll, from, waitMs: Math.max(0, this.#beganMs + poll.waitMs - context.results.nowMs) }
   }
 }
+
+/** A message for an answer. Newer messages may still replace it on some or all of its channels. */
+interface Found {
+  readonly message: OwnedMessage
+  readonly place: number
+  readonly storedMs: number
+  channels: readonly string[]
+}
+
+/** The messages that a read has collected. `last` is the N of `from=last:N`. */
+class Findings {
+  /** The channels that still need messages, each with the number of its messages in the windows already read. */
+  readonly wanted: Map<string, number>
+  readonly bytesMax: number
+  bytes = 0
+  readonly #all = new Set<Found>()
+  /** For each channel of which only the newest messages are wanted, its candidates in the current window. */
+  readonly #newest = new Map<string, Found[]>()
+  readonly #retentionOf: ReturnType<typeof createRetentionLookup>
+
+  constructor(
+    private readonly poll: Poll,
+    private readonly database: DatabaseContext,
+    private readonly last = 0,
+  ) {
+    this.wanted = new Map(poll.channels.map((name) => [name, 0]))
+    this.bytesMax = poll.bytes ?? database.context.options.answerBytes
+    this.#retentionOf = createRetentionLookup(database.context.options)
+  }
+
+  get size(): number {
+    return this.#all.size
+  }
+
+  /** Returns how many of a channel's newest messages are wanted, or 0 if all are. */
+  #countOf(name: string): number {
+    return this.#retentionOf(this.database.name, name).isState ? 1 : this.last
+  }
+
+  /** Adds a message, and removes those that it replaces. Returns false if the answer has no room for it. */
+  add(found: Found): boolean {
+    const bytes = bytesOf(found.message)
+    const isFull = this.size >= this.poll.limit || this.bytes + bytes > this.bytesMax
+    const replaces = (name: string): boolean => this.#countOf(name) === this.#newest.get(name)?.length
+    if (isFull && !this.last && this.size > 0 && !found.channels.some(replaces)) return false
+    this.#all.add(found)
+    this.bytes += bytes
+    for (const name of found.channels) {
+      const count = this.#countOf(name)
+      if (count === 0) continue
+      const newest = this.#newest.get(name) ?? []
+      this.#newest.set(name, newest)
+      const channel = this.database.log.store.channels.find(this.database.name, name)
+      if (channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.place) this.#remove(found, name)
+      else if (newest.push(found) + (this.wanted.get(name) ?? 0) > count) this.#remove(newest.shift() as Found, name)
+    }
+    return true
+  }
+
+  #remove(found: Found, name: string): void {
+    found.channels = found.channels.filter((each) => each !== name)
+    if (found.channels.length === 0 && this.#all.delete(found)) this.bytes -= bytesOf(found.message)
+  }
+
+  /** Counts the messages of a window, so that only the channels that need an earlier window stay wanted. */
+  endWindow(isEarliest: boolean): void {
+    for (const [name, before] of this.wanted) {
+      const count = before + (this.#newest.get(name)?.length ?? 0)
+      const isState = this.#newest.has(name) && this.#retentionOf(this.database.name, name).isState
+      if (isEarliest || isState || count >= this.last) this.wanted.delete(name)
+      else this.wanted.set(name, count)
+    }
+    this.#newest.clear()
+  }
+
+  /** Returns the oldest messages, as many as fit into one answer. */
+  firstPage(): Found[] {
+    let left = this.bytesMax
+    const oldestFirst = [...this.#all].sort((a, b) => a.place - b.place)
+    return oldestFirst.filter(({ message }, i) => {
+      left -= bytesOf(message)
+      return i === 0 || (i < this.poll.limit && left >= 0)
+    })
+  }
+}
+
+/** The claims that a read has passed, by which it recognizes duplicates. */
+class SeenClaims {
+  /** Up to this stream sequence number, pages must include all channels, because the read needs their claims. */
+  scansUpTo = 0
+  /** The log position of the original message of each claim. */
+  readonly #places = new Map<string, number>()
+  /** The stream sequence numbers from which every claim was seen: on the poll's `own` channels, and on `all`. */
+  #knownFrom = { own: 0, all: 0 }
+
+  startAt(seq: number): void {
+    this.#knownFrom = { own: seq, all: seq }
+    this.scansUpTo = 0
+  }
+
+  /** Notes that the page that ends at `seq` has left out the messages of other channels. */
+  skipOthers(seq: number): void {
+    this.#knownFrom.all = seq + 1
+  }
+
+  /**
+   * True if the read must go back to `unseenFrom(message)`, because it may have missed this message's original. A
+   * producer's retry is on the same channel as its original, but an idempotency key may have been used on any channel.
+   */
+  rewindsFor({ claim }: OwnedMessage, message: StreamMessage): boolean {
+    const from = unseenFrom(message)
+    const { own, all } = this.#knownFrom
+    if (!claim || from >= Math.min(message.seq, claim.digest === undefined ? own : all)) return false
+    this.#knownFrom = { own: Math.min(own, from), all: from }
+    this.scansUpTo = message.seq
+    return true
+  }
+
+  /** True if the message's claim was stored earlier, but too late for the publishing node to have seen it. */
+  repeats({ claim, number }: OwnedMessage, place: number, message: StreamMessage): boolean {
+    if (!claim) return false
+    const key = `${claim.subject}\0${claim.key}\0${number}`
+    const first = this.#places.get(key) ?? 0
+    if (first < place && first > endOf(unseenFrom(message) - 1)) return true
+    this.#places.set(key, place)
+    return false
+  }
+}
+
+const bytesOf = ({ channel, head, tail }: OwnedMessage): number =>
+  head.length + tail.length + (isJoined(channel) ? channel.length : 0)
 
 const unreadable = (reason: string): Refusal => ({
   code: 'not_ready',
