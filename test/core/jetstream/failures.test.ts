@@ -290,3 +290,79 @@ test('a poll that is cancelled while its database opens gets no answer', (t) => 
   t.equal(node.answers.get(queued), undefined)
   t.end()
 })
+
+test('the status says how far a node has read its stream', (t) => {
+  const { node, store } = begin()
+  const progress = () => {
+    const { log } = statusOf(node)
+    return log.kind === 'jetstream' && log.streams.map(({ committed, lag }) => `${committed} read, ${lag} left`)
+  }
+  store(1)
+  node.listen()
+  t.strictSame(progress(), ['1 read, 0 left'])
+  store(2)
+  node.mend()
+  node.listen(2)
+  node.poll('now', ['a'], { database: 'other' })
+  t.strictSame(progress(), ['1 read, 1 left', '0 read, 0 left'])
+  t.end()
+})
+
+test('a node asks for a tick when its first retry is due, whichever database it has used since', (t) => {
+  const { site, node } = begin()
+  site.pass(250, 250)
+  node.fates.push('lost', 'lost')
+  const dueMs = site.ms + 200
+  for (const n of [1, 2]) {
+    node.publish(message('a', n))
+    node.listen()
+    site.ms += 10
+  }
+  node.poll('now', ['a'], { database: 'other' })
+  t.equal(node.engine.wakeAt, dueMs)
+  site.ms = dueMs
+  node.hear({ type: 'tick' })
+  t.equal(node.engine.wakeAt, dueMs + 10)
+  t.end()
+})
+
+test('a publish shows that the stream was replaced, and the requests for the old stream end', (t) => {
+  const { site, node, store } = begin({ retentionBytes: 1 })
+  store(1)
+  node.listen()
+  const poll = node.poll('earliest', ['a'])
+  node.line.events.length = 0
+  site.log.drop('main', [node.line])
+  site.log.stream('main')
+  const publisher = node.publish(message('a', 2))
+  node.listen()
+  t.strictSame(node.reports, ['stream_replaced'])
+  t.equal(node.refusals.get(poll)?.reason, 'the stream was deleted')
+  t.match(node.outcomes.get(publisher), { code: 'outcome_unknown' })
+  t.equal(statusOf(node).gauges['unacknowledged_bytes'], 0)
+  t.end()
+})
+
+test('while a stream is lost, publishes are refused, and so are cursors that cannot be checked', (t) => {
+  const { site, node } = begin()
+  const cursor = formatPosition({ time: 1, origins: [site.log.stream('newer').id], seqs: [1] })
+  node.cut()
+  node.mend()
+  t.match(node.outcomes.get(node.publish(message('a', 1))), { reason: /did not accept the message/ })
+  t.match(node.refusals.get(node.poll({ cursor }, ['a'])), { reason: /cannot provide the stream/ })
+  t.equal(node.refusals.get(node.poll({ cursor: 'nonsense' }, ['a']))?.code, 'bad_cursor')
+  t.end()
+})
+
+test('a subscriber that is refused, or that polls again, gets no old messages for its first request', (t) => {
+  const { node, store, subscriber } = begin({ retentionBytes: 1, subscribersMax: 1 })
+  store(1)
+  node.listen()
+  node.answers.clear()
+  const refused = node.poll('earliest', ['a'])
+  for (const from of ['earliest', 'now'] as const) node.poll(from, ['a'], { subscriber, isStream: true })
+  node.listen()
+  t.equal(node.refusals.get(refused)?.code, 'overloaded')
+  t.equal(node.answers.size, 0)
+  t.end()
+})

@@ -132,3 +132,69 @@ test('a new node joins soon, at any rate of messages', (t) => {
   }
   t.end()
 })
+
+/** Splits a cluster into these sides. Each letter is a node. */
+const split = (...names: readonly string[]) => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start([...names.join('')], { suspectMs: 1000 })
+  const sideOf = ({ name }: SimulatedNode) => names.find((side) => side.includes(name))
+  const pairs = nodes.flatMap((a) => nodes.filter((b) => sideOf(a) !== sideOf(b)).map((b) => [a, b] as const))
+  for (const pair of pairs) net.cut(...pair)
+  net.until(() => nodes.every((node) => node.view === sideOf(node) && node.state === 'ready'))
+  const ready = (): string => nodes.flatMap(({ engine, name }) => (engine.ready ? name : [])).join('')
+  const heal = (): void => {
+    for (const pair of pairs) net.mend(...pair)
+  }
+  return { net, nodes, ready, heal }
+}
+
+for (const [lesser, sides, greater] of [
+  ['nodes', ['a', 'bc'], 'bc'],
+  ['messages', ['a', 'b'], 'a'],
+] as const)
+  test(`if two views cannot merge within a second, the one with fewer ${lesser} stops serving`, (t) => {
+    const { net, nodes, ready, heal } = split(...sides)
+    nodes[0]?.publish(message('a', 1))
+    net.lose = (_, __, frame) => (frame.type === 'relay' ? frame.message : frame).type === 'page'
+    heal()
+    net.pass(900)
+    t.equal(ready(), sides.join(''))
+    net.pass(1000)
+    t.equal(ready(), greater)
+    net.lose = () => false
+    net.until(() => nodes.every(({ view }) => view === sides.join('')))
+    for (const node of nodes) t.strictSame(node.texts(), [1])
+    t.end()
+  })
+
+test('a member drops what it has copied from a node that dies before their views merge', (t) => {
+  const { net, nodes, heal } = split('a', 'b')
+  const [a, b] = nodes as [SimulatedNode, SimulatedNode]
+  b.publish(message('a', 1))
+  heal()
+  net.until(() => a.gauge('staged_bytes') > 0)
+  net.kill(b)
+  net.pass(500)
+  t.equal(a.gauge('staged_bytes'), 0)
+  t.end()
+})
+
+test('a joining node whose source dies copies only the rest from another member', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { frameBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  for (let n = 0; n < 100; n++) a.publish(message('a', n))
+  net.pass(500)
+  const senders: SimulatedNode[] = []
+  net.lose = (from, _, frame) => {
+    if (frame.type === 'page' && frame.parts.some(({ records }) => records.length > 0)) senders.push(from)
+    return false
+  }
+  const c = net.add('c', { founder: false })
+  for (const node of [a, b]) net.link(c, node)
+  net.until(() => senders.length > 20)
+  net.kill(senders[0] as SimulatedNode)
+  net.until(() => c.engine.ready)
+  t.equal(c.texts().length, 100)
+  t.equal(senders.length, 100)
+  t.end()
+})
