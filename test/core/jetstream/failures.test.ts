@@ -366,3 +366,67 @@ test('a subscriber that is refused, or that polls again, gets no old messages fo
   t.equal(node.answers.size, 0)
   t.end()
 })
+
+test('a healthy consumer is never restarted, and loses nothing, although messages arrive during the checks', (t) => {
+  const { site, node, store, received } = begin({}, 1)
+  const [reading] = node.line.readings.values()
+  for (let n = 0; n < 12; n++, site.pass(1000, 1000)) store(n)
+  site.pass(12_000, 1000)
+  t.equal(node.line.readings.get('main'), reading)
+  t.equal(received().length, 12)
+  t.strictSame(node.reports, [])
+  t.end()
+})
+
+test('a message that is deleted between two deliveries is a gap for a waiting subscriber', (t) => {
+  const { node, stream, store } = begin()
+  const poll = node.poll('now', ['b'], { waitMs: 60_000 })
+  for (const n of [1, 2, 3]) store(n)
+  stream.remove(2)
+  node.listen()
+  t.equal(node.answers.get(poll)?.gap?.reason, 'evicted')
+  t.end()
+})
+
+test('a silent consumer is replaced, and its late failure is ignored', (t) => {
+  const { site, node, store, received } = begin()
+  const { epoch } = node.line.readings.get('main') ?? missing()
+  node.line.readings.clear()
+  store(1)
+  site.pass(3900)
+  t.strictSame(received(), [1])
+  node.hear({ type: 'log', event: { type: 'broken', database: 'main', epoch, reason: 'late' } })
+  t.strictSame(node.reports, ['stream_lost'])
+  t.end()
+})
+
+test('a stream that keeps failing is opened again after pauses that double up to a second', (t) => {
+  const { site, node } = begin()
+  const pauses = [1, 2, 3, 4].map(() => {
+    const sinceMs = site.ms
+    node.line.events.length = 0
+    node.hear({ type: 'log', event: { type: 'open_failed', database: 'main', reason: 'no leader' } })
+    while (site.ms < sinceMs + 5000 && !node.line.events.some(({ type }) => type === 'opened')) {
+      site.ms += 50
+      node.hear({ type: 'tick' })
+    }
+    return site.ms - sinceMs
+  })
+  t.strictSame(pauses, [250, 500, 1000, 1000])
+  t.end()
+})
+
+test('a Tryton client with a cursor of another log gets only the messages of the retention time', (t) => {
+  const { site, node, store } = begin({ retentionMs: 1000, retentionBytes: 1 })
+  const own = node.ask('now', ['a'])?.cursor ?? ''
+  const { cursor } = new SingleNode().poll('now', ['a'], { waitMs: 0 })
+  store('old')
+  site.pass(2000)
+  store('new')
+  node.listen()
+  const read = (cursor: string, lenientMs?: number) => textsOf(node.ask({ cursor }, ['a'], { lenientMs }) ?? missing())
+  t.strictSame(read(cursor, 5000), ['new'])
+  t.strictSame(read(cursor), ['old', 'new'])
+  t.strictSame(read(own, 5000), ['old', 'new'])
+  t.end()
+})

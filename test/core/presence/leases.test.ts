@@ -250,3 +250,15 @@ test('leases are published in batches that fit into one NATS message', (t) => {
   t.strictSame(batchesOf(3, 100_000), [2, 1])
   t.end()
 })
+
+test('a stream that starts without a cursor gets the current list, but no other old message', (t) => {
+  const [node] = withAnn()
+  node.publish(message('a', 1))
+  node.effects = []
+  node.poll('now', ['a', room, 'presence:empty'], { isStream: true })
+  t.strictSame(
+    node.effects.flatMap((each) => (each.type === 'push' ? each.answer.messages[0]?.channel : [])),
+    [room],
+  )
+  t.end()
+})
