@@ -1,6 +1,6 @@
 // Draws the nodes of the cluster and the links between them on the status page.
 import { elementById, Keyed, setAttributes, setText, svg } from './dom.js'
-import { type NodePhase, sentence, shortened, standings } from './format.js'
+import { type NodePhase, phases, sentence, shortened } from './format.js'
 import { between, layout, type Spot } from './layout.js'
 import type { LinkModel, Model, NodeModel } from './model.js'
 
@@ -31,14 +31,14 @@ class NodeShape {
   }
 
   draw(node: NodeModel, { x, y }: Spot, radius: number, width: number): void {
-    const { name, label, standing, isObserver } = node
-    const { is, tone } = standings[standing]
+    const { name, label, phase, isObserver } = node
+    const { is, tone } = phases[phase]
     setAttributes(this.root, {
-      class: `node ${standing} ${tone}${isObserver ? ' observer' : ''}`,
+      class: `node ${phase} ${tone}${isObserver ? ' observer' : ''}`,
       transform: `translate(${x} ${y})`,
     })
     setAttributes(this.#disc, { r: radius })
-    setAttributes(this.#glyph, { d: glyphs[standing], transform: `scale(${radius / 11})` })
+    setAttributes(this.#glyph, { d: glyphs[phase], transform: `scale(${radius / 11})` })
     const isSmall = radius < 10
     const letters = Math.floor(Math.min(150, width / 3.2) / 7.4)
     setAttributes(this.#name, { y: radius + 19 })
@@ -46,7 +46,7 @@ class NodeShape {
     setText(this.#name, isSmall ? '' : shortened(label, letters))
     const [state = ''] = is.split(':')
     const role = isObserver ? 'observer' : ''
-    setText(this.#note, isSmall ? '' : standing === 'ready' ? role : state)
+    setText(this.#note, isSmall ? '' : phase === 'ready' ? role : state)
     setText(this.#title, `${name}: ${is}`)
   }
 }

@@ -3,7 +3,7 @@
 import { type Client, connect } from '../../client/browser.js'
 import type { Event, Presence, SubscriptionStatus } from '../../client/public.js'
 import { browserPorts, el, elementById, Keyed, setMessage, setText, setTone } from './dom.js'
-import { describeTally, duration, standings } from './format.js'
+import { describeTally, duration, phases } from './format.js'
 import { createModel, type NodeModel } from './model.js'
 import { Poller, unreachable } from './poller.js'
 import { storedToken } from './token.js'
@@ -234,8 +234,8 @@ const showNodes = (): void => {
   nodes.show(
     createModel(poller).nodes,
     ({ name }) => name,
-    (item, { standing }) => {
-      const { is, tone } = standings[standing]
+    (item, { phase }) => {
+      const { is, tone } = phases[phase]
       if (item.lastElementChild) setText(item.lastElementChild, is)
       setTone(item, tone)
     },

@@ -60,7 +60,7 @@ export type Tone = 'good' | 'warn' | 'bad' | ''
  */
 export type NodePhase = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'apart' | 'down' | 'left'
 
-export const describeStanding = (
+export const describePhase = (
   { state, ready, inView }: Pick<MemberStatus, 'state' | 'ready' | 'inView'>,
   own: Status['state'] | undefined,
 ): NodePhase => {
@@ -73,7 +73,7 @@ export const describeStanding = (
   return own === 'frozen' ? 'changing' : 'ready'
 }
 
-export const standings: { readonly [S in NodePhase]: { readonly is: string; readonly tone: Tone } } = {
+export const phases: { readonly [S in NodePhase]: { readonly is: string; readonly tone: Tone } } = {
   ready: { is: 'ready', tone: 'good' },
   changing: { is: 'updating its members', tone: 'warn' },
   joining: { is: 'joining', tone: 'warn' },
@@ -92,9 +92,9 @@ export const jetstreamState = ({ log }: Pick<Status, 'log'>): string => {
   return `on JetStream${lag > 0 ? `, ${whole(lag)} messages behind` : ''}`
 }
 
-interface NodeStanding {
+interface NodeSummary {
   readonly name: string
-  readonly standing: NodePhase
+  readonly phase: NodePhase
   readonly isObserver?: boolean
 }
 
@@ -104,16 +104,16 @@ export interface Sentence {
 }
 
 /** Describes the state of the cluster in one sentence. */
-export const sentence = (all: readonly NodeStanding[]): Sentence => {
+export const sentence = (all: readonly NodeSummary[]): Sentence => {
   // Leave out the nodes that were stopped cleanly, because a clean stop is not a fault.
-  const nodes = all.filter(({ standing }) => standing !== 'left')
+  const nodes = all.filter(({ phase }) => phase !== 'left')
   // The list is empty if the page is behind a proxy without an admin token, because the node then hides its peers.
   if (nodes.length === 0) return { text: 'The node responds.', tone: 'good' }
   const said: string[] = []
   let tone: Tone = 'good'
-  for (const [standing, { is, tone: its }] of Object.entries(standings)) {
-    const names = nodes.filter((node) => node.standing === standing).map(({ name }) => name)
-    if (standing === 'ready' || names.length === 0) continue
+  for (const [phase, { is, tone: its }] of Object.entries(phases)) {
+    const names = nodes.filter((node) => node.phase === phase).map(({ name }) => name)
+    if (phase === 'ready' || names.length === 0) continue
     const shown = names.length > 4 ? `${names.length} nodes` : new Intl.ListFormat('en-GB').format(names)
     said.push(`${shown} ${names.length > 1 ? 'are' : 'is'} ${is}`)
     if (its === 'bad' || tone === 'good') tone = its

@@ -1,6 +1,6 @@
 // Combines the reports of all nodes into the data that the status page shows.
 import type { MemberStatus } from '../../core/status.js'
-import { describeStanding, type NodePhase } from './format.js'
+import { describePhase, type NodePhase } from './format.js'
 import type { NodeReport, Poller } from './poller.js'
 import type { Point } from './rates.js'
 
@@ -43,7 +43,7 @@ export interface NodeModel {
   /** The node's name, abbreviated but still unique. */
   readonly label: string
   readonly url: string
-  readonly standing: NodePhase
+  readonly phase: NodePhase
   readonly isObserver: boolean
   /** True if the browser cannot reach this node, although the other nodes may be able to. */
   readonly isHidden: boolean
@@ -117,7 +117,7 @@ export const createModel = (poller: Poller): Model => {
       name,
       label: labels[i] ?? name,
       url,
-      standing: describeStanding(node, own?.state),
+      phase: describePhase(node, own?.state),
       isObserver: i >= members.length,
       isHidden: !own && poller.sources.some((source) => source.url === url && source.silence !== undefined),
       subscribers: hasEnded(node) ? undefined : subscribers,

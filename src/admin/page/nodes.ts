@@ -1,11 +1,11 @@
 // The table of nodes on the status page.
 import { el, elementById, Keyed, setCells, setText, setTone } from './dom.js'
-import { bytes, duration, perSecond, standings, whole } from './format.js'
+import { bytes, duration, perSecond, phases, whole } from './format.js'
 import type { NodeModel } from './model.js'
 
-const describeState = ({ standing, heardMs, isObserver }: NodeModel): string => {
-  const is = `${standings[standing].is}${isObserver ? ' (observer)' : ''}`
-  return standing === 'down' ? `${is} for ${duration(heardMs)}` : is
+const describeState = ({ phase, heardMs, isObserver }: NodeModel): string => {
+  const is = `${phases[phase].is}${isObserver ? ' (observer)' : ''}`
+  return phase === 'down' ? `${is} for ${duration(heardMs)}` : is
 }
 
 const describeWorkers = ({ own }: NodeModel): string | undefined => {
@@ -54,7 +54,7 @@ export class NodeTable {
         const texts = Object.values(columns).map((textOf) => textOf(node) ?? '–')
         row.title = `${node.name} at ${node.url}`
         if (head) setText(head, node.label)
-        if (state) setTone(state, standings[node.standing].tone)
+        if (state) setTone(state, phases[node.phase].tone)
         setCells(row, texts)
       },
     )

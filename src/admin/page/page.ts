@@ -58,7 +58,7 @@ const showHeadline = (model: Model): void => {
   document.body.classList.toggle('partial', report?.isPartial === true)
   document.title = poller.isDisconnected
     ? 'Carillon'
-    : `${nodes.filter(({ standing }) => standing === 'ready').length}/${nodes.length} Carillon`
+    : `${nodes.filter(({ phase }) => phase === 'ready').length}/${nodes.length} Carillon`
 }
 
 /** Shows which node the page gets the cluster's state from, and which nodes are missing from the totals. */
@@ -69,7 +69,7 @@ const showSources = ({ nodes }: Model): void => {
   const isAway = log.kind === 'jetstream' && log.state === 'away'
   setText(elementById('seen-from'), `as seen by ${name}`)
   setMessage(elementById('jetstream'), jetstreamState(report.status), isAway ? 'bad' : '')
-  const ready = nodes.filter(({ standing }) => standing === 'ready')
+  const ready = nodes.filter(({ phase }) => phase === 'ready')
   const reached = ready.filter(({ own }) => own).length
   const note = `Rates and latency cover ${reached} of ${ready.length} nodes: a proxy or CORS hides the others from this page.`
   setText(elementById('coverage'), reached > 0 && ready.some(({ isHidden }) => isHidden) ? note : '')

@@ -43,7 +43,7 @@ const patternIdleMs = 60_000
  *   reached `count` still leave rooms.
  * - `overlappingPatterns`: patterns whose prefixes can all match the same channel.
  */
-export const standingLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
+export const upkeepLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
 
 /** Anything that names a channel which must exist: a message to be published, or a room membership. */
 type ChannelUser = { readonly channel: string }
@@ -122,9 +122,9 @@ export class Channels extends ChannelMap {
         for (const name of namesIn(channel)) if (!this.#isAdmitted(database, name)) names.add(name)
     if (names.size === 0) return undefined
     const { usage, options } = this
-    const isStanding = isLeaseDatabase(database) || [...names].some(isPatternName)
+    const needsUpkeep = isLeaseDatabase(database) || [...names].some(isPatternName)
     const refusal =
-      (isStanding && payer !== undefined ? this.#checkStanding(payer, [...names]) : undefined) ??
+      (needsUpkeep && payer !== undefined ? this.#checkUpkeep(payer, [...names]) : undefined) ??
       usage.check('memory', database, names.size * costs.channel, payer) ??
       usage.check('channels', database, names.size, payer)
     if (refusal) return refusal
@@ -135,7 +135,7 @@ export class Channels extends ChannelMap {
       channel.payer = payer
       usage.memory.add(channel.database, 0, payer, channel.heapBytes)
       usage.channels.add(channel.database, 0, payer, 1)
-      if (isStanding) usage.standing.hold(payer, channel)
+      if (needsUpkeep) usage.upkeep.hold(payer, channel)
       if (channel instanceof Pattern) usage.holdings.hold(payer, channel)
     }
     return undefined
@@ -147,11 +147,11 @@ export class Channels extends ChannelMap {
     return channel !== undefined && (channel.isCounted || this.#nowMs < channel.reservedUntilMs)
   }
 
-  #checkStanding(payer: string, names: readonly string[]): Refusal | undefined {
-    const { overlappingPatterns } = standingLimits
+  #checkUpkeep(payer: string, names: readonly string[]): Refusal | undefined {
+    const { overlappingPatterns } = upkeepLimits
     const isJoin = names.some((name) => isPatternName(name) || splitPresenceName(name)[3] === 'lease')
-    const count = isJoin ? standingLimits.count : standingLimits.withStates
-    const own = this.usage.standing.get(payer) ?? new Set()
+    const count = isJoin ? upkeepLimits.count : upkeepLimits.withStates
+    const own = this.usage.upkeep.get(payer) ?? new Set()
     if (own.size + names.length > count)
       return overBudget(`a subject has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
     const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
@@ -259,7 +259,7 @@ export class Channels extends ChannelMap {
   }
 
   #giveBack(channel: Channel): void {
-    this.usage.standing.release(channel.payer, channel)
+    this.usage.upkeep.release(channel.payer, channel)
     this.usage.holdings.release(channel.payer, channel)
     this.usage.channels.add(channel.database, 0, channel.payer, -1)
     this.addHeap(channel, -channel.heapBytes)

@@ -78,7 +78,7 @@ export class Usage {
   /**
    * Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited.
    */
-  readonly standing = new Holdings<Channel>()
+  readonly upkeep = new Holdings<Channel>()
   /** Shares the bytes of the messages that wait for confirmation. */
   readonly unconfirmed: Headroom
 

@@ -101,8 +101,8 @@ export class Followers implements CommitListener {
 
   #pong(from: NodeId, sentMs: number): void {
     const { results, refusal, behindMs, rank } = this.#log
-    const standing = refusal ? { behindMs: 0, isFollowed: false, rank: 0 } : { behindMs, rank }
-    const message = { type: 'pong', sentMs, isFollowed: this.#followers.has(from), ...standing } as const
+    const fitness = refusal ? { behindMs: 0, isFollowed: false, rank: 0 } : { behindMs, rank }
+    const message = { type: 'pong', sentMs, isFollowed: this.#followers.has(from), ...fitness } as const
     results.emit({ type: 'send', to: [from], message })
   }
 

@@ -29,7 +29,7 @@ export class Gossip {
   #counter = 0
   #sentMs = Number.NEGATIVE_INFINITY
   #sentHears = ''
-  #sentStanding = ''
+  #sentProgress = ''
   #news = true
   #count = 0
 
@@ -47,11 +47,11 @@ export class Gossip {
   }
 
   /** Requests an early heartbeat if this node has begun to lag or has become current, because views depend on that. */
-  checkStanding(): void {
+  checkProgress(): void {
     const { leader, currentWith } = this.#mesh.catchUp
-    const standing = [leader?.id, ...currentWith].join()
-    if (standing !== this.#sentStanding) this.touch()
-    this.#sentStanding = standing
+    const progress = [leader?.id, ...currentWith].join()
+    if (progress !== this.#sentProgress) this.touch()
+    this.#sentProgress = progress
   }
 
   receive(from: NodeId, heartbeat: Heartbeat): void {

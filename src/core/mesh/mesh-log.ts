@@ -278,7 +278,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       case 'heartbeat':
         this.gossip.receive(from, message)
         catchUp.check()
-        this.gossip.checkStanding()
+        this.gossip.checkProgress()
         viewChange.check()
         break
       case 'batch':
@@ -333,7 +333,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     if (page.parts.every(isPossible)) this.catchUp.take(from, page)
     else this.results.hangup(from, 'copies of records that cannot exist')
     this.viewChange.fetched()
-    this.gossip.checkStanding()
+    this.gossip.checkProgress()
   }
 
   stepOut(): void {
@@ -381,7 +381,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     for (const peer of detector.all()) if (late.includes(peer.id)) peer.lateMs = nowMs
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectMs))
     this.catchUp.check()
-    this.gossip.checkStanding()
+    this.gossip.checkProgress()
     viewChange.tick()
     if (!viewChange.hasSteppedOut) replication.resend()
     if (this.readiness.check()) this.clocks.start()

@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { drawPaths, topOf } from '../../../src/admin/page/chart.js'
 import {
   bytes,
-  describeStanding,
+  describePhase,
   describeTally,
   duration,
   jetstreamState,
@@ -76,17 +76,17 @@ test('shortens names as far as they stay different', (t) => {
 
 test('how a node is, and how the cluster is', (t) => {
   const member = { state: 'alive', ready: true, inView: true } as const
-  t.equal(describeStanding(member, undefined), 'ready')
-  t.equal(describeStanding(member, 'frozen'), 'changing')
-  t.equal(describeStanding({ ...member, ready: false }, 'draining'), 'draining')
-  t.equal(describeStanding({ ...member, inView: false }, 'ready'), 'joining')
-  t.equal(describeStanding({ ...member, state: 'apart' }, 'ready'), 'apart')
-  t.equal(describeStanding({ ...member, state: 'apart', ready: false }, undefined), 'joining')
+  t.equal(describePhase(member, undefined), 'ready')
+  t.equal(describePhase(member, 'frozen'), 'changing')
+  t.equal(describePhase({ ...member, ready: false }, 'draining'), 'draining')
+  t.equal(describePhase({ ...member, inView: false }, 'ready'), 'joining')
+  t.equal(describePhase({ ...member, state: 'apart' }, 'ready'), 'apart')
+  t.equal(describePhase({ ...member, state: 'apart', ready: false }, undefined), 'joining')
   const told = (...all: readonly NodePhase[]): string =>
-    sentence(all.map((standing, i) => ({ name: `n${i + 1}`, standing }))).text
+    sentence(all.map((phase, i) => ({ name: `n${i + 1}`, phase }))).text
   t.equal(told('ready'), 'The node is ready.')
   t.equal(told('ready', 'ready', 'ready'), 'All 3 nodes are ready.')
-  const observed = [false, false, true].map((isObserver) => ({ name: 'a', standing: 'ready', isObserver }) as const)
+  const observed = [false, false, true].map((isObserver) => ({ name: 'a', phase: 'ready', isObserver }) as const)
   t.equal(sentence(observed).text, 'All 2 nodes and 1 observer are ready.')
   t.equal(told('ready', 'down', 'joining'), 'n3 is joining; n2 is down.')
   t.equal(told('apart', 'ready', 'apart', 'apart'), 'n1, n3 and n4 are separated from the others.')
@@ -109,7 +109,7 @@ test('how a node is, and how the cluster is', (t) => {
   )
   t.equal(jetstreamState({ log: { kind: 'jetstream', state: 'away', streams } }), 'JetStream is disconnected')
   t.strictSame(
-    (['ready', 'joining', 'down'] as const).map((standing) => sentence([{ name: 'a', standing }]).tone),
+    (['ready', 'joining', 'down'] as const).map((phase) => sentence([{ name: 'a', phase }]).tone),
     ['good', 'warn', 'bad'],
   )
   t.end()

@@ -1,6 +1,6 @@
 // What the status page draws for a given report: the links between nodes, their places, and their names.
 import { test } from 'tap'
-import { describeStanding, sentence, short } from '../../../src/admin/page/format.js'
+import { describePhase, sentence, short } from '../../../src/admin/page/format.js'
 import { between, layout } from '../../../src/admin/page/layout.js'
 import { createModel, type Model, shortenLabels } from '../../../src/admin/page/model.js'
 import type { Poller } from '../../../src/admin/page/poller.js'
@@ -80,13 +80,13 @@ test('nodes get smaller as they get more, and keep room for their names', (t) =>
 
 test('the worst node sets the tone', (t) => {
   const nodes = [
-    { name: 'a', standing: 'joining' },
-    { name: 'b', standing: 'down' },
+    { name: 'a', phase: 'joining' },
+    { name: 'b', phase: 'down' },
   ] as const
   t.strictSame(sentence(nodes), { text: 'a is joining; b is down.', tone: 'bad' })
   t.equal(sentence([]).text, 'The node responds.')
   for (const ready of [true, false])
-    t.equal(describeStanding({ state: 'alive', ready, inView: !ready }, 'ready'), 'joining')
+    t.equal(describePhase({ state: 'alive', ready, inView: !ready }, 'ready'), 'joining')
   t.end()
 })
 

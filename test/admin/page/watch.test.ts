@@ -164,8 +164,8 @@ test('refusals, tokens and limited access', async (t) => {
   t.equal(watch.own('a:1'), undefined)
   const { nodes } = createModel(watch)
   t.match(nodes, [
-    { name: 'a:1', standing: 'ready' },
-    { name: 'b:1', standing: 'ready' },
+    { name: 'a:1', phase: 'ready' },
+    { name: 'b:1', phase: 'ready' },
   ])
   world.answers.set(urlOf('a'), {
     status: 503,
@@ -187,10 +187,10 @@ test('behind a proxy, totals cover the nodes that its requests reach', async (t)
     }
   }
   await answerFrom('abababab')
-  t.match(createModel(watch).nodes, Array(2).fill({ standing: 'ready', isHidden: false }))
+  t.match(createModel(watch).nodes, Array(2).fill({ phase: 'ready', isHidden: false }))
   t.equal(sumTotals(createModel(watch).nodes).published, 20)
   await answerFrom('aaaaaaaa')
-  t.match(createModel(watch).nodes, [{ isHidden: false }, { standing: 'ready', isHidden: true }])
+  t.match(createModel(watch).nodes, [{ isHidden: false }, { phase: 'ready', isHidden: true }])
   t.equal(sumTotals(createModel(watch).nodes).published, 10)
 })
 
@@ -206,7 +206,7 @@ test('the drawn state', async (t) => {
   await world.pass(500)
   const { nodes, links } = createModel(watch)
   t.strictSame(
-    nodes.map(({ name, standing }) => `${name} ${standing}`),
+    nodes.map(({ name, phase }) => `${name} ${phase}`),
     ['n1 ready', 'n2 ready', 'n10 suspect', 'n11 down'],
   )
   t.strictSame(

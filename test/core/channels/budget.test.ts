@@ -1,6 +1,6 @@
 // What one payer can cost: the work of a single step, and the memory that its requests leave behind.
 import { test } from 'tap'
-import { standingLimits } from '../../../src/core/channels/channels.js'
+import { upkeepLimits } from '../../../src/core/channels/channels.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { subscriptionsPerPayer } from '../../../src/core/channels/usage.js'
 import { coreDefaults } from '../../../src/core/options.js'
@@ -147,18 +147,18 @@ test('the patterns of one payer are limited, and keep out nobody else', (t) => {
   const ask = (payer: string | undefined, pattern: string): string | undefined =>
     node.poll('now', [patternName(pattern)], { subscriber: { payer }, waitMs: 0 }).refusal
   const countTaken = (patterns: readonly string[]): number => patterns.filter((each) => !ask('eve', each)).length
-  t.equal(countTaken(range(100).map((i) => `${'team:7:'.slice(0, i % 8)}*${i}`)), standingLimits.overlappingPatterns)
+  t.equal(countTaken(range(100).map((i) => `${'team:7:'.slice(0, i % 8)}*${i}`)), upkeepLimits.overlappingPatterns)
   t.equal(ask('eve', 'team:7:*'), 'too_many_requests')
   t.equal(ask('bo', 'team:7:*'), undefined)
   t.equal(ask(undefined, '*:x'), undefined)
   node.pass(61_000)
-  t.equal(countTaken(range(1100).map((i) => `eve:${i}:*`)), standingLimits.count)
+  t.equal(countTaken(range(1100).map((i) => `eve:${i}:*`)), upkeepLimits.count)
   t.end()
 })
 
 test('the rooms of one payer are limited until their leases end, and a refusal concerns nobody else', (t) => {
   const node = new SingleNode({ bootstrapMs: 0 })
-  const rooms = range(standingLimits.count).map(String)
+  const rooms = range(upkeepLimits.count).map(String)
   t.equal(join(node, 'eve', rooms).refusal, undefined)
   t.equal(join(node, 'eve', ['more']).refusal, 'too_many_requests')
   t.equal(join(node, 'eve', ['7']).refusal, undefined, 'a renewal is free')
@@ -172,7 +172,7 @@ test('the rooms of one payer are limited until their leases end, and a refusal c
 
 test('a payer with all its rooms can still leave them, but its leaves and states have a limit, too', (t) => {
   const node = new SingleNode({ bootstrapMs: 0 })
-  const rooms = range(standingLimits.count).map(String)
+  const rooms = range(upkeepLimits.count).map(String)
   join(node, 'eve', rooms)
   const leaves = (batch: number) => rooms.map((room) => leaveOf('eve', `s${batch}`, `presence:${room}`))
   for (const batch of range(3)) t.equal(node.publish(leaves(batch), { payer: 'eve' })?.ok, true)

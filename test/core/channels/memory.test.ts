@@ -1,6 +1,6 @@
 // What the memory gauge counts, that all of it comes back, and what is taken back from the largest holder.
 import { test } from 'tap'
-import { standingLimits } from '../../../src/core/channels/channels.js'
+import { upkeepLimits } from '../../../src/core/channels/channels.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { SharedLimit } from '../../../src/core/channels/quota.js'
 import { costs } from '../../../src/core/channels/usage.js'
@@ -58,7 +58,7 @@ test('nothing is left of a user whose messages, polls and patterns have ended', 
   for (const payer of ['bo', 'cy', undefined])
     node.poll('now', [patternName('a*'), 'b'], { subscriber: { payer }, waitMs: 1000 })
   node.pass(70_000)
-  t.strictSame([...usage.holdings.payers, ...usage.standing.payers, ...usage.channels.holdings.payers], [])
+  t.strictSame([...usage.holdings.payers, ...usage.upkeep.payers, ...usage.channels.holdings.payers], [])
   t.equal(orderedLog.records.count, 0)
   t.equal(node.gauge('memory_bytes'), 0)
   t.end()
@@ -155,7 +155,7 @@ test('idle patterns of the largest holder give way, and those with subscribers s
 
 test('ordinary channels do not count towards the limit on patterns, and a trusted client has no such limit', (t) => {
   const node = new SingleNode()
-  const { withStates, overlappingPatterns } = standingLimits
+  const { withStates, overlappingPatterns } = upkeepLimits
   t.equal(
     node.publish(
       range(withStates + 1).map((i) => message(`c${i}`, i)),

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { standingLimits } from '../../../src/core/channels/channels.js'
+import { upkeepLimits } from '../../../src/core/channels/channels.js'
 import { listBytesMax } from '../../../src/core/presence/rooms.js'
 import { play } from '../../support/play.js'
 import { SingleNode } from '../../support/single-node.js'
@@ -129,7 +129,7 @@ test('a busy room publishes one list a second', (t) => {
 
 test("a state counts twice towards its user's limit, because the cluster keeps a copy of it", (t) => {
   const node = new SingleNode()
-  const states = Array.from({ length: standingLimits.withStates / 2 }, (_, i) => stateOf('ann', {}, `${room}${i}`))
+  const states = Array.from({ length: upkeepLimits.withStates / 2 }, (_, i) => stateOf('ann', {}, `${room}${i}`))
   t.equal(node.publish(states, { payer: 'ann' })?.ok, true)
   t.match(node.publish(stateOf('ann', {}), { payer: 'ann' }), { limit: 'budget' })
   t.end()
