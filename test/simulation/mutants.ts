@@ -31,7 +31,7 @@ export const mutants = {
     caughtBy: 'wrongClock',
   },
   /** R2: a record is committed once all members have confirmed it. */
-  posvisit: {
+  possession: {
     edits: [[`origin.received >= seq && ${allHold}`, 'true']],
     caughtBy: ['crashes', 1, 'I4'],
   },
