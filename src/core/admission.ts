@@ -3,16 +3,18 @@
 // The mesh and JetStream each own a `Publishing`, and give it their log as a `PublishLog`. It checks limits, answers
 // duplicates with the id of their original, keeps the requests of a producer in order, and tracks accepted publishes
 // until they have a result. Every publisher gets exactly one outcome, at the latest after `publishTimeoutMs`.
+
 import type { Channels } from './channels/channels.js'
 import { findConflicts, type Repeat } from './channels/claims.js'
 import { isLeaseDatabase, isPresenceName } from './channels/names.js'
 import { Headroom, shareLimits } from './channels/quota.js'
 import { revocationDatabase } from './channels/revocations.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
+import { type Block, messagesOf } from './log/block.js'
 import { formatId } from './log/cursor.js'
 import { missing } from './log/missing.js'
 import type { NewMessage } from './log/record.js'
-import { detachMessage, type Entry, sizeOfAll } from './log/record-store.js'
+import { detachMessage, type Entry, sizeOfPublish } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
 import type { Results } from './results.js'
 import type { Outcome, Poll, Publish, Publisher, Subscriber } from './step.js'
@@ -36,13 +38,20 @@ export class PendingPublish {
   #conflicts: (Refusal | undefined)[] | undefined
 
   constructor(
-    { publisher, minCopies, messages }: Publish,
+    { publisher, minCopies, messages, block }: Publish,
     readonly sinceMs: number,
     /** For each message, the stored message that it duplicates, if there is one. */
     repeats: readonly (Repeat | undefined)[],
   ) {
     this.publisher = publisher
     this.minCopies = minCopies
+    if (block) {
+      const { length } = block.channels
+      this.ids = new Array<string | undefined>(length)
+      this.duplicates = new Array<boolean>(length).fill(false)
+      this.fresh = this.duplicates.map((_, i) => i)
+      return
+    }
     // Allocate the arrays at their final length, because V8 reserves 17 slots at the first push to an empty array.
     this.ids = new Array<string | undefined>(messages.length)
     this.duplicates = new Array<boolean>(messages.length)
@@ -159,7 +168,7 @@ export class PendingPublishes {
 export interface PublishLog {
   readonly pending: PendingPublishes
   /** Appends the messages that `publish.fresh` lists. Their payloads are valid only during this call. */
-  append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack']): void
+  append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack'], block?: Block): void
 }
 
 interface PublishingContext {
@@ -229,14 +238,18 @@ export class Publishing {
     return Math.min(this.queue.nextMs, this.#early.nextMs, log.pending.nextMs)
   }
 
-  publish(publish: Publish, sinceMs = this.#context.results.nowMs): void {
+  publish(given: Publish, sinceMs = this.#context.results.nowMs): void {
     const { results } = this.#context
-    const { claims } = this.#context.channels()
+    const { claims, lasting } = this.#context.channels()
+    const { block } = given
+    const isWhole =
+      block && !lasting.isInUse && block.content.length <= this.#context.options.frameBytes && claims.areNew(block)
+    const publish = isWhole ? given : withoutBlock(given)
     let repeats: readonly (Repeat | undefined)[] = []
     let refusal: Refusal | undefined = internalError
     try {
-      repeats = publish.messages.map((message) => claims.find(message, results.nowMs))
-      const conflict = joinConflicts(findConflicts(publish.messages, repeats))
+      if (!isWhole) repeats = publish.messages.map((message) => claims.find(message, results.nowMs))
+      const conflict = isWhole ? undefined : joinConflicts(findConflicts(publish.messages, repeats))
       refusal = this.#context.refusal() ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
       results.contain(error)
@@ -268,19 +281,19 @@ export class Publishing {
     const held = this.#early.bytesOf(user)
     // One request can be as large as the whole queue, so a user gets only a part of what the others leave.
     const left = options.unacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - held)
-    const fits = held + sizeOfAll(publish.messages) <= left * (user === undefined ? 1 : 1 - shareLimits.wideReserve)
+    const fits = held + sizeOfPublish(publish) <= left * (user === undefined ? 1 : 1 - shareLimits.wideReserve)
     if (fits && this.#earlyRoom.take(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
     else results.refuse(publish, outOfOrder)
   }
 
   /** Returns the refusal for a publish that would exceed a limit of this node, or undefined if there is room. */
-  #findRefusal({ messages, minCopies, payer }: Publish): Refusal | undefined {
+  #findRefusal({ messages, block, minCopies, payer }: Publish): Refusal | undefined {
     const { results } = this.#context
     const channels = this.#context.channels()
     const copies = this.#context.copies()
     if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
     const used = this.#context.unconfirmedBytes() + channels.usage.eviction.excess
-    if (!channels.usage.unconfirmed.take(payer, sizeOfAll(messages), used))
+    if (!channels.usage.unconfirmed.take(payer, sizeOfPublish({ messages, block }), used))
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
     // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked
     // when each user joined the room, and a refusal here would affect every user in the batch.
@@ -298,7 +311,7 @@ export class Publishing {
     const { results, log } = this.#context
     const pending = new PendingPublish(publish, sinceMs, repeats)
     results.counters.published += pending.fresh.length
-    if (pending.fresh.length > 0) log.append(pending, publish.messages, publish.ack)
+    if (pending.fresh.length > 0) log.append(pending, publish.messages, publish.ack, publish.block)
     else results.published(publish.publisher, pending.outcome(this.#context.copies()), sinceMs)
   }
 
@@ -382,8 +395,8 @@ class RequestQueue {
   }
 
   addPublish(publish: Publish, sinceMs: number): void {
-    const request = { ...publish, messages: publish.messages.map(detachMessage) }
-    const bytes = sizeOfAll(request.messages)
+    const request = publish.block ? publish : { ...publish, messages: publish.messages.map(detachMessage) }
+    const bytes = sizeOfPublish(request)
     this.#requests.set(request, { request, sinceMs, bytes })
     this.publishes++
     this.bytes += bytes
@@ -420,3 +433,6 @@ class RequestQueue {
     return expired
   }
 }
+
+export const withoutBlock = (publish: Publish): Publish =>
+  publish.block ? { ...publish, block: undefined, messages: messagesOf(publish.block) } : publish

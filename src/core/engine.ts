@@ -2,7 +2,7 @@
 // the effects that it returns. The engine routes each input to the replicated log (the mesh, an observer's log or
 // JetStream) and to presence. Given the same inputs, times and random numbers, it always returns the same effects.
 
-import { stopping } from './admission.js'
+import { stopping, withoutBlock } from './admission.js'
 import { Channel } from './channels/channel.js'
 import type { Channels, PresenceListener } from './channels/channels.js'
 import { auditHolders, auditPayers } from './channels/invariants.js'
@@ -92,6 +92,7 @@ export interface ReplicatedLog {
   storeOf(database: string, open?: boolean, payer?: string): MessageStore | undefined
   /** Called at the start of every engine step, with the current time. */
   begin(now: Now): void
+  readonly takesBlocks?: boolean
   publish(publish: Publish): void
   poll(poll: Poll): void
   cancel(subscriber: Subscriber): void
@@ -232,7 +233,7 @@ export class Engine {
     const log = this.#log
     switch (input.type) {
       case 'publish':
-        this.#publish(input)
+        this.#publish(this.#log.takesBlocks ? input : withoutBlock(input))
         break
       case 'poll':
         this.#subscribe(input)

@@ -3,7 +3,9 @@
 // Members exchange heartbeats, batches of records, the five steps of a view change, and streams of missing records.
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The
 // protocol tolerates the loss of any message, because each one is repeated until it has had its effect.
+
 import type { Outcome } from './errors.js'
+import type { StampedBlock } from './log/block.js'
 import type { NodeId } from './log/node-id.js'
 import type { BorrowedRecord, LogEnd, OwnedMessage, ReplicatedRecord } from './log/record.js'
 
@@ -149,6 +151,8 @@ export interface RecordBatch {
   readonly row: readonly number[]
   readonly first: number
   readonly records: readonly BorrowedRecord[]
+  /** Takes the place of `records`. */
+  readonly run?: StampedBlock
 }
 
 /**

@@ -1,7 +1,9 @@
 // The interface of the pure core: the inputs that `Engine.step` takes, and the effects that it returns. The shell
 // (sockets, timers) and the simulator talk to the core only through these plain objects.
+
 import type { Outcome, Refusal } from './errors.js'
 import type { LogEvent, LogRequest } from './jetstream-messages.js'
+import type { Block } from './log/block.js'
 import type { NodeId } from './log/node-id.js'
 import type { MessageBody, NewMessage } from './log/record.js'
 import type { NodeInfo, PeerMessage } from './peer-messages.js'
@@ -18,6 +20,8 @@ export interface Publish {
   readonly publisher: Publisher
   /** Messages of one database. The core accepts all or none. */
   readonly messages: readonly NewMessage[]
+  /** If set, this holds the messages, and `messages` has only an empty stand-in for each distinct channel. */
+  readonly block?: Block | undefined
   readonly ack: 'all' | 'local'
   readonly minCopies: number
   /**

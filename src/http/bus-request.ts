@@ -4,7 +4,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
-import { sizeOfAll } from '../core/log/record-store.js'
+import { sizeOfPublish } from '../core/log/record-store.js'
 import type { Answer, Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
 import { refuse } from '../json/fields.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
@@ -196,12 +196,13 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /** Hands messages to the core. Throws BusError if the client may not publish them, or publishes too fast. */
-  publish({ messages, ack, minCopies, format }: PublishCommand): void {
+  publish({ messages, block, ack, minCopies, format }: PublishCommand): void {
     const { authenticator, publishRate, bus, options } = this.context
     if (authenticator) this.#authorizePublish(messages)
-    if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages))
+    if (options.publishRate > 0)
+      publishRate.charge(block?.channels.length ?? countNames(messages), this, sizeOfPublish({ messages, block }))
     this.#format = format
-    bus.step({ type: 'publish', publisher: this, messages, ack, minCopies, payer: this.payer })
+    bus.step({ type: 'publish', publisher: this, messages, block, ack, minCopies, payer: this.payer })
   }
 
   /**

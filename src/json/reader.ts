@@ -18,6 +18,8 @@ export interface JsonLimits {
   readonly jsonValues: number
 }
 
+const recent = new Array<string>(2 ** 14).fill('')
+
 const quote = 0x22
 const comma = 0x2c
 const minus = 0x2d
@@ -155,6 +157,30 @@ export class JsonReader {
     this.#skipString()
     this.#isFirst = false
     return this.key()
+  }
+
+  isAt(character: string): boolean {
+    return this.#code(this.at) === character.charCodeAt(0)
+  }
+
+  /** Reads a string that has probably been read before, such as the name of a channel. */
+  recurringString(): string {
+    this.#skipString()
+    this.#isFirst = false
+    if (this.#isEscaped || this.#isWide || this.#to - this.from > 64) return this.key()
+    let hash = 0
+    for (let at = this.from; at < this.#to; at++) hash = Math.imul(hash ^ this.bytes[at]!, 0x9e3779b1)
+    const slot = hash >>> 18
+    if (!this.keyIs(recent[slot]!)) recent[slot] = this.key()
+    return recent[slot]!
+  }
+
+  /** Reads the next value with `read`, and goes back to its start if that returns undefined. */
+  maybe<Value>(read: () => Value | undefined): Value | undefined {
+    const [at, depth, valuesLeft] = [this.at, this.#depth, this.#valuesLeft]
+    const value = read()
+    if (value === undefined) [this.at, this.#depth, this.#valuesLeft] = [at, depth, valuesLeft]
+    return value
   }
 
   /** Reads a number. A number that is too large for a double is returned as Infinity. */

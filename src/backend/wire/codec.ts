@@ -50,7 +50,16 @@ import {
   wholeMs,
 } from './fields.js'
 import { badFrame, PeerError } from './peer-error.js'
-import { messageList, name, packRecords, parseBlock, parseConsecutive, parseRecords } from './records.js'
+import {
+  messageList,
+  name,
+  packRecords,
+  packRun,
+  parseBlock,
+  parseConsecutive,
+  parseRecords,
+  parseRun,
+} from './records.js'
 import { scan } from './scan.js'
 
 /** The maximum lengths of the lists in a message, which bound the memory that a peer can make this node allocate. */
@@ -172,8 +181,8 @@ const batchHeadBytes = 96
  *
  *   tag | ballot | proposer | length of the row | row | first | number of blocks | the blocks of `packRecords`
  */
-const encodeBatch = ({ view, row, first, records }: RecordBatch): Uint8Array => {
-  const blocks = packRecords(records, first - 1)
+const encodeBatch = ({ view, row, first, records, run }: RecordBatch): Uint8Array => {
+  const blocks: Uint8Array[] = run ? packRun(run) : packRecords(records, first - 1)
   const writer = new BinaryWriter(blocks.reduce((sum, { length }) => sum + length, batchHeadBytes))
   writer.integer(batchTag)
   writer.integer(view.ballot)
@@ -194,8 +203,9 @@ const parseBatch = (bytes: Uint8Array): RecordBatch => {
   for (let left = reader.integer(nodesMax); left > 0; left--) row.push(reader.integer())
   const first = reader.integer()
   const blocks: Buffer[] = []
-  for (let left = reader.integer(2); left > 0; left--) blocks.push(reader.block())
+  for (let left = reader.integer(4); left > 0; left--) blocks.push(reader.block())
   if (!reader.isAtEnd) throw badFrame('bytes after the end')
+  if (blocks.length === 4) return { type: 'batch', view, row, first, records: [], run: parseRun(blocks) }
   return { type: 'batch', view, row, first, records: parseConsecutive(blocks, first) }
 }
 

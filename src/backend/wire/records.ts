@@ -8,8 +8,10 @@
 // A channel is its index among the distinct channels of the list, followed by its name when it first occurs. A field is
 // left out if it follows from the previous record, so a typical row has six to ten bytes. Parsing validates every
 // length and index.
+
 import { isJoined } from '../../core/channels/names.js'
 import { copyContent } from '../../core/log/arena.js'
+import type { StampedBlock } from '../../core/log/block.js'
 import { type NodeId, sameIds } from '../../core/log/node-id.js'
 import {
   type Claim,
@@ -149,6 +151,16 @@ class RowWriter extends BinaryWriter {
     if (!isRun(position)) this.integer(position.time)
   }
 
+  run({ time, block }: StampedBlock): void {
+    this.integer(time)
+    this.text(block.database)
+    this.text(block.publisher)
+    this.#claim(block.claim)
+    this.integer(block.number)
+    this.integer(block.names.length)
+    for (const name of block.names) this.text(name)
+  }
+
   #claim(claim: Claim): void {
     this.text(claim.subject)
     this.text(claim.key)
@@ -229,6 +241,15 @@ class RowReader extends BinaryReader {
     const origins = this.#origins
     const seqs = origins.map(() => this.integer())
     return bits & 2 ? { time: this.integer(), origins, seqs } : createRun(origins, seqs)
+  }
+
+  run(channels: Uint16Array, offsets: Int32Array, content: Buffer): StampedBlock {
+    const [time, database, publisher] = [this.integer(), this.text(nameBytes, 1), this.text(nameBytes)]
+    const [claim, number] = [this.#claim(), this.integer(2 ** 52)]
+    const names: string[] = []
+    for (let left = this.integer(channels.length); left > 0; left--) names.push(this.text(nameBytes, 1))
+    if (claim.digest !== undefined || !areValid(channels, offsets, names.length)) throw badFrame('an invalid block')
+    return { time, block: { database, publisher, claim, number, names, channels, content, offsets } }
   }
 
   #claim(): Claim {
@@ -317,3 +338,26 @@ export const messageList = (max: number): Field<readonly OwnedMessage[]> => ({
     return records.map(({ seq: _seq, time: _time, ...message }) => ({ ...message, tail: message.tail.toString() }))
   },
 })
+
+const areValid = (channels: Uint16Array, offsets: Int32Array, names: number): boolean => {
+  for (let i = 0; i < channels.length; i++) if (channels[i]! >= names || offsets[i + 1]! <= offsets[i]!) return false
+  return true
+}
+
+export const packRun = (run: StampedBlock): Uint8Array[] => {
+  const { names, channels, offsets, content } = run.block
+  const head = new RowWriter(128 + 16 * names.length)
+  head.run(run)
+  return [head.bytes, new Uint8Array(channels.buffer), new Uint8Array(offsets.buffer), content]
+}
+
+export const parseRun = (blocks: Buffer[]): StampedBlock => {
+  const [head, indexes, ends, content] = blocks as [Buffer, Buffer, Buffer, Buffer]
+  const count = indexes.length / 2
+  if (!Number.isInteger(count) || count < 2 || count > 1024 || ends.length !== 4 * count + 4)
+    throw badFrame('an invalid block')
+  const offsets = new Int32Array(new Uint8Array(ends).buffer)
+  if (offsets[0] !== 0 || offsets[count] !== content.length || content.length > 2 ** 18)
+    throw badFrame('an invalid block')
+  return new RowReader(head).run(new Uint16Array(new Uint8Array(indexes).buffer), offsets, content)
+}

@@ -122,6 +122,14 @@ export class Accounts {
     this.#isListed = true
   }
 
+  countRun(count: number, bytes: number): void {
+    this.#addTotal(bytes, count * costs.message)
+    this.#recent.bytes += bytes
+    this.#recent.heap += count * costs.message
+    if (!this.#isListed) this.usage.eviction.uncharged.push(this)
+    this.#isListed = true
+  }
+
   /** Charges one message that is no longer among the newest. If it returns false, the caller must unlist this store. */
   chargeNext(): boolean {
     const { bytes, heap } = this.#recent
@@ -171,7 +179,8 @@ export class Accounts {
    * Charges a channel to a publisher, or to nobody. It must be called whenever the channel's latest message changes.
    */
   assign(channel: Channel, publisher: string | undefined): void {
-    if (channel.publisher === publisher && channel.ring.length > 1) return
+    if (channel.publisher === publisher && channel.ring.length > 1 && !channel.isDead) return
+    channel.isDead = channel.ring.length === 0
     const previous = channel.publisher === undefined ? undefined : this.#open(channel.database, channel.publisher)
     const next = publisher === undefined ? undefined : this.#open(channel.database, publisher)
     channel.publisher = next?.publisher

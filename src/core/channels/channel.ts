@@ -44,6 +44,11 @@ export class Ring {
     else this.#cells.insert(this.find(entry), entry.cell)
   }
 
+  /** Adds a record that comes after all others. */
+  push(cell: number): void {
+    this.#cells.push(cell)
+  }
+
   /** Removes a record, which must be in this ring. */
   remove(entry: Entry): void {
     // Eviction nearly always removes the oldest record, which needs no search.
@@ -129,6 +134,8 @@ export class Channel implements ChannelRef {
   heapBytes = 0
   /** The publisher in whose account this channel is. See `Accounts`. */
   publisher: string | undefined
+  /** True while its account lists this channel as one without messages. */
+  isDead = false
   /**
    * Until this time, in integer milliseconds, the channel is not removed even if it has neither messages nor
    * subscribers.

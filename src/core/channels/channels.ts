@@ -5,7 +5,7 @@
 import { overBudget, type Refusal } from '../errors.js'
 import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
+import type { ChannelRef, Entry, OriginLog, Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../step.js'
@@ -356,6 +356,29 @@ export class Channels extends ChannelMap {
     entry.origin.drop(entry.seq)
   }
 
+  takesRun({ block, refs }: Run): boolean {
+    return this.taps.length === 0 && refs.every(isOrdinary) && this.claims.areNew(block)
+  }
+
+  keepRun(run: Run, last: Entry, nowMs: number): void {
+    this.#nowMs = nowMs
+    const { block, size } = run
+    this.claims.holdRun(last, block)
+    fillRings(run)
+    run.origin.keep(run.seq)
+    this.count += block.channels.length
+    this.#accounts.countRun(block.channels.length, size)
+    for (const channel of run.refs as Channel[]) this.#gained(channel, block.publisher)
+    this.usage.eviction.fitMessages()
+  }
+
+  #gained(channel: Channel, publisher: string): void {
+    this.#count(channel)
+    this.#wake(channel)
+    this.#accounts.assign(channel, publisher)
+    while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
+  }
+
   #insert(entry: Entry): void {
     const { channelRef } = entry
     // Look up or create the record's channel, unless that was already done when the record arrived and the channel
@@ -592,4 +615,11 @@ const countOverlap = (prefixes: readonly string[]): number => {
     most = Math.max(most, chain.push(prefix))
   }
   return most
+}
+
+const isOrdinary = (channel: ChannelRef): boolean =>
+  channel instanceof Channel && !channel.gone && !channel.hasValue && channel.retention.pinnedMs === undefined
+
+const fillRings = ({ refs, cells, block: { channels } }: Run): void => {
+  for (let i = 0; i < channels.length; i++) (refs[channels[i]!] as Channel).ring.push(cells[i]!)
 }

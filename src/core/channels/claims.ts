@@ -12,7 +12,9 @@
 //    time up to which it has committed the order.
 // 2. When the record is committed, every node looks for a holder with a later Lamport time (`admit`). This depends on
 //    the log alone and not on a node's clock, so all nodes decide alike.
+
 import { keyConflict, type Refusal, settledNumber } from '../errors.js'
+import type { Block } from '../log/block.js'
 import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
@@ -86,6 +88,20 @@ export class Claims {
   /** True if the producer's message with this sequence number is already stored. */
   has(database: string, claim: Claim, number: number): boolean {
     return this.#cover(database, claim, number) !== undefined
+  }
+
+  /** True if the producer has stored no message with this sequence number or a higher one. */
+  areNew({ database, claim, number }: Block): boolean {
+    const cells = listCells(this.#findOwner(database, claim).claims.get(claim.key))
+    return this.#search(cells, number) === cells.length
+  }
+
+  /** Makes the last record of a run the holder for all of it. */
+  holdRun(last: Entry, { claim, number }: Block): void {
+    last.claim = claim
+    last.since = number
+    last.run = last.number - number
+    this.hold(last)
   }
 
   /** Returns the stored message of which a new message is a duplicate, or undefined if it is new. */

@@ -195,6 +195,10 @@ export class Followers implements CommitListener {
     if (last) records?.push({ ...last, head: '', tail: '' })
   }
 
+  get isActive(): boolean {
+    return this.#followers.size > 0
+  }
+
   /** Returns how far each origin is committed. If `next` is given, that record is not counted yet. */
   #position(next?: Entry): LogEnd[] {
     return this.#log.orderedLog.origins.map(({ id, committed }) => [

@@ -5,7 +5,7 @@ import type { Repeat } from '../channels/claims.js'
 import { auditChannels, auditCommitted, auditMemory } from '../channels/invariants.js'
 import { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
-import type { Entry, OriginLog } from '../log/record-store.js'
+import type { Entry, OriginLog, Run } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
 import type { MessageStoreOptions } from './answer-builder.js'
 import { Subscribers } from './subscribers.js'
@@ -15,6 +15,7 @@ import { Subscribers } from './subscribers.js'
  * commits on to observers.
  */
 export interface CommitListener {
+  readonly isActive?: boolean
   commit(entry: Entry, nowMs: number): void
   /** Called after `commit` if that record has turned out to be a duplicate. */
   repeats(): void
@@ -97,6 +98,15 @@ export class MessageStore {
       results.contain(error)
       this.#lose(entry)
     }
+  }
+
+  commitRun(run: Run, last: Entry): void {
+    const { results, ageMs } = this.context
+    const count = run.block.channels.length
+    results.deliveryTimes.add(Math.max(0, ageMs(last)), count)
+    results.counters.committed += count
+    this.channels.keepRun(run, last, results.nowMs)
+    this.#enforceBudgets()
   }
 
   #enforceBudgets(): void {

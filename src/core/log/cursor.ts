@@ -5,7 +5,7 @@
 
 import { missing } from './missing.js'
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
-import type { Position } from './record.js'
+import type { Position, PositionRun } from './record.js'
 import { type Entry, isRun } from './record-store.js'
 
 /**
@@ -141,6 +141,45 @@ export const idBefore = (entry: Entry, distance: number): string => {
     position.origins.indexOf(origin.id),
     seq - distance,
   )
+}
+
+/**
+ * Puts the ids of `count` records into `ids`: `first`, and those that follow it directly in sequence number and time.
+ * Neighbours differ only in their last digits, so most ids are copies of the previous one.
+ */
+export const formatIds = (first: Entry, count: number, ids: (string | undefined)[]): void => {
+  const { origin, seq, time } = first
+  const seqs = first.positionSource as PositionRun
+  const [origins] = seqs
+  for (let done = 0; done < count; ) {
+    const id = format({ origins }, seqs, time + done, origins.indexOf(origin.id), seq + done)
+    const { length } = id
+    const more = Math.min(
+      count - done,
+      64 - ((time + done) % 64),
+      64 - ((seq + done) % 64),
+      Math.floor(scratch.length / length),
+    )
+    const timeAt = id.indexOf('.', version.length) - 1
+    const seqAt = id.indexOf('.', id.indexOf(`.${origin.id}`) + 1) - 1
+    for (let i = 1; i < more; i++) writeNextId(i * length, length, timeAt, seqAt)
+    const text = scratch.toString('latin1', 0, more * length)
+    for (let i = 0; i < more; i++) ids[done++] = text.slice(i * length, (i + 1) * length)
+  }
+}
+
+const writeNextId = (at: number, length: number, timeAt: number, seqAt: number): void => {
+  const bytes = scratch
+  const end = length - checksumLength
+  let hash = emptyHash | 0
+  for (let i = 0; i < end; i++) {
+    let code = bytes[at - length + i]!
+    if (i === timeAt || i === seqAt) code = digits[values[code]! + 1]!
+    bytes[at + i] = code
+    hash = Math.imul(hash ^ code, prime)
+  }
+  bytes[at + end] = point
+  writeDigits(fold(hash), at + end + 1, checksumLength - 1)
 }
 
 const tilde = 0x7e

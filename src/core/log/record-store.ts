@@ -4,7 +4,9 @@
 // `Entry` is a temporary accessor for one cell, and `OriginLog` finds one node's records by sequence number. Payloads
 // are stored in the `Arena`. Logs and channels refer to records by cell, so a node can keep millions of messages
 // without slowing down the garbage collector. A released cell stays readable until the current engine step ends.
+
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
+import type { Block, StampedBlock } from './block.js'
 import { CellIndex } from './cell-index.js'
 import { missing } from './missing.js'
 import type { NodeId } from './node-id.js'
@@ -132,6 +134,18 @@ export class RecordStore {
 
   entry(cell: number): Entry {
     return new Entry(this.#of(cell), indexOf(cell))
+  }
+
+  /** Marks the records of a run as committed and retained. */
+  keepRun({ cells }: Run, positionSource: PositionSource): void {
+    for (let i = 0; i < cells.length; i++) {
+      const slab = this.#of(cells[i]!)
+      const index = indexOf(cells[i]!)
+      slab.positionSources[index] = positionSource
+      slab.claims[index] = undefined
+      slab.kept[index] = 1
+      slab.recent[index] = 1
+    }
   }
 
   #of(cell: number): Slab {
@@ -593,6 +607,8 @@ export class OriginLog {
   /** The sequence numbers of the lasting values that channels keep in this log. */
   readonly lastingSeqs = new Set<number>()
   readonly slabsWithSpace: Slab[] = []
+  /** The uncommitted runs, by the sequence number of their first record. */
+  readonly runs = new Map<number, Run>()
   readonly #cells = new CellIndex()
   /** Where `oldest()` starts its search: no record with a smaller sequence number can be evicted from a channel. */
   #oldest = 1
@@ -624,6 +640,53 @@ export class OriginLog {
     for (let entry = this.next(seq, last); entry; entry = this.next(entry.seq, last)) yield entry
   }
 
+  appendBlock(block: Block, time: number, nowMs: number, refs: readonly ChannelRef[]): Run {
+    const cells = new Int32Array(block.channels.length)
+    const run = {
+      origin: this,
+      block,
+      seq: this.received + 1,
+      time,
+      bornMs: Math.floor(nowMs),
+      refs,
+      cells,
+      size: sizeOfBlock(block),
+    }
+    this.#fill(run)
+    this.records.arena.holdBlock(cells, block)
+    this.records.entry(cells[0]!).batchRemaining = cells.length - 1
+    this.runs.set(run.seq, run)
+    this.received += cells.length
+    this.time = time + cells.length - 1
+    this.touchedMs = run.bornMs
+    return run
+  }
+
+  #fill({ block, seq, time, bornMs, refs, cells }: Run): void {
+    const { names, channels, offsets, publisher, claim, number } = block
+    for (let i = 0; i < cells.length; i++) {
+      const { slab, index, cell } = this.records.take(this)
+      const length = offsets[i + 1]! - offsets[i]!
+      slab.seqs[index] = seq + i
+      slab.times[index] = time + i
+      slab.bornMs[index] = bornMs
+      slab.lengths[index] = length
+      slab.sizes[index] = length + names[channels[i]!]!.length + overhead
+      slab.channelRefs[index] = refs[channels[i]!]
+      slab.headLengths[index] = 0
+      slab.ttls[index] = -1
+      slab.batchRemainders[index] = 0
+      slab.publishers[index] = publisher
+      slab.claims[index] = claim
+      slab.numbers ??= new Float64Array(3 * slabCells)
+      slab.numbers[3 * index] = number + i
+      slab.numbers[3 * index + 1] = number + i
+      slab.numbers[3 * index + 2] = 0
+      cells[i] = cell
+      this.#cells.push(seq + i, cell)
+    }
+  }
+
   append(entry: Entry): void {
     this.#cells.push(entry.seq, entry.cell)
     this.received = entry.seq
@@ -652,6 +715,7 @@ export class OriginLog {
 
   /** Truncates the log to its committed records. */
   cut(): void {
+    this.runs.clear()
     if (this.received === this.committed) return
     this.time = this.timeAt(this.committed)
     for (const { seq } of this.between(this.committed)) this.drop(seq)
@@ -769,4 +833,29 @@ export const sizeOfAll = (messages: readonly NewMessage[]): number => {
   let sum = 0
   for (const message of messages) sum += sizeOf(message)
   return sum
+}
+
+const sizeOfBlock = ({ names, channels, content }: Block): number => {
+  let sum = content.length + channels.length * overhead
+  for (let i = 0; i < channels.length; i++) sum += names[channels[i]!]!.length
+  return sum
+}
+
+export const sizeOfPublish = ({
+  messages,
+  block,
+}: {
+  messages: readonly NewMessage[]
+  block?: Block | undefined
+}): number => (block ? sizeOfBlock(block) : sizeOfAll(messages))
+
+/** The stored records of one block. */
+export interface Run extends StampedBlock {
+  readonly origin: OriginLog
+  readonly seq: number
+  readonly bornMs: number
+  readonly size: number
+  /** The channel for each of the block's names. */
+  readonly refs: readonly ChannelRef[]
+  readonly cells: Int32Array
 }

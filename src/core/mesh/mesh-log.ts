@@ -75,6 +75,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   #checkedMs = Number.NEGATIVE_INFINITY
   #pulses = 0
 
+  readonly takesBlocks = true
+
   constructor(context: LogContext) {
     super(context, context.options.suspectMs)
     const { self, options, now } = context

@@ -9,12 +9,13 @@ import { type PendingPublish, PendingPublishes, type PublishLog } from '../admis
 import { completeClaims, type Repeat } from '../channels/claims.js'
 import { copyValues } from '../channels/lasting.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
-import { formatPosition } from '../log/cursor.js'
+import { type Block, messagesOf } from '../log/block.js'
+import { formatIds, formatPosition } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd, NewMessage } from '../log/record.js'
-import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
+import { type Entry, type OriginLog, type Run, storeRecord } from '../log/record-store.js'
 import type { RecordBatch } from '../peer-messages.js'
 import type { Outcome, Publish } from '../step.js'
 import { Replicator } from './replicator.js'
@@ -50,22 +51,42 @@ export class OwnLog implements PublishLog {
     this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut: () => timedOut })
   }
 
-  append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack']): void {
+  append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack'], block?: Block): void {
     const { origin } = this.#mesh
     const count = publish.fresh.length
     publish.firstSeq = origin.received + 1
     const { orderedLog, options } = this.#mesh
     const complete = completeClaims(orderedLog.seen(), Math.ceil(options.retentionMs))
-    for (const i of publish.fresh) {
-      const message = messages[i] as NewMessage
-      this.#stamp(message).claim = complete(message.claim)
-    }
+    if (block) {
+      const { lamport, results } = this.#mesh
+      this.storeBlock(origin, { ...block, claim: complete(block.claim) ?? missing() }, lamport.stamp(results.nowMs))
+    } else
+      for (const i of publish.fresh) {
+        const message = messages[i] as NewMessage
+        this.#stamp(message).claim = complete(message.claim)
+      }
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.batchRemaining = count - 1
     // Acknowledge `ack: 'local'` immediately, unless `--min-members` is set. With that option, a node that turns out to
     // be cut off drops the messages that only it holds, so the publish must wait for the other members.
     if (ack === 'local' && this.#mesh.options.minMembers === 1) this.#confirmAtOnce(publish)
     else this.pending.add(publish)
+  }
+
+  storeBlock(origin: OriginLog, block: Block, time: number): void {
+    const { store, results, lamport } = this.#mesh
+    const { database } = block
+    const refs = block.names.map((name) => store.channels.find(database, name) ?? { database, name })
+    this.uncommittedBytes += origin.appendBlock(block, time, results.nowMs, refs).size
+    lamport.witness(origin.time)
+  }
+
+  committedRun(first: Entry, count: number): void {
+    this.passed(first.seq - 1)
+    const publish = this.pending.first
+    if (publish?.firstSeq !== first.seq) return
+    formatIds(first, count, publish.ids)
+    this.pending.settle(publish, publish.outcome(this.#mesh.viewChange.view.members.length))
   }
 
   #stamp(message: NewMessage): Entry {
@@ -165,6 +186,7 @@ export class Replication {
     const { orderedLog, origin, viewChange, options, now } = this.#mesh
     const { view } = viewChange
     const reach = new Map(target)
+    for (const { runs } of orderedLog.origins) runs.clear()
     const start = view.members.map((id) => reach.get(id) ?? 0)
     this.#origins = view.members.map((id) => orderedLog.add(id))
     this.#matrixClock = new MatrixClock(view.members, origin.id, start)
@@ -184,7 +206,11 @@ export class Replication {
       results.hangup(from, fault)
       return
     }
-    for (const record of batch.records) {
+    const { run, first } = batch
+    let { records } = batch
+    if (run && first === origin.received + 1) own.storeBlock(origin, run.block, run.time)
+    else if (run) records = messagesOf(run.block).map((each, i) => ({ ...each, seq: first + i, time: run.time + i }))
+    for (const record of records) {
       if (record.seq !== origin.received + 1) continue
       const channel = store.channels.find(record.database, record.channel)
       const entry = storeRecord(origin, record.seq, record.time, record, now.ms, channel)
@@ -194,7 +220,7 @@ export class Replication {
     }
     // Schedule an acknowledgement even if this node already had all of these records. The sender probably repeated them
     // because the previous acknowledgement was lost.
-    if (batch.records.length > 0) this.replicator.touch()
+    if (run || records.length > 0) this.replicator.touch()
     this.#count(from, batch.row, now.ms)
     this.commit()
   }
@@ -206,13 +232,19 @@ export class Replication {
     this.replicator.confirm(from, this.#matrixClock.of(from, origin.id), nowMs)
   }
 
-  #fault(origin: OriginLog, { first, row, records }: RecordBatch, nowMs: number): string | undefined {
+  #fault(origin: OriginLog, { first, row, records, run }: RecordBatch, nowMs: number): string | undefined {
     const own = this.#mesh.origin
     if (row.length !== this.#origins.length)
       return 'a row of acknowledgements whose length differs from the size of the view'
     if ((row[this.#matrixClock.indexOf(own.id)] ?? missing()) > own.received)
       return 'an acknowledgement of more messages than were ever sent'
-    let time = 0
+    let time = run ? run.time + run.block.channels.length - 1 : 0
+    if (
+      run &&
+      run.time + Math.max(0, origin.received + 1 - first) <= origin.time &&
+      first + run.block.channels.length > origin.received + 1
+    )
+      return 'records out of order'
     for (const [i, record] of records.entries()) {
       if (record.seq !== first + i) return 'records with a hole'
       if (record.time <= Math.max(time, record.seq > origin.received ? origin.time : 0)) return 'records out of order'
@@ -236,7 +268,10 @@ export class Replication {
     // Copy the log position from before these commits only if subscribers are waiting. Nothing else needs it, and the
     // copy takes time.
     const before = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
-    for (; next; next = this.#next()) this.#commitOne(next)
+    for (; next; next = this.#next()) {
+      const run = next.batchRemaining > 0 ? next.origin.runs.get(next.seq) : undefined
+      if (!run || !this.#commitRun(next, run)) this.#commitOne(next)
+    }
     if (before) store.subscribers.wake(before, true)
   }
 
@@ -257,6 +292,26 @@ export class Replication {
   #mayCommit({ origin, seq: first, batchRemaining }: Entry): boolean {
     const seq = first + batchRemaining
     return origin.received >= seq && this.#matrixClock.allHold(origin.id, seq)
+  }
+
+  /** Commits a whole run, unless a record of another origin falls within it, or its records need single treatment. */
+  #commitRun(first: Entry, run: Run): boolean {
+    const { orderedLog, store, own } = this.#mesh
+    const { origin, seq } = run
+    const count = run.block.channels.length
+    origin.runs.delete(seq)
+    const last = origin.at(seq + count - 1) ?? missing()
+    for (const other of this.#origins) {
+      const rival = other === origin ? undefined : other.at(other.committed + 1)
+      if (rival && precedes(rival, last)) return false
+    }
+    if (!orderedLog.inOrder(first) || store.listener?.isActive || !store.channels.takesRun(run)) return false
+    own.uncommittedBytes -= run.size
+    orderedLog.advance(last)
+    orderedLog.records.keepRun(run, orderedLog.positionSourceOf(last))
+    store.commitRun(run, last)
+    if (origin === this.#mesh.origin) own.committedRun(first, count)
+    return true
   }
 
   #commitOne(entry: Entry): void {

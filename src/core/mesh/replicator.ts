@@ -130,6 +130,12 @@ export class Replicator {
       let from = sent
       const to = members.map(({ peer }) => peer)
       do {
+        const run = this.origin.runs.get(from + 1)
+        if (run) {
+          send(to, { type: 'batch', view: this.view.id, row, first: from + 1, records: [], run })
+          from += run.block.channels.length
+          continue
+        }
         const records = this.#records(from + 1)
         send(to, { type: 'batch', view: this.view.id, row, first: from + 1, records })
         from += records.length
@@ -154,7 +160,7 @@ export class Replicator {
     let bytes = 0
     for (let seq = first; seq <= this.origin.received && records.length < recordsMax; seq++) {
       const entry = this.origin.at(seq)
-      if (entry === undefined) break
+      if (entry === undefined || (seq > first && this.origin.runs.has(seq))) break
       bytes += entry.size
       if (records.length > 0 && bytes > this.options.frameBytes) break
       try {

@@ -1,9 +1,11 @@
 // Parses a publish request of the native API, which holds one message or a batch. A room member may send a state or a
 // leave in place of a message: see member-updates.ts.
+
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseDatabase, namesIn } from '../../core/channels/names.js'
 import { BusError, type MessageFault } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
+import { Piece } from '../../core/log/record.js'
 import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
 import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
@@ -20,6 +22,7 @@ import {
   toNewMessage,
 } from '../publishing.js'
 import { parseTraceparent } from '../traceparent.js'
+import { type Columns, readColumns } from './block-reader.js'
 import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from './member-updates.js'
 
 const nativeReaders = { ...itemReaders, ...memberReaders }
@@ -37,9 +40,11 @@ const toMessage = (item: BatchItem, source: ClaimSource, defaults: Defaults): Ne
     : toMemberUpdate(item, source, defaults)
 }
 
-const readItems = (reader: JsonReader, source: ClaimSource): readonly BatchItem[] => {
+const readItems = (reader: JsonReader, source: ClaimSource): readonly BatchItem[] | Columns => {
   const { messagesPerRequest } = source.options
   if (reader.kind !== 'array') wrongType(reader, 'messages must be a list')
+  const columns = reader.maybe(() => readColumns(reader, source.options))
+  if (columns) return columns
   const items: BatchItem[] = []
   const read = (): BatchItem => nativeItemFields.read(reader, 'each of messages', source)
   const skip = (error: unknown): BatchItem => {
@@ -143,7 +148,7 @@ const publishOne = (parsed: ParsedPublish): void => {
   send(parsed, [toMessage(item, source, defaults)], publishedOne)
 }
 
-const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void => {
+const publishBatch = (parsed: ParsedPublish, batch: readonly BatchItem[] | Columns): void => {
   const { request, item, source, defaults, key } = parsed
   if ((item.channel ?? item.channels ?? item.message ?? item.state ?? item.leave ?? item.key) !== undefined)
     refuse('give either messages, or channel and message')
@@ -151,6 +156,8 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
   if (key !== undefined)
     throw new BusError('bad_key', 'an Idempotency-Key is for one message: give each of messages its own key')
   const { messagesPerRequest } = source.options
+  if ('names' in batch && publishBlock(parsed, batch)) return
+  const items = 'names' in batch ? itemsOf(batch) : batch
   try {
     const messages = items.map((each) => toMessage(each, source, defaults))
     if (messages.some(({ database }) => database !== messages[0]?.database))
@@ -171,4 +178,27 @@ const send = ({ request, item }: ParsedPublish, messages: NewMessage[], format: 
   const { ack = 'all', min_copies: minCopies = 1 } = item
   const isPresence = isLeaseDatabase(messages[0]?.database ?? '')
   request.publish({ messages, ack, minCopies, format: isPresence ? withVersions(format) : format })
+}
+
+const itemsOf = ({ names, channels, content, offsets }: Columns): BatchItem[] =>
+  Array.from(channels, (channel, i) => ({
+    channel: names[channel],
+    message: { head: '', tail: new Piece(content, offsets[i]!, offsets[i + 1]! - offsets[i]!), ownId: undefined },
+  }))
+
+const publishBlock = ({ request, item, source, defaults }: ParsedPublish, columns: Columns): boolean => {
+  const { database, publisher = '', sender } = source
+  const { names, channels, content, offsets } = columns
+  if (!defaults.producer || defaults.traceparent || sender || channels.length < 2) return false
+  const { claim, number } = defaults.producer
+  const { ack = 'all', min_copies: minCopies = 1 } = item
+  const block = { database, publisher, claim, number, names, channels, content, offsets }
+  const messages = names.map((channel) => ({ database, channel, head: '', tail: '', claim, number }))
+  try {
+    request.publish({ messages, block, ack, minCopies, format: publishedMany })
+  } catch (error) {
+    if (error instanceof BusError && !error.limit) error.faults = findFaults(itemsOf(columns), source, request)
+    throw error
+  }
+  return true
 }
