@@ -6,13 +6,13 @@ import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from 
 import type { Channels, PresenceListener } from '../channels/channels.js'
 import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
-import { type Cursor, formatId, parseCursor, withReported } from '../log/cursor.js'
+import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
 import { byPlace, placeOf, ticksPerMs } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
-import type { Entry } from '../log/record-store.js'
+import { type Entry, isRun } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import type { Answer, DeliveredMessage, GapReason, Poll } from '../step.js'
@@ -229,7 +229,8 @@ export class AnswerBuilder {
     let isSelected: ((channel: Channel) => boolean) | undefined
     const messageWork = answerWork.message + reading.unknownOrigins.length * answerWork.origin
     results.work += channels.length + messageWork
-    for (const entry of entries) {
+    while (i < entries.length) {
+      const entry = entries[i] as Entry
       const late = entry.time < reading.time
       last = reading.take(entry)
       const message = toDelivered(
@@ -247,6 +248,19 @@ export class AnswerBuilder {
         const names = entry.channelRef.all.filter(isSelected).map(({ name }) => name)
         messages[i++] = onChannels(message, names)
       } else messages[i++] = message
+      if (
+        i === entries.length ||
+        entry.lasting ||
+        reading.poll?.showsProvenance ||
+        last !== formatId(entry) ||
+        !isRun(entry.positionSource)
+      )
+        continue
+      const end = endOfRun(entries, i)
+      if (end === i) continue
+      results.work += (end - i) * messageWork + Math.floor(deliverRun(entries, i, end, messages) * answerWork.byte)
+      last = reading.take(entries[end - 1] as Entry)
+      i = end
     }
     // If the search scanned the log and stopped early, move the cursor to where it stopped. This must come after the
     // gap check, or the cursor could skip an evicted message without the gap being reported.
@@ -324,3 +338,38 @@ const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance
   // A copy of a lasting value is as old as its original.
   ageMs: nowMs - entry.bornMs + (entry.time - placeOf(entry).time) / ticksPerMs,
 })
+
+/** A longer string would go to V8's space for large objects, whose pages are mapped anew each time. */
+const runBytesMax = 2 ** 16
+
+const endOfRun = (entries: readonly Entry[], from: number): number => {
+  let end = from
+  for (let bytes = 0; end < entries.length && bytes < runBytesMax; end++) {
+    const entry = entries[end]!
+    if (entry.contentBytes >= 2048 || !entry.adjoins(entries[end - 1]!) || entry.channelRef instanceof SharedChannels)
+      break
+    bytes += entry.contentBytes
+  }
+  return end
+}
+
+/** Fills in the messages for a run of adjoining records, and returns the size of their payloads. */
+const deliverRun = (entries: readonly Entry[], from: number, end: number, messages: DeliveredMessage[]): number => {
+  const ids = new Array<string>(end - from)
+  formatIds(entries[from]!, end - from, ids)
+  const content = entries[from]!.contentUpTo(entries[end - 1]!)
+  let at = 0
+  for (let i = from; i < end; i++) {
+    const { channel, contentBytes, attributes } = entries[i]!
+    messages[i] = {
+      channel,
+      head: '',
+      tail: content.slice(at, at + contentBytes),
+      id: ids[i - from]!,
+      late: false,
+      attributes,
+    }
+    at += contentBytes
+  }
+  return at
+}

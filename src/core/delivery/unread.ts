@@ -81,6 +81,8 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
   const matches = countMatches(channels)
   if (matches <= Math.min(page.mergedMax, recordsAfter(reading))) {
     const all = channels.some(isPattern) ? listed(channels) : channels
+    const dense = all.length > 1 && page.lasting.count === 0 ? readDense(all, reading, page) : undefined
+    if (dense) return dense
     const time = all.some(isLarge) ? firstUnreadTime(reading) : 0
     const startOf = (channel: Channel): number => (isLarge(channel) ? channel.ring.since(time) : 0)
     const [only] = all
@@ -242,6 +244,30 @@ function* merged(
     if (last && heads.length > 0) heads[0] = last
     siftDown(heads, 0)
   }
+}
+
+/**
+ * Reads a page straight from the log, which is cheaper than a merge if the subscriber follows most of it. Returns
+ * undefined as soon as that turns out not to be so.
+ */
+const readDense = (channels: readonly Channel[], reading: ReadPosition, page: PageBudget): Entry[] | undefined => {
+  if (recordsAfter(reading) < channels.length) return undefined
+  const followed = new Set<unknown>(channels)
+  const heads = reading.orderedLog.origins.map((origin) => recordAfter(origin, reading.seqs[origin.slot] ?? missing()))
+  const found: Entry[] = []
+  let left = page.bytes
+  let skipped = 0
+  for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
+    if (entry.channelRef instanceof SharedChannels || skipped > found.length) return undefined
+    if (entry.kept && followed.has(entry.channelRef) && reading.wants(entry, page.step.nowMs)) {
+      left -= entry.contentBytes
+      reading.hasMore = found.length >= page.limit || (left < 0 && found.length > 0)
+      if (reading.hasMore) break
+      found.push(entry)
+    } else skipped++
+    heads[entry.origin.slot] = recordAfter(entry.origin, entry.seq)
+  }
+  return found
 }
 
 const isPattern = (channel: Channel): boolean => channel instanceof Pattern

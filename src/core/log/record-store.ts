@@ -476,6 +476,27 @@ export class Entry {
     return (this.slab.regions[this.index] ?? -1) >= 0 ? lengthOf(this) : 0
   }
 
+  /** True if this is a plain record that directly follows `previous`: in the log, in the order and in memory. */
+  adjoins(previous: Entry): boolean {
+    const { slab, index } = this
+    return (
+      this.seq === previous.seq + 1 &&
+      this.time === previous.time + 1 &&
+      this.origin === previous.origin &&
+      this.positionSource === previous.positionSource &&
+      !this.lasting &&
+      slab.headLengths[index] === 0 &&
+      slab.regions[index] === previous.slab.regions[previous.index] &&
+      slab.ats[index] === previous.slab.ats[previous.index]! + previous.contentBytes
+    )
+  }
+
+  /** Returns the payloads of the adjoining records from this one to `last`, as one string. */
+  contentUpTo(last: Entry): string {
+    const { bytes, at } = this.origin.records.arena.borrow(this.slab, this.index)
+    return bytes.toString('latin1', at, last.slab.ats[last.index]! + last.contentBytes)
+  }
+
   strip(): void {
     this.origin.records.arena.release(this.slab, this.index)
     if (this.slab.attributes) this.slab.attributes[this.index] = undefined
