@@ -4,7 +4,7 @@ import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry } from '../log/record-store.js'
 import { type Channel, SharedChannels } from './channel.js'
-import type { Evictable, Retained } from './eviction.js'
+import { chargeWork, type Evictable, type Retained } from './eviction.js'
 import { Share } from './share.js'
 import { costs, type Usage } from './usage.js'
 
@@ -76,12 +76,15 @@ class Account implements Evictable {
     this.shares = createShares(database, this)
   }
 
-  evictOldest(): boolean {
+  evictOldest(bytes = 0): boolean {
     const { oldest } = this.messages
     // A publisher with many channels may have only recent messages. They must be charged to its account before they can
     // be evicted.
     if (!oldest) return this.accounts.chargeOldestRecent()
-    this.accounts.store.evict(oldest)
+    // A run is a small part of the account, so that it stays about the largest while the run goes.
+    const run = listRun(oldest, Math.min(bytes, this.shares.bytes.amount / 64))
+    if (run.length > 1) this.accounts.store.evictRun(run)
+    else this.accounts.store.evict(oldest)
     return true
   }
 
@@ -109,7 +112,7 @@ export class Accounts {
     private readonly usage: Usage,
     private readonly orderedLog: OrderedLog,
     /** Evicts a message, or removes a channel that has none. */
-    readonly store: { evict(entry: Entry): void; drop(channel: Channel): void },
+    readonly store: { evict(entry: Entry): void; evictRun(run: readonly Entry[]): void; drop(channel: Channel): void },
   ) {}
 
   /** Accounts for a message: `count` is 1 when it is retained, and -1 when it is evicted. */
@@ -133,7 +136,9 @@ export class Accounts {
   /** Charges one message that is no longer among the newest. If it returns false, the caller must unlist this store. */
   chargeNext(): boolean {
     const { bytes, heap } = this.#recent
-    this.#isListed = (bytes > this.bytes * recentShare || heap > this.#heap * recentShare) && this.chargeOldestRecent()
+    this.#isListed =
+      (bytes > this.bytes * recentShare || heap > this.#heap * recentShare) &&
+      this.chargeOldestRecent(bytes - this.bytes * recentShare)
     return this.#isListed
   }
 
@@ -151,7 +156,7 @@ export class Accounts {
   }
 
   /** Moves the oldest recent message to its publisher's account, where it can be evicted. False if there is none. */
-  chargeOldestRecent(): boolean {
+  chargeOldestRecent(bytes = 0): boolean {
     let oldest: Entry | undefined
     for (const origin of this.orderedLog.origins) {
       const entry = origin.oldestRecent()
@@ -161,7 +166,50 @@ export class Accounts {
     const heap = heapOf(oldest)
     this.#countRecent(oldest, -1, -heap)
     this.#charge(oldest, 1, heap)
+    if (bytes > oldest.size) this.#chargeRun(oldest, bytes - oldest.size)
     return true
+  }
+
+  /** Charges the records that follow `first` in its run, up to this size. */
+  #chargeRun(first: Entry, bytesMax: number): void {
+    const { origin, newer: head } = first
+    let last = first
+    let bytes = 0
+    let count = 0
+    for (; bytes < bytesMax && count < runMax; count++) {
+      const entry = origin.at(last.seq + 1)
+      if (!entry?.isRecent || entry.time !== last.time + 1 || !isAlike(entry, first)) break
+      entry.isRecent = false
+      last.linkTo(entry)
+      last = entry
+      bytes += entry.size
+    }
+    if (count === 0) return
+    last.linkTo(head)
+    const { shares } = this.#open(first.database, first.publisher)
+    shares.bytes.add(bytes)
+    shares.heap.add(count * costs.message)
+    this.#recent.bytes -= bytes
+    this.#recent.heap -= count * costs.message
+    this.usage.eviction.work += count * chargeWork
+  }
+
+  /** Accounts for the eviction of records that are alike, and either all recent or all charged. */
+  releaseRun(run: readonly Entry[]): void {
+    const first = run[0] as Entry
+    const account = first.isRecent ? undefined : this.#open(first.database, first.publisher)
+    let bytes = 0
+    for (const entry of run) {
+      bytes += entry.size
+      entry.isRecent = false
+      account?.messages.remove(entry)
+    }
+    if (!account) return this.countRun(-run.length, -bytes)
+    this.#addTotal(-bytes, -run.length * costs.message - (account.messages.isEmpty ? costs.account : 0))
+    account.shares.bytes.add(-bytes)
+    account.shares.heap.add(-run.length * costs.message)
+    this.#closeIfEmpty(account)
+    this.countRun(0, 0)
   }
 
   #charge(entry: Entry, count: 1 | -1, heap: number): void {
@@ -238,4 +286,26 @@ export class Accounts {
 const heapOf = ({ attributes, channelRef }: Entry): number => {
   const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
   return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
+}
+
+const runMax = 1000
+
+/** True if this is a plain record with the same origin and account as `first`. */
+export const isAlike = (entry: Entry, first: Entry): boolean =>
+  entry.origin === first.origin &&
+  entry.publisher === first.publisher &&
+  entry.database === first.database &&
+  entry.ttlMs === undefined &&
+  entry.attributes === undefined &&
+  !entry.isPinned &&
+  !(entry.channelRef instanceof SharedChannels)
+
+const listRun = (first: Entry, bytes: number): Entry[] => {
+  const run: Entry[] = []
+  for (let entry = first, left = bytes; left > 0 && run.length < runMax; entry = entry.newer) {
+    if (entry.time !== first.time + run.length || !isAlike(entry, first)) break
+    run.push(entry)
+    left -= entry.size
+  }
+  return run
 }

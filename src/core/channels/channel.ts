@@ -136,6 +136,8 @@ export class Channel implements ChannelRef {
   publisher: string | undefined
   /** True while its account lists this channel as one without messages. */
   isDead = false
+  /** While a run is evicted, the last sequence number that this channel has lost to it. Otherwise 0. */
+  lostSeq = 0
   /**
    * Until this time, in integer milliseconds, the channel is not removed even if it has neither messages nor
    * subscribers.

@@ -9,7 +9,7 @@ import type { ChannelRef, Entry, OriginLog, Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../step.js'
-import { Accounts } from './accounts.js'
+import { Accounts, isAlike } from './accounts.js'
 import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Claims, type Repeat } from './claims.js'
@@ -95,7 +95,11 @@ export class Channels extends ChannelMap {
     super(orderedLog.records, options)
     this.lasting = new LastingValues(this, options, usage)
     this.claims = new Claims({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
-    this.#accounts = new Accounts(usage, orderedLog, { evict: this.#evict.bind(this), drop: this.#drop.bind(this) })
+    this.#accounts = new Accounts(usage, orderedLog, {
+      evict: this.#evict.bind(this),
+      evictRun: this.#evictRun.bind(this),
+      drop: this.#drop.bind(this),
+    })
   }
 
   /** The size of the retained messages. */
@@ -369,6 +373,7 @@ export class Channels extends ChannelMap {
     this.count += block.channels.length
     this.#accounts.countRun(block.channels.length, size)
     for (const channel of run.refs as Channel[]) this.#gained(channel, block.publisher)
+    this.#trim(run.refs as Channel[])
     this.usage.eviction.fitMessages()
   }
 
@@ -376,7 +381,46 @@ export class Channels extends ChannelMap {
     this.#count(channel)
     this.#wake(channel)
     this.#accounts.assign(channel, publisher)
-    while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
+  }
+
+  /** Evicts what these channels hold beyond their counts. */
+  #trim(channels: readonly Channel[]): void {
+    const run: Entry[] = []
+    for (const { ring, retention } of channels)
+      for (let i = 0; i < ring.length - retention.count; i++) {
+        const entry = ring.at(i) as Entry
+        const first = run[0] ?? entry
+        if (!isAlike(entry, first) || entry.isRecent !== first.isRecent) break
+        run.push(entry)
+      }
+    if (run.length > 0) this.#evictRun(run)
+    for (const channel of channels)
+      while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
+  }
+
+  /** Evicts records that are alike. Their account, and the floor of each of their channels, change only once. */
+  #evictRun(run: readonly Entry[]): void {
+    const { origin } = run[0] as Entry
+    const losers: Channel[] = []
+    this.#accounts.releaseRun(run)
+    for (const entry of run) {
+      const channel = entry.channelRef as Channel
+      if (channel.lostSeq === 0) losers.push(channel)
+      if (channel.lostSeq === 0 && origin.slot >= 0) channel.raise(origin, entry.seq, this.#nowMs)
+      channel.lostSeq = entry.seq
+      channel.ring.remove(entry)
+      entry.kept = false
+      this.#discard(entry)
+    }
+    for (const channel of losers) {
+      if (origin.slot >= 0) this.#raise(channel, origin, channel.lostSeq, this.#nowMs)
+      channel.lostSeq = 0
+      this.#changed(channel, true)
+      this.usage.eviction.work += Math.floor(channel.patterns.length * removalWork.pattern)
+    }
+    this.usage.eviction.work += run.length
+    this.counters.evicted += run.length
+    this.count -= run.length
   }
 
   #insert(entry: Entry): void {
