@@ -169,10 +169,10 @@ export class JsonReader {
     this.#isFirst = false
     if (this.#isEscaped || this.#isWide || this.#to - this.from > 64) return this.key()
     let hash = 0
-    for (let at = this.from; at < this.#to; at++) hash = Math.imul(hash ^ this.bytes[at]!, 0x9e3779b1)
+    for (let at = this.from; at < this.#to; at++) hash = Math.imul(hash ^ (this.bytes[at] as number), 0x9e3779b1)
     const slot = hash >>> 18
-    if (!this.keyIs(recent[slot]!)) recent[slot] = this.key()
-    return recent[slot]!
+    if (!this.keyIs(recent[slot] as string)) recent[slot] = this.key()
+    return recent[slot] as string
   }
 
   /** Reads the next value with `read`, and goes back to its start if that returns undefined. */

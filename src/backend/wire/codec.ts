@@ -173,6 +173,8 @@ const memberState = struct<MemberState>({
 
 /** The first byte of a batch. No MessagePack array begins with it. */
 const batchTag = 2
+/** Takes the place of `batchTag` if the records are one run, in the blocks of `packRun`. */
+const runTag = 32
 /** The expected size of a batch without its records, in bytes. */
 const batchHeadBytes = 96
 
@@ -184,7 +186,7 @@ const batchHeadBytes = 96
 const encodeBatch = ({ view, row, first, records, run }: RecordBatch): Uint8Array => {
   const blocks: Uint8Array[] = run ? packRun(run) : packRecords(records, first - 1)
   const writer = new BinaryWriter(blocks.reduce((sum, { length }) => sum + length, batchHeadBytes))
-  writer.integer(batchTag)
+  writer.integer(run ? runTag : batchTag)
   writer.integer(view.ballot)
   writer.text(view.proposer)
   writer.integer(row.length)
@@ -197,15 +199,17 @@ const encodeBatch = ({ view, row, first, records, run }: RecordBatch): Uint8Arra
 
 const parseBatch = (bytes: Uint8Array): RecordBatch => {
   const reader = new BinaryReader(parseBlock(bytes))
-  if (reader.integer() !== batchTag) throw badFrame('expected a batch')
+  const tag = reader.integer()
+  if (tag !== batchTag && tag !== runTag) throw badFrame('expected a batch')
   const view = { ballot: reader.integer(), proposer: nodeId.parse(reader.text(64)) }
   const row: number[] = []
   for (let left = reader.integer(nodesMax); left > 0; left--) row.push(reader.integer())
   const first = reader.integer()
   const blocks: Buffer[] = []
-  for (let left = reader.integer(4); left > 0; left--) blocks.push(reader.block())
+  for (let left = reader.integer(tag === runTag ? 4 : 2); left > 0; left--) blocks.push(reader.block())
   if (!reader.isAtEnd) throw badFrame('bytes after the end')
-  if (blocks.length === 4) return { type: 'batch', view, row, first, records: [], run: parseRun(blocks) }
+  if (tag === runTag && blocks.length < 4) throw badFrame('cut off')
+  if (tag === runTag) return { type: 'batch', view, row, first, records: [], run: parseRun(blocks) }
   return { type: 'batch', view, row, first, records: parseConsecutive(blocks, first) }
 }
 
@@ -414,4 +418,4 @@ export const attempt = <T>(read: () => T): T | PeerError => {
 
 /** Decodes a frame into a peer message. For invalid bytes it returns an error instead of throwing. */
 export const decode = (bytes: Uint8Array): LinkMessage | PeerError =>
-  attempt(() => (bytes[0] === batchTag ? parseBatch(bytes) : parse(unpack(bytes))))
+  attempt(() => (bytes[0] === batchTag || bytes[0] === runTag ? parseBatch(bytes) : parse(unpack(bytes))))

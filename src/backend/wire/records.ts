@@ -340,7 +340,8 @@ export const messageList = (max: number): Field<readonly OwnedMessage[]> => ({
 })
 
 const areValid = (channels: Uint16Array, offsets: Int32Array, names: number): boolean => {
-  for (let i = 0; i < channels.length; i++) if (channels[i]! >= names || offsets[i + 1]! <= offsets[i]!) return false
+  for (let i = 0; i < channels.length; i++)
+    if ((channels[i] as number) >= names || (offsets[i + 1] as number) <= (offsets[i] as number)) return false
   return true
 }
 

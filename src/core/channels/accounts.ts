@@ -204,7 +204,10 @@ export class Accounts {
       entry.isRecent = false
       account?.messages.remove(entry)
     }
-    if (!account) return this.countRun(-run.length, -bytes)
+    if (!account) {
+      this.countRun(-run.length, -bytes)
+      return
+    }
     this.#addTotal(-bytes, -run.length * costs.message - (account.messages.isEmpty ? costs.account : 0))
     account.shares.bytes.add(-bytes)
     account.shares.heap.add(-run.length * costs.message)

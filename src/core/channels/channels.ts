@@ -360,7 +360,8 @@ export class Channels extends ChannelMap {
     entry.origin.drop(entry.seq)
   }
 
-  takesRun({ block, refs }: Run): boolean {
+  takesRun({ block, refs, bornMs }: Run, nowMs: number): boolean {
+    if (nowMs - bornMs > this.options.retentionMs) return false
     return this.taps.length === 0 && refs.every(isOrdinary) && this.claims.areNew(block)
   }
 
@@ -394,6 +395,10 @@ export class Channels extends ChannelMap {
         run.push(entry)
       }
     if (run.length > 0) this.#evictRun(run)
+    this.#trimSingly(channels)
+  }
+
+  #trimSingly(channels: readonly Channel[]): void {
     for (const channel of channels)
       while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
   }
@@ -447,8 +452,7 @@ export class Channels extends ChannelMap {
     // Immediately evict a message that is already older than the retention time. Such a message comes from a node that
     // was cut off for long, and other nodes may have evicted it already.
     if (this.#nowMs - entry.bornMs > this.options.retentionMs && entry.kept && !entry.lasting) this.#evict(entry)
-    for (const channel of channels)
-      while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
+    this.#trimSingly(channels)
     this.usage.eviction.fitMessages()
   }
 
@@ -665,5 +669,5 @@ const isOrdinary = (channel: ChannelRef): boolean =>
   channel instanceof Channel && !channel.gone && !channel.hasValue && channel.retention.pinnedMs === undefined
 
 const fillRings = ({ refs, cells, block: { channels } }: Run): void => {
-  for (let i = 0; i < channels.length; i++) (refs[channels[i]!] as Channel).ring.push(cells[i]!)
+  for (let i = 0; i < channels.length; i++) (refs[channels[i] as number] as Channel).ring.push(cells[i] as number)
 }

@@ -345,8 +345,12 @@ const runBytesMax = 2 ** 16
 const endOfRun = (entries: readonly Entry[], from: number): number => {
   let end = from
   for (let bytes = 0; end < entries.length && bytes < runBytesMax; end++) {
-    const entry = entries[end]!
-    if (entry.contentBytes >= 2048 || !entry.adjoins(entries[end - 1]!) || entry.channelRef instanceof SharedChannels)
+    const entry = entries[end] as Entry
+    if (
+      entry.contentBytes >= 2048 ||
+      !entry.adjoins(entries[end - 1] as Entry) ||
+      entry.channelRef instanceof SharedChannels
+    )
       break
     bytes += entry.contentBytes
   }
@@ -356,16 +360,16 @@ const endOfRun = (entries: readonly Entry[], from: number): number => {
 /** Fills in the messages for a run of adjoining records, and returns the size of their payloads. */
 const deliverRun = (entries: readonly Entry[], from: number, end: number, messages: DeliveredMessage[]): number => {
   const ids = new Array<string>(end - from)
-  formatIds(entries[from]!, end - from, ids)
-  const content = entries[from]!.contentUpTo(entries[end - 1]!)
+  formatIds(entries[from] as Entry, end - from, ids)
+  const content = (entries[from] as Entry).contentUpTo(entries[end - 1] as Entry)
   let at = 0
   for (let i = from; i < end; i++) {
-    const { channel, contentBytes, attributes } = entries[i]!
+    const { channel, contentBytes, attributes } = entries[i] as Entry
     messages[i] = {
       channel,
       head: '',
       tail: content.slice(at, at + contentBytes),
-      id: ids[i - from]!,
+      id: ids[i - from] as string,
       late: false,
       attributes,
     }

@@ -206,9 +206,9 @@ export class Arena {
     let open: Region | undefined
     this.bytes += content.length
     for (let i = 0; i < cells.length; i++) {
-      const length = offsets[i + 1]! - offsets[i]!
-      const region = this.#place(this.slabOf(cells[i]!), indexOf(cells[i]!), length)
-      if (region !== open) content.copy(region.bytes, region.used - length, offsets[i]!, content.length)
+      const length = (offsets[i + 1] as number) - (offsets[i] as number)
+      const region = this.#place(this.slabOf(cells[i] as number), indexOf(cells[i] as number), length)
+      if (region !== open) content.copy(region.bytes, region.used - length, offsets[i] as number, content.length)
       open = region
     }
   }

@@ -24,7 +24,7 @@ export interface StampedBlock {
 export const messagesOf = (block: Block): NewMessage[] => {
   const { database, publisher, claim, number, names, channels, content, offsets } = block
   return Array.from(channels, (channel, i) => {
-    const tail = new Piece(content, offsets[i]!, offsets[i + 1]! - offsets[i]!)
-    return { database, channel: names[channel]!, head: '', tail, claim, number: number + i, publisher }
+    const tail = new Piece(content, offsets[i] as number, (offsets[i + 1] as number) - (offsets[i] as number))
+    return { database, channel: names[channel] as string, head: '', tail, claim, number: number + i, publisher }
   })
 }

@@ -173,8 +173,8 @@ const writeNextId = (at: number, length: number, timeAt: number, seqAt: number):
   const end = length - checksumLength
   let hash = emptyHash | 0
   for (let i = 0; i < end; i++) {
-    let code = bytes[at - length + i]!
-    if (i === timeAt || i === seqAt) code = digits[values[code]! + 1]!
+    let code = bytes[at - length + i] as number
+    if (i === timeAt || i === seqAt) code = digits[(values[code] as number) + 1] as number
     bytes[at + i] = code
     hash = Math.imul(hash ^ code, prime)
   }

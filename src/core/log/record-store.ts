@@ -139,8 +139,8 @@ export class RecordStore {
   /** Marks the records of a run as committed and retained. */
   keepRun({ cells }: Run, positionSource: PositionSource): void {
     for (let i = 0; i < cells.length; i++) {
-      const slab = this.#of(cells[i]!)
-      const index = indexOf(cells[i]!)
+      const slab = this.#of(cells[i] as number)
+      const index = indexOf(cells[i] as number)
       slab.positionSources[index] = positionSource
       slab.claims[index] = undefined
       slab.kept[index] = 1
@@ -487,14 +487,14 @@ export class Entry {
       !this.lasting &&
       slab.headLengths[index] === 0 &&
       slab.regions[index] === previous.slab.regions[previous.index] &&
-      slab.ats[index] === previous.slab.ats[previous.index]! + previous.contentBytes
+      slab.ats[index] === (previous.slab.ats[previous.index] as number) + previous.contentBytes
     )
   }
 
   /** Returns the payloads of the adjoining records from this one to `last`, as one string. */
   contentUpTo(last: Entry): string {
     const { bytes, at } = this.origin.records.arena.borrow(this.slab, this.index)
-    return bytes.toString('latin1', at, last.slab.ats[last.index]! + last.contentBytes)
+    return bytes.toString('latin1', at, (last.slab.ats[last.index] as number) + last.contentBytes)
   }
 
   strip(): void {
@@ -675,7 +675,7 @@ export class OriginLog {
     }
     this.#fill(run)
     this.records.arena.holdBlock(cells, block)
-    this.records.entry(cells[0]!).batchRemaining = cells.length - 1
+    this.records.entry(cells[0] as number).batchRemaining = cells.length - 1
     this.runs.set(run.seq, run)
     this.received += cells.length
     this.time = time + cells.length - 1
@@ -687,13 +687,13 @@ export class OriginLog {
     const { names, channels, offsets, publisher, claim, number } = block
     for (let i = 0; i < cells.length; i++) {
       const { slab, index, cell } = this.records.take(this)
-      const length = offsets[i + 1]! - offsets[i]!
+      const length = (offsets[i + 1] as number) - (offsets[i] as number)
       slab.seqs[index] = seq + i
       slab.times[index] = time + i
       slab.bornMs[index] = bornMs
       slab.lengths[index] = length
-      slab.sizes[index] = length + names[channels[i]!]!.length + overhead
-      slab.channelRefs[index] = refs[channels[i]!]
+      slab.sizes[index] = length + (names[channels[i] as number] as string).length + overhead
+      slab.channelRefs[index] = refs[channels[i] as number]
       slab.headLengths[index] = 0
       slab.ttls[index] = -1
       slab.batchRemainders[index] = 0
@@ -858,7 +858,7 @@ export const sizeOfAll = (messages: readonly NewMessage[]): number => {
 
 const sizeOfBlock = ({ names, channels, content }: Block): number => {
   let sum = content.length + channels.length * overhead
-  for (let i = 0; i < channels.length; i++) sum += names[channels[i]!]!.length
+  for (let i = 0; i < channels.length; i++) sum += (names[channels[i] as number] as string).length
   return sum
 }
 

@@ -305,7 +305,8 @@ export class Replication {
       const rival = other === origin ? undefined : other.at(other.committed + 1)
       if (rival && precedes(rival, last)) return false
     }
-    if (!orderedLog.inOrder(first) || store.listener?.isActive || !store.channels.takesRun(run)) return false
+    if (!orderedLog.inOrder(first) || store.listener?.isActive || !store.channels.takesRun(run, this.#mesh.now.ms))
+      return false
     own.uncommittedBytes -= run.size
     orderedLog.advance(last)
     orderedLog.records.keepRun(run, orderedLog.positionSourceOf(last))

@@ -30,7 +30,7 @@ const readRow = (reader: JsonReader, i: number, names: Map<string, number>, byte
     reader.skip()
   } while (reader.nextMember())
   starts[i] = start
-  offsets[i + 1] = offsets[i]! + reader.at - start
+  offsets[i + 1] = (offsets[i] as number) + reader.at - start
   return reader.at - start < bytesMax && !reader.nextMember()
 }
 
@@ -42,7 +42,7 @@ export const readColumns = (reader: JsonReader, options: HttpOptions): Columns |
     if (count === max || !readRow(reader, count, indexes, options.bodyBytes)) return undefined
   const names = [...indexes.keys()]
   if (count === 0 || names.some((name) => !fits(name, options.channelBytes) || isPresenceName(name))) return undefined
-  const { bytes, at, length } = reader.piece(starts[0]!, reader.at)
+  const { bytes, at, length } = reader.piece(starts[0] as number, reader.at)
   const content = Buffer.allocUnsafe(length)
   bytes.copy(content, 0, at, at + length)
   closeGaps(content, count)
@@ -56,7 +56,7 @@ export const readColumns = (reader: JsonReader, options: HttpOptions): Columns |
 
 const closeGaps = (content: Buffer, count: number): void => {
   for (let i = 1; i < count; i++) {
-    const from = starts[i]! - starts[0]!
-    content.copyWithin(offsets[i]!, from, from + offsets[i + 1]! - offsets[i]!)
+    const from = (starts[i] as number) - (starts[0] as number)
+    content.copyWithin(offsets[i] as number, from, from + (offsets[i + 1] as number) - (offsets[i] as number))
   }
 }

@@ -183,7 +183,11 @@ const send = ({ request, item }: ParsedPublish, messages: NewMessage[], format: 
 const itemsOf = ({ names, channels, content, offsets }: Columns): BatchItem[] =>
   Array.from(channels, (channel, i) => ({
     channel: names[channel],
-    message: { head: '', tail: new Piece(content, offsets[i]!, offsets[i + 1]! - offsets[i]!), ownId: undefined },
+    message: {
+      head: '',
+      tail: new Piece(content, offsets[i] as number, (offsets[i + 1] as number) - (offsets[i] as number)),
+      ownId: undefined,
+    },
   }))
 
 const publishBlock = ({ request, item, source, defaults }: ParsedPublish, columns: Columns): boolean => {
