@@ -152,8 +152,8 @@ export class Results {
     this.emit({ type: 'push', subscribers, answer })
   }
 
-  #count(subscribers: readonly Subscriber[], { messages }: Answer, isStream: boolean): void {
-    const count = messages.length * subscribers.length
+  #count(subscribers: readonly Subscriber[], answer: Answer, isStream: boolean): void {
+    const count = (answer.ids ?? answer.messages).length * subscribers.length
     this.counters.delivered += count
     if (isStream) this.counters.delivered_to_streams += count
   }

@@ -194,6 +194,8 @@ export type GapReason = 'evicted' | 'unknown_origin' | 'other_log'
  * it must not be modified.
  */
 export interface Answer {
+  readonly block?: Block
+  readonly ids?: readonly string[]
   readonly messages: readonly DeliveredMessage[]
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }

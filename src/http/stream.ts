@@ -221,7 +221,7 @@ export class Stream implements ResultHandler {
         this.#start(this.#cursor)
         // Skip the messages if the socket's send buffer is full. Another subscription on the same connection may have
         // filled it since they were requested.
-        this.#isBehind ||= effect.answer.messages.length > 0 && this.socket.writableNeedDrain
+        this.#isBehind ||= (effect.answer.ids ?? effect.answer.messages).length > 0 && this.socket.writableNeedDrain
         if (!this.#isBehind) this.#deliver(effect.answer)
         // Report that the stream has caught up now, instead of waiting for an empty page, which may never come on a
         // busy channel.
@@ -330,11 +330,11 @@ export class Stream implements ResultHandler {
   }
 
   #deliver(answer: Answer): void {
-    if (answer.messages.length === 0 && !answer.gap) this.heartbeat(answer.cursor)
+    if ((answer.ids ?? answer.messages).length === 0 && !answer.gap) this.heartbeat(answer.cursor)
     else {
       if (answer.gap) this.request.reportGap(answer.gap, this.channels)
       this.write(this.#format.answer(answer, this.#cursor))
-      this.#counts.delivered += answer.messages.length
+      this.#counts.delivered += (answer.ids ?? answer.messages).length
       this.#cursor = answer.cursor
     }
   }
@@ -561,8 +561,8 @@ export class Streams {
   }
 }
 
-const sizeOf = ({ messages }: Answer): number =>
-  messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
+const sizeOf = (answer: Answer): number =>
+  answer.block?.content.length ?? answer.messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
 
 /** Reads `now`, `earliest`, `last`, `last:N`, `last:Ns` or a cursor. Throws BusError for an invalid N. */
 export const parseFrom = (text: string): From => {

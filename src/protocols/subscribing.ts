@@ -133,7 +133,8 @@ export const waitWithin = (waitMs: number, { untilMs, waitMaxMs = waitMs }: Iden
 /** Matches printable ASCII without quotes or backslashes, which needs no escaping in a JSON string. */
 const unescaped = /^[ !#-[\]-~]*$/
 
-const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
+export const quoted = (text: string): string =>
+  unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text))
 
 /**
  * Returns the first part of a delivered message's JSON, up to and including `message_id`. The caller appends the rest

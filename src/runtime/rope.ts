@@ -20,8 +20,12 @@ export class Rope {
   readonly length: number
   #whole: Buffer | undefined
 
-  constructor(readonly parts: readonly string[]) {
-    this.length = parts.reduce((length, part) => length + part.length, 0)
+  constructor(
+    readonly parts: readonly string[],
+    whole?: Buffer,
+  ) {
+    this.#whole = whole
+    this.length = whole?.length ?? parts.reduce((length, part) => length + part.length, 0)
   }
 
   whole(): Buffer {

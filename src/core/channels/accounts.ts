@@ -2,9 +2,9 @@
 // scarce. `Channels` reports every change here, and does the evicting itself.
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { Entry } from '../log/record-store.js'
+import type { Entry, Run } from '../log/record-store.js'
 import { type Channel, SharedChannels } from './channel.js'
-import { chargeWork, type Evictable, type Retained } from './eviction.js'
+import type { Evictable, Retained } from './eviction.js'
 import { Share } from './share.js'
 import { costs, type Usage } from './usage.js'
 
@@ -76,14 +76,12 @@ class Account implements Evictable {
     this.shares = createShares(database, this)
   }
 
-  evictOldest(bytes = 0): boolean {
+  evictOldest(): boolean {
     const { oldest } = this.messages
     // A publisher with many channels may have only recent messages. They must be charged to its account before they can
     // be evicted.
     if (!oldest) return this.accounts.chargeOldestRecent()
-    // A run is a small part of the account, so that it stays about the largest while the run goes.
-    const run = listRun(oldest, Math.min(bytes, this.shares.bytes.amount / 64))
-    if (run.length > 1) this.accounts.store.evictRun(run)
+    if (oldest.inRun) this.accounts.store.evictRun(oldest.inRun)
     else this.accounts.store.evict(oldest)
     return true
   }
@@ -112,17 +110,40 @@ export class Accounts {
     private readonly usage: Usage,
     private readonly orderedLog: OrderedLog,
     /** Evicts a message, or removes a channel that has none. */
-    readonly store: { evict(entry: Entry): void; evictRun(run: readonly Entry[]): void; drop(channel: Channel): void },
+    readonly store: { evict(entry: Entry): void; evictRun(run: Run): void; drop(channel: Channel): void },
   ) {}
 
   /** Accounts for a message: `count` is 1 when it is retained, and -1 when it is evicted. */
   countMessage(entry: Entry, count: 1 | -1): void {
+    if (entry.inRun) {
+      this.countPart(entry.inRun, count, count * entry.size)
+      return
+    }
     const heap = count * heapOf(entry)
     this.#addTotal(count * entry.size, heap)
     if (count > 0 || entry.isRecent) this.#countRecent(entry, count, heap)
     else this.#charge(entry, -1, heap)
     if (!this.#isListed) this.usage.eviction.uncharged.push(this)
     this.#isListed = true
+  }
+
+  /** Accounts for records that a run has just gained or, with negative amounts, is about to lose. */
+  countPart(run: Run, count: number, bytes: number): void {
+    if (run.isCharged) {
+      this.#addTotal(bytes, count * costs.message)
+      this.#chargeRun(run, count, bytes)
+    } else this.countRun(count, bytes)
+  }
+
+  #chargeRun(run: Run, count: number, bytes: number): void {
+    const account = this.#open(run.block.database, run.block.publisher)
+    const { messages, shares } = account
+    if (count === -run.kept) messages.remove(run.first)
+    if (messages.isEmpty) this.#addTotal(0, Math.sign(count) * costs.account)
+    if (count === run.kept) messages.push(run.first)
+    shares.bytes.add(bytes)
+    shares.heap.add(count * costs.message)
+    this.#closeIfEmpty(account)
   }
 
   countRun(count: number, bytes: number): void {
@@ -136,9 +157,7 @@ export class Accounts {
   /** Charges one message that is no longer among the newest. If it returns false, the caller must unlist this store. */
   chargeNext(): boolean {
     const { bytes, heap } = this.#recent
-    this.#isListed =
-      (bytes > this.bytes * recentShare || heap > this.#heap * recentShare) &&
-      this.chargeOldestRecent(bytes - this.bytes * recentShare)
+    this.#isListed = (bytes > this.bytes * recentShare || heap > this.#heap * recentShare) && this.chargeOldestRecent()
     return this.#isListed
   }
 
@@ -156,60 +175,25 @@ export class Accounts {
   }
 
   /** Moves the oldest recent message to its publisher's account, where it can be evicted. False if there is none. */
-  chargeOldestRecent(bytes = 0): boolean {
+  chargeOldestRecent(): boolean {
     let oldest: Entry | undefined
     for (const origin of this.orderedLog.origins) {
       const entry = origin.oldestRecent()
       if (entry && (!oldest || precedes(entry, oldest))) oldest = entry
     }
     if (!oldest) return false
+    const run = oldest.inRun
+    if (run) {
+      run.isCharged = true
+      this.#recent.bytes -= run.keptBytes
+      this.#recent.heap -= run.kept * costs.message
+      this.#chargeRun(run, run.kept, run.keptBytes)
+      return true
+    }
     const heap = heapOf(oldest)
     this.#countRecent(oldest, -1, -heap)
     this.#charge(oldest, 1, heap)
-    if (bytes > oldest.size) this.#chargeRun(oldest, bytes - oldest.size)
     return true
-  }
-
-  /** Charges the records that follow `first` in its run, up to this size. */
-  #chargeRun(first: Entry, bytesMax: number): void {
-    const { origin, newer: head } = first
-    let last = first
-    let bytes = 0
-    let count = 0
-    for (; bytes < bytesMax && count < runMax; count++) {
-      const entry = origin.at(last.seq + 1)
-      if (!entry?.isRecent || entry.time !== last.time + 1 || !isAlike(entry, first)) break
-      entry.isRecent = false
-      last.linkTo(entry)
-      last = entry
-      bytes += entry.size
-    }
-    if (count === 0) return
-    last.linkTo(head)
-    const { shares } = this.#open(first.database, first.publisher)
-    shares.bytes.add(bytes)
-    shares.heap.add(count * costs.message)
-    this.#recent.bytes -= bytes
-    this.#recent.heap -= count * costs.message
-    this.usage.eviction.work += count * chargeWork
-  }
-
-  /** Accounts for the eviction of records that are alike, and either all recent or all charged. */
-  releaseRun(run: readonly Entry[]): void {
-    const first = run[0] as Entry
-    const account = first.isRecent ? undefined : this.#open(first.database, first.publisher)
-    let bytes = 0
-    for (const entry of run) {
-      bytes += entry.size
-      entry.isRecent = false
-      account?.messages.remove(entry)
-    }
-    if (!account) return this.countRun(-run.length, -bytes)
-    this.#addTotal(-bytes, -run.length * costs.message - (account.messages.isEmpty ? costs.account : 0))
-    account.shares.bytes.add(-bytes)
-    account.shares.heap.add(-run.length * costs.message)
-    this.#closeIfEmpty(account)
-    this.countRun(0, 0)
   }
 
   #charge(entry: Entry, count: 1 | -1, heap: number): void {
@@ -286,26 +270,4 @@ export class Accounts {
 const heapOf = ({ attributes, channelRef }: Entry): number => {
   const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
   return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
-}
-
-const runMax = 1000
-
-/** True if this is a plain record with the same origin and account as `first`. */
-export const isAlike = (entry: Entry, first: Entry): boolean =>
-  entry.origin === first.origin &&
-  entry.publisher === first.publisher &&
-  entry.database === first.database &&
-  entry.ttlMs === undefined &&
-  entry.attributes === undefined &&
-  !entry.isPinned &&
-  !(entry.channelRef instanceof SharedChannels)
-
-const listRun = (first: Entry, bytes: number): Entry[] => {
-  const run: Entry[] = []
-  for (let entry = first, left = bytes; left > 0 && run.length < runMax; entry = entry.newer) {
-    if (entry.time !== first.time + run.length || !isAlike(entry, first)) break
-    run.push(entry)
-    left -= entry.size
-  }
-  return run
 }

@@ -49,6 +49,14 @@ export class Ring {
     this.#cells.push(cell)
   }
 
+  get firstCell(): number {
+    return this.#cells.at(0) ?? -1
+  }
+
+  shift(): void {
+    this.#cells.shift()
+  }
+
   /** Removes a record, which must be in this ring. */
   remove(entry: Entry): void {
     // Eviction nearly always removes the oldest record, which needs no search.
@@ -136,8 +144,6 @@ export class Channel implements ChannelRef {
   publisher: string | undefined
   /** True while its account lists this channel as one without messages. */
   isDead = false
-  /** While a run is evicted, the last sequence number that this channel has lost to it. Otherwise 0. */
-  lostSeq = 0
   /**
    * Until this time, in integer milliseconds, the channel is not removed even if it has neither messages nor
    * subscribers.

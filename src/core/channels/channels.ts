@@ -6,10 +6,11 @@ import { overBudget, type Refusal } from '../errors.js'
 import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { ChannelRef, Entry, OriginLog, Run } from '../log/record-store.js'
+import { states } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../step.js'
-import { Accounts, isAlike } from './accounts.js'
+import { Accounts } from './accounts.js'
 import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Claims, type Repeat } from './claims.js'
@@ -373,7 +374,6 @@ export class Channels extends ChannelMap {
     this.count += block.channels.length
     this.#accounts.countRun(block.channels.length, size)
     for (const channel of run.refs as Channel[]) this.#gained(channel, block.publisher)
-    this.#trim(run.refs as Channel[])
     this.usage.eviction.fitMessages()
   }
 
@@ -381,46 +381,47 @@ export class Channels extends ChannelMap {
     this.#count(channel)
     this.#wake(channel)
     this.#accounts.assign(channel, publisher)
+    const { ring, retention } = channel
+    while (ring.length > retention.count) {
+      const run = ring.records.runOf(ring.firstCell)
+      if (!run || !this.#evictFront(channel, run, retention.count)) this.#evictFrom(channel, ring.at(0) as Entry)
+    }
   }
 
-  /** Evicts what these channels hold beyond their counts. */
-  #trim(channels: readonly Channel[]): void {
-    const run: Entry[] = []
-    for (const { ring, retention } of channels)
-      for (let i = 0; i < ring.length - retention.count; i++) {
-        const entry = ring.at(i) as Entry
-        const first = run[0] ?? entry
-        if (!isAlike(entry, first) || entry.isRecent !== first.isRecent) break
-        run.push(entry)
-      }
-    if (run.length > 0) this.#evictRun(run)
-    for (const channel of channels)
-      while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
+  #evictRun(run: Run): void {
+    if (run.positionSource) for (const channel of run.refs) this.#evictFront(channel as Channel, run, 0)
+    for (let i = run.count - 1; run.kept > 0; i--)
+      if (run.states[i] === states.kept) this.#evict(run.origin.records.entry(run.cell + i))
   }
 
-  /** Evicts records that are alike. Their account, and the floor of each of their channels, change only once. */
-  #evictRun(run: readonly Entry[]): void {
-    const { origin } = run[0] as Entry
-    const losers: Channel[] = []
-    this.#accounts.releaseRun(run)
-    for (const entry of run) {
-      const channel = entry.channelRef as Channel
-      if (channel.lostSeq === 0) losers.push(channel)
-      if (channel.lostSeq === 0 && origin.slot >= 0) channel.raise(origin, entry.seq, this.#nowMs)
-      channel.lostSeq = entry.seq
-      channel.ring.remove(entry)
-      entry.kept = false
-      this.#discard(entry)
+  /** Evicts the records of a run from the front of a ring, except for the run's last record, which may be a holder. */
+  #evictFront(channel: Channel, run: Run, left: number): boolean {
+    if (!run.positionSource || run.origin.slot < 0) return false
+    const { ring } = channel
+    const { offsets } = run.block
+    const first = ring.firstCell - run.cell
+    let last = 0
+    let count = 0
+    let bytes = 0
+    for (let i = first; i >= 0 && i < run.count - 1 && ring.length > left; i = ring.firstCell - run.cell) {
+      ring.shift()
+      run.states[i] = states.dropped
+      bytes += offsets[i + 1]! - offsets[i]! + channel.name.length + 200
+      count++
+      last = i
     }
-    for (const channel of losers) {
-      if (origin.slot >= 0) this.#raise(channel, origin, channel.lostSeq, this.#nowMs)
-      channel.lostSeq = 0
-      this.#changed(channel, true)
-      this.usage.eviction.work += Math.floor(channel.patterns.length * removalWork.pattern)
-    }
-    this.usage.eviction.work += run.length
-    this.counters.evicted += run.length
-    this.count -= run.length
+    if (count === 0) return false
+    this.#accounts.countPart(run, -count, -bytes)
+    run.kept -= count
+    run.keptBytes -= bytes
+    run.origin.shrink(run, count)
+    this.count -= count
+    this.counters.evicted += count
+    this.usage.eviction.work += count
+    channel.raise(run.origin, run.seq + first, this.#nowMs)
+    this.#raise(channel, run.origin, run.seq + last, this.#nowMs)
+    this.#changed(channel, true)
+    return true
   }
 
   #insert(entry: Entry): void {
@@ -664,6 +665,6 @@ const countOverlap = (prefixes: readonly string[]): number => {
 const isOrdinary = (channel: ChannelRef): boolean =>
   channel instanceof Channel && !channel.gone && !channel.hasValue && channel.retention.pinnedMs === undefined
 
-const fillRings = ({ refs, cells, block: { channels } }: Run): void => {
-  for (let i = 0; i < channels.length; i++) (refs[channels[i]!] as Channel).ring.push(cells[i]!)
+const fillRings = ({ refs, cell, block: { channels } }: Run): void => {
+  for (let i = 0; i < channels.length; i++) (refs[channels[i]!] as Channel).ring.push(cell + i)
 }

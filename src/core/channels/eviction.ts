@@ -11,7 +11,7 @@ export interface Evictable {
   readonly publisher: string
   readonly shares: Retained
   /** Takes one step towards evicting the publisher's oldest message. Returns false if there is none. */
-  evictOldest(bytes?: number): boolean
+  evictOldest(): boolean
   /** Removes channels without messages, the oldest first, while that is needed. Returns false if there are none. */
   dropDead(isNeeded: () => boolean): boolean
 }
@@ -47,7 +47,7 @@ const lastResort = { free: 0.1, own: 0.25 }
  */
 const chargedFrom = { bytes: 0.75, heap: 0.2 }
 /** The work of charging one message, in the units of `Eviction.work`. */
-export const chargeWork = 0.25
+const chargeWork = 0.25
 
 /** If channels grow by this factor while they are scarce, room is made without waiting for the next sweep. */
 const urgentGrowth = 1.02
@@ -103,7 +103,7 @@ export class Eviction implements Retained {
     if (total.bytes < options.retentionBytes * chargedFrom.bytes && total.heap < this.heapMax * chargedFrom.heap) return
     while (this.#chargeAll() && this.excess > 0 && this.#mayFit()) {
       const { largest } = total.bytes > options.retentionBytes ? this.bytes : this.heap
-      if (!largest?.evictOldest(this.excess)) return
+      if (!largest?.evictOldest()) return
       this.#loser = largest
     }
   }

@@ -6,6 +6,7 @@ import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from 
 import type { Channels, PresenceListener } from '../channels/channels.js'
 import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
+import { type Block, messagesOf } from '../log/block.js'
 import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
 import { byPlace, placeOf, ticksPerMs } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
@@ -190,10 +191,26 @@ export class AnswerBuilder {
     return [this.make(channels, reading, found, gap)]
   }
 
+  /** Returns the next run as an answer, if the subscriber follows all of it and has read everything before it. */
+  #takeRun(channels: readonly Channel[], at: ReadPosition): Answer | undefined {
+    const { orderedLog, results } = this.context
+    const [origin, other] = orderedLog.origins.filter(({ slot, committed }) => at.seqs[slot]! < committed)
+    const run = other ? undefined : origin?.runAfter(at.seqs[origin.slot]!)
+    if (!run?.positionSource || run.kept < run.count || run.seq !== at.seqs[run.origin.slot]! + 1) return undefined
+    if (at.unknownOrigins.length > 0 || countMatches(channels) > run.count) return undefined
+    const followed = new Set<unknown>(listed(channels))
+    if (!run.refs.every((each) => followed.has(each)) || findGap(channels, at)) return undefined
+    const ids = new Array<string>(run.count)
+    formatIds(run.first, run.count, ids)
+    results.work += run.count * answerWork.message + run.block.content.length * answerWork.byte
+    return new BlockAnswer(run.block, ids, at.take(orderedLog.records.entry(run.cell + run.count - 1)))
+  }
+
   /** Yields all messages since `before` as answers for streams, split into batches of limited size. */
   *pages(channels: readonly Channel[], before: Position): Generator<Answer> {
     const page = this.#page(this.context.options.streamBatchMax)
     const at = this.at(before)
+    for (let whole = this.#takeRun(channels, at); whole; whole = this.#takeRun(channels, at)) yield whole
     for (let isFirst = true; ; isFirst = false) {
       const found = unread(channels, at, page)
       const gap = findGap(channels, at)
@@ -372,4 +389,26 @@ const deliverRun = (entries: readonly Entry[], from: number, end: number, messag
     at += contentBytes
   }
   return at
+}
+
+/** An answer that is a whole block. Its messages become objects only for a transport that cannot write blocks. */
+class BlockAnswer implements Answer {
+  #messages: DeliveredMessage[] | undefined
+
+  constructor(
+    readonly block: Block,
+    readonly ids: readonly string[],
+    readonly cursor: string,
+  ) {}
+
+  get messages(): readonly DeliveredMessage[] {
+    this.#messages ??= messagesOf(this.block).map(({ channel, head, tail }, i) => ({
+      channel,
+      head,
+      tail: `${tail}`,
+      id: this.ids[i]!,
+      late: false,
+    }))
+    return this.#messages
+  }
 }

@@ -4,7 +4,6 @@
 // when its record is stored, and compacts its blocks incrementally as records are evicted, so that its memory stays
 // proportional to the payloads that are kept.
 
-import type { Block } from './block.js'
 import { missing } from './missing.js'
 import { Piece } from './record.js'
 
@@ -199,18 +198,6 @@ export class Arena {
     const at = slab.ats[index] ?? missing()
     copyContent(tail, bytes, at + copyContent(head, bytes, at))
     if (length <= longMost) this.bytes += length
-  }
-
-  /** Stores the payloads of a block, with one copy for each region that they reach. */
-  holdBlock(cells: Int32Array, { content, offsets }: Block): void {
-    let open: Region | undefined
-    this.bytes += content.length
-    for (let i = 0; i < cells.length; i++) {
-      const length = offsets[i + 1]! - offsets[i]!
-      const region = this.#place(this.slabOf(cells[i]!), indexOf(cells[i]!), length)
-      if (region !== open) content.copy(region.bytes, region.used - length, offsets[i]!, content.length)
-      open = region
-    }
   }
 
   #placeAlone(slab: TextColumns, index: number, length: number): Buffer {

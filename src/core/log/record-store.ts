@@ -25,6 +25,7 @@ import type {
   RecordMeta,
   ReplicatedRecord,
 } from './record.js'
+import { Piece } from './record.js'
 
 /** The maximum number of empty slabs (record tables) that are kept for reuse. */
 const spareMost = 4
@@ -119,6 +120,7 @@ export class Slab {
 export class RecordStore {
   readonly arena = new Arena((cell) => this.#of(cell))
   readonly #slabs: (Slab | undefined)[] = []
+  readonly #runs: (Run | undefined)[] = []
   readonly #spare: Slab[] = []
   /** The numbers of discarded slabs (record tables), which are given to new slabs. */
   readonly #numbers: number[] = []
@@ -133,19 +135,23 @@ export class RecordStore {
   }
 
   entry(cell: number): Entry {
+    const run = this.runOf(cell)
+    if (run) return new RunEntry(run, indexOf(cell))
     return new Entry(this.#of(cell), indexOf(cell))
   }
 
-  /** Marks the records of a run as committed and retained. */
-  keepRun({ cells }: Run, positionSource: PositionSource): void {
-    for (let i = 0; i < cells.length; i++) {
-      const slab = this.#of(cells[i]!)
-      const index = indexOf(cells[i]!)
-      slab.positionSources[index] = positionSource
-      slab.claims[index] = undefined
-      slab.kept[index] = 1
-      slab.recent[index] = 1
-    }
+  addRun(origin: OriginLog, block: Block, time: number, bornMs: number, refs: readonly ChannelRef[]): Run {
+    const number = this.#numbers.pop() ?? this.#slabs.length
+    const run = new Run(origin, block, origin.received + 1, time, bornMs, refs, number << cellBits)
+    this.#slabs[number] = undefined
+    while (this.#runs.length < number) this.#runs.push(undefined)
+    this.#runs[number] = run
+    this.count += run.count
+    return run
+  }
+
+  runOf(cell: number): Run | undefined {
+    return this.#runs[cell >> cellBits]
   }
 
   #of(cell: number): Slab {
@@ -186,6 +192,11 @@ export class RecordStore {
   }
 
   #free(cell: number): void {
+    if (this.runOf(cell)) {
+      this.#runs[cell >> cellBits] = undefined
+      this.#numbers.push(cell >> cellBits)
+      return
+    }
     const slab = this.#of(cell)
     const { slabsWithSpace } = slab.origin
     if (slab.isFull) slabsWithSpace.push(slab)
@@ -373,8 +384,18 @@ export class Entry {
 
   /** Makes `newer` the successor of this record in a list of retained messages. */
   linkTo(newer: Entry): void {
-    this.slab.newer[this.index] = newer.cell
-    newer.slab.older[newer.index] = this.cell
+    if (this.inRun) this.inRun.newer = newer.cell
+    else this.slab.newer[this.index] = newer.cell
+    if (newer.inRun) newer.inRun.older = this.cell
+    else newer.slab.older[newer.index] = this.cell
+  }
+
+  get inRun(): Run | undefined {
+    return undefined
+  }
+
+  protected piece(skip: number): Piece {
+    return this.origin.records.arena.borrow(this.slab, this.index, skip)
   }
 
   get attributes(): string | undefined {
@@ -480,6 +501,7 @@ export class Entry {
   adjoins(previous: Entry): boolean {
     const { slab, index } = this
     return (
+      !previous.inRun &&
       this.seq === previous.seq + 1 &&
       this.time === previous.time + 1 &&
       this.origin === previous.origin &&
@@ -521,8 +543,8 @@ export class Entry {
   }
 
   borrow(): BorrowedRecord {
-    const { database, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining, slab, index } = this
-    const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
+    const { database, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining } = this
+    const tail = this.contentBytes === 0 ? '' : this.piece(head.length)
     const record: Mutable<BorrowedRecord> = { database, channel, head, tail, seq, time }
     if (this.publisher !== '') record.publisher = this.publisher
     if (claim) record.claim = claim
@@ -631,6 +653,8 @@ export class OriginLog {
   /** The uncommitted runs, by the sequence number of their first record. */
   readonly runs = new Map<number, Run>()
   readonly #cells = new CellIndex()
+  /** The first cell of each run, by the sequence number of its last record. */
+  readonly #runCells = new CellIndex()
   /** Where `oldest()` starts its search: no record with a smaller sequence number can be evicted from a channel. */
   #oldest = 1
   /** The same for `oldestRecent()`. */
@@ -641,7 +665,32 @@ export class OriginLog {
     readonly records: RecordStore,
   ) {}
 
+  runAfter(seq: number): Run | undefined {
+    const cell = this.#runCells.after(seq)
+    return cell === undefined ? undefined : this.records.runOf(cell)
+  }
+
+  #nextInRuns(seq: number): Entry | undefined {
+    for (let run = this.runAfter(seq); run; run = this.runAfter(run.seq + run.count - 1))
+      for (let i = Math.max(0, seq + 1 - run.seq); i < run.count; i++)
+        if (run.states[i] !== states.dropped) return new RunEntry(run, i)
+    return undefined
+  }
+
+  /** Notes that records of a run have been dropped, and frees the run with the last of them. */
+  shrink(run: Run, count: number): void {
+    run.stored -= count
+    this.records.count -= count
+    if (run.stored > 0 || count === 0) return
+    this.#runCells.delete(run.seq + run.count - 1)
+    this.records.count++
+    this.records.release(run.cell)
+  }
+
   at(seq: number): Entry | undefined {
+    const run = this.runAfter(seq - 1)
+    if (run && run.seq <= seq)
+      return run.states[seq - run.seq] === states.dropped ? undefined : new RunEntry(run, seq - run.seq)
     const cell = this.#cells.get(seq)
     return cell === undefined ? undefined : this.records.entry(cell)
   }
@@ -649,7 +698,9 @@ export class OriginLog {
   /** Returns the first stored record whose sequence number is above `seq` and at most `last`. */
   next(seq: number, last = this.received): Entry | undefined {
     const cell = this.#cells.after(seq)
-    const entry = cell === undefined ? undefined : this.records.entry(cell)
+    const single = cell === undefined ? undefined : this.records.entry(cell)
+    const other = this.#nextInRuns(seq)
+    const entry = other && (!single || other.seq < single.seq) ? other : single
     return entry && entry.seq <= last ? entry : undefined
   }
 
@@ -662,50 +713,13 @@ export class OriginLog {
   }
 
   appendBlock(block: Block, time: number, nowMs: number, refs: readonly ChannelRef[]): Run {
-    const cells = new Int32Array(block.channels.length)
-    const run = {
-      origin: this,
-      block,
-      seq: this.received + 1,
-      time,
-      bornMs: Math.floor(nowMs),
-      refs,
-      cells,
-      size: sizeOfBlock(block),
-    }
-    this.#fill(run)
-    this.records.arena.holdBlock(cells, block)
-    this.records.entry(cells[0]!).batchRemaining = cells.length - 1
+    const run = this.records.addRun(this, block, time, Math.floor(nowMs), refs)
     this.runs.set(run.seq, run)
-    this.received += cells.length
-    this.time = time + cells.length - 1
+    this.received += run.count
+    this.#runCells.push(this.received, run.cell)
+    this.time = time + run.count - 1
     this.touchedMs = run.bornMs
     return run
-  }
-
-  #fill({ block, seq, time, bornMs, refs, cells }: Run): void {
-    const { names, channels, offsets, publisher, claim, number } = block
-    for (let i = 0; i < cells.length; i++) {
-      const { slab, index, cell } = this.records.take(this)
-      const length = offsets[i + 1]! - offsets[i]!
-      slab.seqs[index] = seq + i
-      slab.times[index] = time + i
-      slab.bornMs[index] = bornMs
-      slab.lengths[index] = length
-      slab.sizes[index] = length + names[channels[i]!]!.length + overhead
-      slab.channelRefs[index] = refs[channels[i]!]
-      slab.headLengths[index] = 0
-      slab.ttls[index] = -1
-      slab.batchRemainders[index] = 0
-      slab.publishers[index] = publisher
-      slab.claims[index] = claim
-      slab.numbers ??= new Float64Array(3 * slabCells)
-      slab.numbers[3 * index] = number + i
-      slab.numbers[3 * index + 1] = number + i
-      slab.numbers[3 * index + 2] = 0
-      cells[i] = cell
-      this.#cells.push(seq + i, cell)
-    }
   }
 
   append(entry: Entry): void {
@@ -740,6 +754,7 @@ export class OriginLog {
     if (this.received === this.committed) return
     this.time = this.timeAt(this.committed)
     for (const { seq } of this.between(this.committed)) this.drop(seq)
+    this.#runCells.compact()
     this.#cells.compact()
     this.received = this.committed
   }
@@ -754,6 +769,11 @@ export class OriginLog {
   drop(seq: number): void {
     const entry = this.at(seq)
     if (!entry) return
+    if (entry.inRun) {
+      entry.inRun.states[entry.index] = states.dropped
+      this.shrink(entry.inRun, 1)
+      return
+    }
     entry.strip()
     this.records.release(entry.cell)
     this.#cells.delete(seq)
@@ -771,7 +791,8 @@ export class OriginLog {
   /** Returns the oldest retained message of this log that is not yet charged to its publisher. */
   oldestRecent(): Entry | undefined {
     let entry = this.next(this.#oldestRecent - 1, this.committed)
-    while (entry && !entry.isRecent) entry = this.next(entry.seq, this.committed)
+    while (entry && !entry.isRecent)
+      entry = this.next(entry.inRun?.isCharged ? entry.inRun.seq + entry.inRun.count - 1 : entry.seq, this.committed)
     this.#oldestRecent = entry?.seq ?? this.committed + 1
     return entry
   }
@@ -870,13 +891,250 @@ export const sizeOfPublish = ({
   block?: Block | undefined
 }): number => (block ? sizeOfBlock(block) : sizeOfAll(messages))
 
-/** The stored records of one block. */
-export interface Run extends StampedBlock {
-  readonly origin: OriginLog
-  readonly seq: number
-  readonly bornMs: number
+export const states = { stored: 0, kept: 1, stripped: 2, dropped: 3 }
+
+/** What sets one record apart from its run. Usually only the last record, which is the holder, has any of it. */
+interface Exception {
+  positionSource: PositionSource | undefined
+  channelRef: ChannelRef | undefined
+  claim: Claim | undefined
+  isHolder: boolean
+  since: number
+  run: number
+}
+
+/** A stored block. It stays in the buffer in which it arrived, and has one byte of state for each record. */
+export class Run implements StampedBlock {
+  readonly count: number
   readonly size: number
-  /** The channel for each of the block's names. */
-  readonly refs: readonly ChannelRef[]
-  readonly cells: Int32Array
+  readonly states: Uint8Array
+  readonly exceptions = new Map<number, Exception>()
+  positionSource: PositionSource | undefined
+  stored: number
+  kept = 0
+  keptBytes = 0
+  isCharged = false
+  older = 0
+  newer = 0
+
+  constructor(
+    readonly origin: OriginLog,
+    readonly block: Block,
+    readonly seq: number,
+    readonly time: number,
+    readonly bornMs: number,
+    readonly refs: readonly ChannelRef[],
+    readonly cell: number,
+  ) {
+    this.count = block.channels.length
+    this.stored = this.count
+    this.size = sizeOfBlock(block)
+    this.states = new Uint8Array(this.count)
+  }
+
+  /** The first record, which stands for the run in its publisher's account. */
+  get first(): Entry {
+    return new RunEntry(this, 0)
+  }
+
+  keep(positionSource: PositionSource): void {
+    this.positionSource = positionSource
+    this.states.fill(states.kept)
+    this.kept = this.count
+    this.keptBytes = this.size
+  }
+}
+
+class RunEntry extends Entry {
+  constructor(
+    readonly of: Run,
+    index: number,
+  ) {
+    super(of as unknown as Slab, index)
+  }
+
+  #except(): Exception {
+    const { positionSource, channelRef, claim, isHolder, since, run } = this
+    const own = this.of.exceptions.get(this.index) ?? { positionSource, channelRef, claim, isHolder, since, run }
+    this.of.exceptions.set(this.index, own)
+    return own
+  }
+
+  override get positionSource(): Exception['positionSource'] {
+    const own = this.of.exceptions.get(this.index)
+    return own ? own.positionSource : this.of.positionSource
+  }
+
+  override set positionSource(value) {
+    this.#except().positionSource = value
+  }
+
+  override get channelRef(): Exception['channelRef'] {
+    const own = this.of.exceptions.get(this.index)
+    return own ? own.channelRef : this.of.refs[this.of.block.channels[this.index]!]
+  }
+
+  override set channelRef(value) {
+    this.#except().channelRef = value
+  }
+
+  override get claim(): Exception['claim'] {
+    const own = this.of.exceptions.get(this.index)
+    return own ? own.claim : this.of.positionSource ? undefined : this.of.block.claim
+  }
+
+  override set claim(value) {
+    this.#except().claim = value
+  }
+
+  override get isHolder(): Exception['isHolder'] {
+    const own = this.of.exceptions.get(this.index)
+    return own ? own.isHolder : false
+  }
+
+  override set isHolder(value) {
+    this.#except().isHolder = value
+  }
+
+  override get since(): Exception['since'] {
+    const own = this.of.exceptions.get(this.index)
+    return own ? own.since : this.number
+  }
+
+  override set since(value) {
+    this.#except().since = value
+  }
+
+  override get run(): Exception['run'] {
+    const own = this.of.exceptions.get(this.index)
+    return own ? own.run : 0
+  }
+
+  override set run(value) {
+    this.#except().run = value
+  }
+
+  override get inRun() {
+    return this.of
+  }
+
+  override get cell() {
+    return this.of.cell + this.index
+  }
+
+  override get origin() {
+    return this.of.origin
+  }
+
+  override get seq() {
+    return this.of.seq + this.index
+  }
+
+  override get time() {
+    return this.of.time + this.index
+  }
+
+  override get bornMs() {
+    return this.of.bornMs
+  }
+
+  override get ttlMs() {
+    return undefined
+  }
+
+  override get lasting() {
+    return undefined
+  }
+
+  override get attributes() {
+    return undefined
+  }
+
+  override get head() {
+    return ''
+  }
+
+  override get tail() {
+    return this.piece().toString()
+  }
+
+  override get heldBytes() {
+    return 0
+  }
+
+  override get number() {
+    return this.of.block.number + this.index
+  }
+
+  override get publisher() {
+    return this.of.block.publisher
+  }
+
+  override set publisher(_) {}
+
+  override get isPinned() {
+    return false
+  }
+
+  override set isPinned(_) {}
+
+  override get isRecent() {
+    return this.kept && !this.of.isCharged
+  }
+
+  override set isRecent(_) {}
+
+  override get batchRemaining() {
+    return this.index === 0 ? this.of.count - 1 : 0
+  }
+
+  override set batchRemaining(_) {}
+
+  override get older() {
+    return this.origin.records.entry(this.of.older)
+  }
+
+  override get newer() {
+    return this.origin.records.entry(this.of.newer)
+  }
+
+  override get size() {
+    return this.#length + this.of.block.names[this.of.block.channels[this.index]!]!.length + overhead
+  }
+
+  override get contentBytes() {
+    return this.of.states[this.index]! < states.stripped ? this.#length : 0
+  }
+
+  override get kept() {
+    return this.of.states[this.index] === states.kept
+  }
+
+  override set kept(isKept) {
+    if (isKept === this.kept) return
+    this.of.states[this.index] = isKept ? states.kept : states.stored
+    this.of.kept += isKept ? 1 : -1
+    this.of.keptBytes += isKept ? this.size : -this.size
+  }
+
+  get #length(): number {
+    return this.of.block.offsets[this.index + 1]! - this.of.block.offsets[this.index]!
+  }
+
+  protected override piece(): Piece {
+    return new Piece(this.of.block.content, this.of.block.offsets[this.index]!, this.contentBytes)
+  }
+
+  override strip(): void {
+    this.of.states[this.index] = states.stripped
+  }
+
+  override adjoins(previous: Entry): boolean {
+    return previous.inRun === this.of && previous.index + 1 === this.index && this.of.positionSource !== undefined
+  }
+
+  override contentUpTo(last: Entry): string {
+    const { content, offsets } = this.of.block
+    return content.toString('latin1', offsets[this.index], offsets[last.index + 1])
+  }
 }

@@ -308,7 +308,7 @@ export class Replication {
     if (!orderedLog.inOrder(first) || store.listener?.isActive || !store.channels.takesRun(run)) return false
     own.uncommittedBytes -= run.size
     orderedLog.advance(last)
-    orderedLog.records.keepRun(run, orderedLog.positionSourceOf(last))
+    run.keep(orderedLog.positionSourceOf(last))
     store.commitRun(run, last)
     if (origin === this.#mesh.origin) own.committedRun(first, count)
     return true

@@ -52,6 +52,7 @@ const numberField = new Fields({ subscription: readSubscriptionId })
 
 /** How a transport delimits JSON frames. All strings are latin1, with one character for each byte. */
 export interface Framing {
+  encodeBlock?(answer: Answer, start: string): Output | undefined
   /** Appends one frame, whose JSON is the concatenation of `before`, `middle` and `after`. */
   add(builder: RopeBuilder, before: string, middle: string, after: string): void
   /** Wraps a group of frames for sending, for example in an HTTP chunk. */
@@ -94,8 +95,9 @@ export class Frames {
     const cached = this.#cached.get(subscription)
     if (cached !== undefined) return cached
     const builder = new RopeBuilder()
-    addAnswer(this.framing, builder, subscription, answer, at)
-    const body = this.framing.wrap(builder.end())
+    const whole = answer.block && this.framing.encodeBlock?.(answer, frameStart('message', subscription))
+    if (!whole) addAnswer(this.framing, builder, subscription, answer, at)
+    const body = whole ?? this.framing.wrap(builder.end())
     if (!answer.gap && this.#cached.size < cachedMax) this.#cached.set(subscription, body)
     return body
   }

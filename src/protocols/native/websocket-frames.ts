@@ -1,12 +1,16 @@
 // WebSocket framing (RFC 6455). Outgoing frames are built here, so that one encoding serves all subscribers. Incoming
 // frames are parsed by `ws`, but fed to it one at a time, so that a connection can be paused between frames and its
 // incomplete messages count towards the client's memory budget. websocket.ts uses both directions.
+
 import { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
 import { BusError } from '../../core/errors.js'
+import type { Block } from '../../core/log/block.js'
 import type { ConnectionHandler } from '../../http/connections/connection.js'
 import { chargedHeadBytes, type HttpRequest } from '../../http/request.js'
 import { toByteString } from '../../json/latin1.js'
+import { Rope } from '../../runtime/rope.js'
+import { quoted } from '../subscribing.js'
 import { Frames } from './subscriptions.js'
 
 const shortMax = 125
@@ -22,12 +26,64 @@ const encodeFrameHead = (bytes: number): string => {
   return head.toString('latin1')
 }
 
+/** Holds the payloads, ids and heads of a block, and then its frames, so that `copyWithin` can assemble them. */
+const workspace = Buffer.allocUnsafeSlow(2 ** 21)
+
+const writeFrames = (
+  { channels, offsets, content }: Block,
+  ids: readonly string[],
+  heads: number[],
+  from: number,
+): number => {
+  const bytes = workspace
+  let at = from
+  let idAt = content.length
+  for (let i = 0; i < channels.length; i++) {
+    const headAt = heads[channels[i]!]!
+    const head = heads[channels[i]! + 1]! - headAt
+    const id = ids[i]!.length
+    const tail = offsets[i + 1]! - offsets[i]!
+    const length = head + id + tail + 3
+    if (length > mediumMax) return Number.POSITIVE_INFINITY
+    bytes[at++] = 0x81
+    if (length > shortMax) {
+      bytes[at++] = 126
+      bytes[at++] = length >> 8
+    }
+    bytes[at++] = length
+    bytes.copyWithin(at, headAt, headAt + head)
+    bytes.copyWithin(at + head, idAt, idAt + id)
+    idAt += id
+    at += head + id
+    bytes[at++] = 0x22
+    bytes[at++] = 0x2c
+    bytes.copyWithin(at, offsets[i]!, offsets[i + 1]!)
+    at += tail
+    bytes[at++] = 0x7d
+  }
+  return at
+}
+
 /** Encodes messages for subscribers as WebSocket text frames. */
 export const frames = new Frames({
   add(builder, before, middle, after) {
     builder.add(encodeFrameHead(before.length + middle.length + after.length) + before)
     builder.add(middle)
     builder.add(after)
+  },
+  encodeBlock({ block, ids }, start) {
+    const { names, content } = block!
+    const heads = names.map((name) => `${start}"channel":${quoted(name)},"message":{"message_id":"`)
+    const idsAt = content.copy(workspace, 0, 0, content.length)
+    let at = idsAt + workspace.write(ids!.join(''), idsAt, 'latin1')
+    workspace.write(heads.join(''), at, 'latin1')
+    const headAts = [at]
+    for (const { length } of heads) {
+      at += length
+      headAts.push(at)
+    }
+    const end = writeFrames(block!, ids!, headAts, at)
+    return end > workspace.length ? undefined : new Rope([], Buffer.from(workspace.subarray(at, end)))
   },
   wrap: (body) => body,
 })
