@@ -103,8 +103,8 @@ export class Permissions implements Identity {
     this.isSender = claims.sender === true
     if (this.isSender && !fits(this.subject ?? '', senderBytes))
       throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)
-    // Name the user's quota account after the databases in the token, not the database of the request. Otherwise a
-    // token for many databases would get a separate quota in each.
+    // Name the payer after the databases in the token, not the database of the request. Otherwise a token for many
+    // databases would get a separate quota in each.
     this.payer = this.subject === undefined ? undefined : `${this.databases.all}\0${this.subject}`
   }
 

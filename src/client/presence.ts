@@ -72,13 +72,12 @@ const leaveTimeoutMs = 3000
 
 /**
  * One stay of a member in a room, which may span several connections and nodes. Each visit has its own id, and a
- * request to leave carries that id. So a delayed request can neither end a later stay nor affect another browser tab.
+ * request to leave carries that id. So a delayed request can neither end a later visit nor affect another browser tab.
  */
 export interface Visit {
   readonly id: string
   /**
-   * The number of open `Presence` objects that share this visit. Once it reaches zero, the visit is never used
-   * again.
+   * The number of open `Presence` objects that share this visit. Once it reaches zero, the visit is never used again.
    */
   users: number
   send(field: 'state' | 'leave', json: string, options: PublishOptions, version?: number): Promise<Published>

@@ -87,7 +87,7 @@ export interface ReplicatedLog {
   announces?(database: string): boolean
   /**
    * Returns the message store of a database, or undefined if the database is not open at this node. If `open` is true,
-   * the database is opened when necessary, at the expense of the account `payer`.
+   * the database is opened when necessary, at the expense of `payer`.
    */
   storeOf(database: string, open?: boolean, payer?: string): MessageStore | undefined
   /** Called at the start of every engine step, with the current time. */
@@ -265,7 +265,7 @@ export class Engine {
 
   /**
    * Checks a publish against the publisher's memory budget, and passes it to the log. The budget is charged here, at
-   * the node that the client is connected to, because the log does not know which account published a message.
+   * the node that the client is connected to, because the log does not know the payer of a message.
    */
   #publish(publish: Publish): void {
     const refusal = this.#log.draining ? stopping : this.#admit(publish)
@@ -320,7 +320,7 @@ export class Engine {
     }
   }
 
-  /** Ends subscriptions and patterns of the largest holder, at whose expense this step has admitted a request. */
+  /** Ends subscriptions and patterns of the payer who holds most, at whose expense this step has admitted a request. */
   #takeBack(quota: Quota<Holding>): void {
     const workMax = this.#results.work + this.#options.stepWorkMax
     for (const held of quota.takeBack()) {

@@ -20,10 +20,7 @@ export interface Publish {
   readonly messages: readonly NewMessage[]
   readonly ack: 'all' | 'local'
   readonly minCopies: number
-  /**
-   * The account that is charged for the memory of any channels that these messages create. Undefined for trusted
-   * clients.
-   */
+  /** Who is charged for the memory of any channels that these messages create. Undefined for trusted clients. */
   readonly payer?: string | undefined
 }
 
@@ -35,10 +32,7 @@ export interface Subscriber {
    * budget.
    */
   readonly headBytes?: number
-  /**
-   * The account that is charged for the memory that this subscriber takes. Undefined for API keys, and without access
-   * control.
-   */
+  /** Who is charged for the memory that this subscriber takes. Undefined for API keys, and without access control. */
   readonly payer?: string | undefined
 }
 

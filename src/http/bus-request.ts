@@ -96,16 +96,13 @@ export abstract class BusRequest implements ResultHandler {
     this.context.counters.events.add('gap', `${reason}: ${names}`, this.concerned)
   }
 
-  /**
-   * The account that is charged for this request's CPU time: the user that its token names, or else the client's
-   * address.
-   */
+  /** Who is charged for this request's CPU time: the user that its token names, or else the client's address. */
   get payer(): string {
     return this.identity.payer ?? addressKey(this.clientAddress)
   }
 
   /**
-   * The account that is charged for this request's memory. Undefined for API keys, which are trusted. Also undefined
+   * Who is charged for this request's memory. Undefined for API keys, which are trusted. Also undefined
    * without access control, because many users may then share one address.
    */
   get memoryPayer(): string | undefined {

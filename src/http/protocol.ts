@@ -1,8 +1,8 @@
 // Reads the HTTP requests of one client connection, one after the other.
 //
-// `Connection` passes its input to an `HttpProtocol`, which turns each head into an `HttpRequest` and feeds it the body.
-// The next request is read only when the previous one has its response. So pipelined requests are answered in order,
-// and take no memory while they wait. Common heads take the fast path, and node:http parses all others.
+// `Connection` passes its input to an `HttpProtocol`, which turns each head into an `HttpRequest` and feeds it the
+// body. The next request is read only when the previous one has its response. So pipelined requests are answered in
+// order, and take no memory while they wait. Common heads take the fast path, and node:http parses all others.
 import type { IncomingMessage, Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import type { Identity } from './access/authenticator.js'

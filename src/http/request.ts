@@ -1,6 +1,6 @@
 // One HTTP request, from its parsed head to its written response.
 //
-// `HttpSession` creates an `HttpRequest` for each head and feeds it the body. The request finds its route,
+// `HttpProtocol` creates an `HttpRequest` for each head and feeds it the body. The request finds its route,
 // authenticates the client before it reads the body, and calls the route's handler when it is this client's turn. It is
 // answered at most once, and releases its memory whether it is answered, refused or abandoned.
 import { performance } from 'node:perf_hooks'
@@ -69,7 +69,7 @@ interface WaitingRequest {
 }
 
 /**
- * The part of `HttpSession` that a request needs. Requests from a client in the same process use a stub instead of a
+ * The part of `HttpProtocol` that a request needs. Requests from a client in the same process use a stub instead of a
  * connection.
  */
 interface RequestReader {
@@ -228,9 +228,9 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   }
 
   /**
-   * Frees the URL, the headers and the reader of a request whose stream has begun, and may stay open for days.
-   * The headers stay if the client's credentials have to be read from them again. Otherwise only `X-Forwarded-For`
-   * stays, as a copy, because a substring would keep the text of the whole head in memory.
+   * Frees the URL, the headers and the reader of a request whose stream has begun, because the stream may stay open for
+   * days. The headers stay if the client's credentials have to be read from them again. Otherwise only
+   * `X-Forwarded-For` stays, as a copy, because a substring would keep the text of the whole head in memory.
    */
   dropHead(): void {
     const forwarded = this.headers['x-forwarded-for']

@@ -120,7 +120,7 @@ export class Stream implements ResultHandler {
   #children: Set<Stream> | undefined
   /** Where a stream without a cursor begins, such as `earliest`. */
   #from: From = 'earliest'
-  /** The method of the transport that is called next. Each is called once, in this order. */
+  /** The method of the transport that is called next. Each is called at most once, in this order. */
   #nextNotice: 'started' | 'caughtUp' | undefined = 'started'
   #endReason = 'the connection was closed'
 
@@ -326,8 +326,8 @@ export class Stream implements ResultHandler {
     this.#deliver(page)
     // Do not wait for an empty page, which may never come on a busy channel.
     if (!page.more) this.#tellCaughtUp()
-    // Unlike a message id, the page's cursor says which losses are excused. A client that pauses here needs it, or it
-    // would receive a gap when it resumes.
+    // Unlike a message id, the page's cursor says which losses must not cause a gap. A client that pauses here needs
+    // it, or it would receive a gap when it resumes.
     else if (page.cursor !== (page.messages.at(-1)?.id ?? page.cursor))
       this.write(this.#format.heartbeat(page.cursor, true))
   }
@@ -391,7 +391,7 @@ export class Streams {
   readonly #quota: Quota<Stream>
   /** Streams for which a call of `resume` is waiting in the work queue. */
   readonly #resuming = new Set<Stream>()
-  /** Streams whose catching up is postponed, because their client has too much unread data on its connections. */
+  /** Streams whose catching up is postponed, because their payer has too much unread data on its connections. */
   readonly #postponed = new Set<Stream>()
   #timer: NodeJS.Timeout | undefined
 
@@ -468,7 +468,7 @@ export class Streams {
     owner.counts.open += count
   }
 
-  /** True if this stream's client has too many unread bytes, summed over all of its connections. */
+  /** True if this stream's payer has too many unread bytes, summed over all of its connections. */
   isBacklogged({ request }: Stream): boolean {
     const { connections } = this.context
     return connections.unsent.used > 0 && connections.isBacklogged(request.payer)

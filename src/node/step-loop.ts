@@ -41,7 +41,7 @@ export class StepLoop {
   /** The number of publishes that have not been answered yet. A stopping node waits for it to reach zero. */
   publishing = 0
   #reportFailure: (why: string) => void = () => {}
-  /** Resolves with the reason if this node cannot continue. The owner should then close it. */
+  /** Resolves with the reason if this node cannot continue. Whoever started it should then close it. */
   readonly failed = new Promise<string>((resolve) => {
     this.#reportFailure = resolve
   })

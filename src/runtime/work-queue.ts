@@ -1,24 +1,25 @@
-// Shares the time of the event loop among clients, so that one client's expensive requests never hold up the others.
+// Shares the time of the event loop among payers (users or addresses), so that one payer's expensive requests never
+// hold up the others.
 //
 // Requests are handled immediately until they have used `immediateMs` in one turn of the loop. Further requests wait in
-// this queue, as do the remaining parts of long tasks. Waiting clients are served by deficit round robin (Shreedhar and
-// Varghese, 1995): each client is charged the time that its work took, and a client that has had more time than the
-// others is skipped until they have caught up. A client that waits alone gets all the time. The work of one client runs
+// this queue, as do the remaining parts of long tasks. Waiting payers are served by deficit round robin (Shreedhar and
+// Varghese, 1995): each payer is charged the time that its work took, and a payer that has had more time than the
+// others is skipped until they have caught up. A payer that waits alone gets all the time. The work of one payer runs
 // in the order in which it was added.
 import { performance } from 'node:perf_hooks'
 import { Queue } from './queue.js'
 
 type Work = () => void
 
-/** A client that has work waiting in the queue. */
+/** One payer's waiting work, and the time that the payer owes. */
 interface WorkAccount {
   readonly payer: string
   readonly tasks: Queue<Work>
-  /** How much more time this client has used than the other waiting clients. */
+  /** How much more time this payer has used than the other waiting payers. */
   debtMs: number
 }
 
-/** The CPU time that each waiting client gets before it is the next client's turn. */
+/** The CPU time that each waiting payer gets before it is the next payer's turn. */
 const quantumMs = 0.25
 
 /** Requests that bypass the queue may take this many milliseconds in total in one turn of the event loop. */
@@ -31,9 +32,9 @@ export const immediateMs = 1
 const stretchMax = 20
 
 /**
- * The names of pseudo-clients, which are charged for work that no real client has caused. `node` is for internal
- * work such as timeouts. `connections` is for opening new connections, which may arrive in floods.
- * `tasks` is for the long tasks of `complete`.
+ * The names of pseudo-payers, which are charged for work that no client has caused. `node` is for internal work such as
+ * timeouts. `connections` is for opening new connections, which may arrive in floods. `tasks` is for the long tasks of
+ * `complete`.
  */
 const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks' }
 
@@ -45,12 +46,12 @@ export class WorkQueue {
   readonly #now: () => number
   readonly #accounts = new Map<string, WorkAccount>()
   /**
-   * The clients that have work waiting, in the order in which they will be served. The one being served, `#current`, is
+   * The payers that have work waiting, in the order in which they will be served. The one being served, `#current`, is
    * not included.
    */
   readonly #round = new Queue<WorkAccount>()
   #current: WorkAccount | undefined
-  /** The client whose queued work is running right now. */
+  /** The payer whose queued work is running right now. */
   #running: string | undefined
   #waiting = 0
   #immediate: NodeJS.Immediate | undefined
@@ -95,7 +96,7 @@ export class WorkQueue {
   }
 
   /**
-   * Runs a client's work immediately and returns true, if there is time left in this turn of the event loop. If it
+   * Runs a payer's work immediately and returns true, if there is time left in this turn of the event loop. If it
    * returns false, the caller must pass the work to `defer`.
    */
   tryNow(payer: string, work: Work): boolean {
@@ -147,7 +148,7 @@ export class WorkQueue {
   }
 
   /**
-   * Queues the work of opening a new connection. For fair scheduling, all new connections together count as one client.
+   * Queues the work of opening a new connection. For fair scheduling, all new connections together count as one payer.
    */
   deferConnection(work: Work): void {
     this.defer(work, ownWork.connections)

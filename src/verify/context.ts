@@ -45,10 +45,7 @@ export interface VerifiedNode {
   readonly url: string
   /** URL for the full status of the node, if it differs from `url`. */
   readonly adminUrl?: string
-  /**
-   * True if the node is an observer: a node that copies the cluster's messages without being a cluster
-   * member.
-   */
+  /** True if the node is an observer: a node that copies the cluster's messages without being a cluster member. */
   readonly observes?: boolean
 }
 

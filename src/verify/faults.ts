@@ -106,8 +106,8 @@ export class FaultInjector {
   }
 
   /**
-   * Plans additional faults for observers. All observers may fail at once, because the cluster's
-   * members still have every message.
+   * Plans additional faults for observers. All observers may fail at once, because the cluster's members still have
+   * every message.
    */
   #observerFaults(): readonly PlannedFault<SupervisedProcess>[] {
     const { observers, random, network } = this.#options

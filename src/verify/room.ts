@@ -45,8 +45,8 @@ export class CheckedRoom {
   ) {}
 
   /**
-   * Starts the watchers and the members. No member leaves in the last seconds of `durationMs`, so that `converge` seldom
-   * has to wait for the member lists to catch up.
+   * Starts the watchers and the members. No member leaves in the last seconds of `durationMs`, so that `converge`
+   * seldom has to wait for the member lists to catch up.
    */
   start(durationMs: number): void {
     const { context, random } = this

@@ -101,7 +101,10 @@ export class FeedEntry {
     this.connectByMs = network.now.ms + (subscriber.connectMs ?? Number.POSITIVE_INFINITY)
   }
 
-  /** Returns the request for this subscription under a new number. `isNextPoll`: the same server served its last poll. */
+  /**
+   * Returns the request for this subscription under a new number. `isNextPoll` is true if the same server served its
+   * last poll.
+   */
   request(subscription: number, isNextPoll: boolean): object {
     const { channels, patterns, member, visit, info, isState, backlog } = this.subscriber
     const { now, options } = this.network

@@ -1,6 +1,6 @@
-// The receiving side of the client's state machine. `Feed` keeps one connection that carries the subscriptions that want
-// events, passes its frames to them, and decides what follows when a node refuses something or the connection ends.
-// `ClientMachine` calls it on each step.
+// The receiving side of the client's state machine. `Feed` keeps one connection that carries the subscriptions that
+// want events, passes its frames to them, and decides what follows when a node refuses something or the connection
+// ends. `ClientMachine` calls it on each step.
 import { type CarillonError, RefusedError } from './errors.js'
 import { extractElements, type Frame, parseFrame } from './event.js'
 import { Failover } from './failover.js'
@@ -364,7 +364,7 @@ export class Feed {
     else this.#failOver(connection, failure)
   }
 
-  /** Gives a connection up, and either schedules the next attempt or ends the subscriptions that are finally refused. */
+  /** Abandons a connection. Schedules the next attempt, or ends the subscriptions if the refusal is final. */
   #failOver(connection: FeedConnection, failure: Failure): void {
     const { network, tokens } = this
     const failover = this.#failover

@@ -103,7 +103,7 @@ export class Network {
   /** The estimated upload speed, in characters per millisecond. */
   uploadRate = assumedUploadRate
   /**
-   * The factor by which a WebSocket's timeouts are multiplied. The client sees nothing of a large frame until the frame
+   * The factor by which the client extends its time limits. The client sees nothing of a large frame until the frame
    * is complete, so on a slow link a fixed timeout would expire on every retry. The factor doubles when a working
    * socket times out, and halves with each heartbeat received.
    */

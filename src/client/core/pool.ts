@@ -13,8 +13,8 @@ export interface ReportedMember {
    */
   readonly weight?: number
   /**
-   * True if the node is an observer. Subscribers prefer observers, which leaves the other nodes
-   * more time for publishes.
+   * True if the node is an observer. Subscribers prefer observers, which leaves the other nodes more time for
+   * publishes.
    */
   readonly observes?: boolean
 }
@@ -240,8 +240,8 @@ export class Pool {
   }
 
   /**
-   * True if the client should move from the node at this URL to an observer: this node is not an
-   * observer, and a usable observer exists.
+   * True if the client should move from the node at this URL to an observer: this node is not an observer, and a usable
+   * observer exists.
    */
   hasObserverFor(url: string, nowMs: number): boolean {
     const nodes = [...this.#nodes.values()].filter((node) => isHealthy(node, nowMs))

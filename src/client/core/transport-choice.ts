@@ -4,7 +4,9 @@ import { type Failure, tooFast } from './failure.js'
 import type { Network } from './network.js'
 import { type TransportName, transportsFor } from './options.js'
 
-/** How often a transport that has worked, or that the user chose, may fail to open before the client falls back. */
+/**
+ * How many times a transport that has worked, or that the user chose, may fail to open before the client falls back.
+ */
 const fullTrust = 2
 
 /** How long the client stays on a fallback before it tries the best transport again. The time doubles with each try. */
@@ -36,7 +38,7 @@ export class TransportChoice {
   }
 
   /**
-   * Takes the failure of a connection to open. If a proxy may be blocking the transport, changes to the next one and
+   * Handles a connection that failed to open. If a proxy may be blocking the transport, changes to the next one and
    * returns true.
    */
   fallBack({ isFromNode, status, code, inDoubt }: Failure): boolean {
@@ -47,7 +49,9 @@ export class TransportChoice {
     return true
   }
 
-  /** Returns to the transport that worked last, because the failures since then have turned out to have another cause. */
+  /**
+   * Returns to the transport that worked last, because the failures since then have turned out to have another cause.
+   */
   restore(): void {
     this.#level = this.#workingLevel
   }

@@ -104,10 +104,9 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Creates the channels that a request needs for its messages, rooms or patterns, and charges the account `payer` for
-   * as long as they exist. If a limit would be exceeded, returns a refusal and creates nothing. The channels are
-   * created before the request is committed, because thousands of uncommitted requests could otherwise overshoot the
-   * limits together.
+   * Creates the channels that a request needs for its messages, rooms or patterns, and charges `payer` for as long as
+   * they exist. If a limit would be exceeded, returns a refusal and creates nothing. The channels are created before
+   * the request is committed, because thousands of uncommitted requests could otherwise overshoot the limits together.
    */
   reserve(
     database: string,
@@ -184,7 +183,7 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Starts counting a channel towards the limit on channels. A channel counts from its first message until its eviction
+   * Starts counting a channel towards the limit on channels. A channel counts from its first message until its
    * floors have expired, but not if it only has subscribers.
    */
   #count(channel: Channel): void {

@@ -6,8 +6,8 @@ import { missing } from '../log/missing.js'
 import type { Results } from '../results.js'
 
 /**
- * The cells of the holders of one idempotency key or producer, in ascending
- * order of sequence number. A single address is stored without an array, which saves a fifth of a key's memory.
+ * The cells of the holders of one idempotency key or producer, in ascending order of sequence number. A single cell is
+ * stored without an array, which saves a fifth of a key's memory.
  */
 export type Holders = number | number[]
 
@@ -21,7 +21,7 @@ export interface ClaimAccount {
   readonly subject: string
   readonly budget: ClaimBudget
   readonly store: { releaseAll(holders: Holders): void }
-  /** The records that remember each idempotency key or producer of this subject, the least recently used first. */
+  /** The holders of each idempotency key or producer of this subject, the least recently used first. */
   readonly claims: Map<string, Holders>
   /** The number of holders of this user's idempotency keys or producers. */
   size: number
@@ -51,17 +51,14 @@ export class ClaimBudget {
   ) {}
 
   /**
-   * The used part of the budget, measured in records. The overhead of the first user is not counted, so that a single
-   * publisher can use the whole limit.
+   * The used part of the budget, measured in holders. The overhead of the first account is not counted, so that a
+   * single publisher can use the whole limit.
    */
   get used(): number {
     return this.holders + accountCost * Math.max(0, this.accounts.size - 1)
   }
 
-  /**
-   * Adds `count` to the number of records kept for this user's keys or producers. `count` is negative when records are
-   * released.
-   */
+  /** Adds `count` to the number of an account's holders. `count` is negative when holders are released. */
   add(account: ClaimAccount, count: number): void {
     if (account.size === 0) this.accounts.set(account.name, account)
     account.size += count

@@ -23,14 +23,14 @@ import type { ClaimAccount, ClaimBudget, Holders } from './claim-budget.js'
 import type { Eviction } from './eviction.js'
 
 /**
- * The record of an idempotency key is kept this long after the key expires, so that all nodes still recognize a retry
+ * The holder of an idempotency key is kept this long after the key expires, so that all nodes still recognize a retry
  * that was in flight.
  */
 const graceMs = 10_000
 
 /**
- * The maximum number of records that are kept to remember which sequence numbers one producer has used. A producer
- * comes near it only if it skips numbers, or never confirms that it has received its results.
+ * The maximum number of holders that remember which sequence numbers one producer has used. A producer comes near it
+ * only if it skips numbers, or never confirms that it has received its results.
  */
 export const holdersMax = 4096
 
@@ -197,8 +197,8 @@ export class Claims {
   }
 
   /**
-   * Drops the holders of numbers below `settled`, which the producer will not retry (as in RIFL, Lee et al., SOSP 2015).
-   * A holder stays unless the next one covers its number, so that a delayed old attempt is still recognized.
+   * Drops the holders of numbers below `settled`, which the producer will not retry (as in RIFL, Lee et al., SOSP
+   * 2015). A holder stays unless the next one covers its number, so that a delayed old attempt is still recognized.
    */
   #dropSettled(cells: number[], settled: number): void {
     const end = this.#search(cells, settled)
@@ -257,8 +257,8 @@ export class Claims {
   }
 
   /**
-   * Returns the `ClaimAccount` that holds this user's keys or producers, or a new empty one. A new account is registered in
-   * the budget only when its first record is added.
+   * Returns the `ClaimAccount` that holds this user's keys or producers, or a new empty one. A new account is
+   * registered in the budget only when its first holder is added.
    */
   #findAccount(database: string, claim: Claim): ClaimAccount {
     if (this.#recent?.claim === claim && this.#recent.account.size > 0) return this.#recent.account
@@ -271,7 +271,7 @@ export class Claims {
   }
 
   /**
-   * Returns the record which proves that this producer's message with sequence number `number` is stored, or undefined
+   * Returns the holder which proves that this producer's message with sequence number `number` is stored, or undefined
    * if there is none. For an idempotency key, `number` is always 0.
    */
   #cover(database: string, claim: Claim, number: number): Entry | undefined {
@@ -280,7 +280,7 @@ export class Claims {
     return holder && holder.since <= number ? holder : undefined
   }
 
-  /** Returns the index of the first record in `cells` whose producer sequence number is at least `number`. */
+  /** Returns the index of the first holder in `cells` whose producer sequence number is at least `number`. */
   #search(cells: readonly number[], number: number): number {
     let low = 0
     let high = cells.length
@@ -301,8 +301,8 @@ export class Claims {
   }
 
   /**
-   * True if this record's idempotency key or producer entry has expired. The check uses the monotonic clock, so a wrong
-   * or jumping wall clock cannot expire a key early.
+   * True if this record's idempotency key or producer number has expired. The check uses the monotonic clock, so a
+   * wrong or jumping wall clock cannot expire a key early.
    */
   #isOver({ bornMs, claim }: Entry, nowMs: number): boolean {
     return nowMs - bornMs > (claim?.holdMs ?? this.#context.holdMs)

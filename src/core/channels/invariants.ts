@@ -34,10 +34,7 @@ export const auditMemory = ({ orderedLog, forgetting }: Channels): string[] => {
   return broken
 }
 
-/**
- * Checks the floors and the order of every channel (invariants I7 and I9), and the totals of messages and
- * bytes.
- */
+/** Checks the floors and the order of every channel (invariants I7 and I9), and the totals of messages and bytes. */
 export const auditChannels = (channels: Channels): string[] => {
   const broken: string[] = []
   let count = 0

@@ -52,8 +52,8 @@ export const publicDatabaseOf = (database: string): string =>
 
 /**
  * The kinds of channels in the internal presence database:
- * - `lease`: says that a user's visit is in a room.
- * - `left`: says that the visit has left the room.
+ * - `lease`: says that a user is in a room, for one visit.
+ * - `left`: says that the user has ended that visit with a leave.
  * - `update`: the latest presence state that the user has published.
  * - `copy`: a copy of that state, which is republished so that the state does not expire.
  */

@@ -1,7 +1,7 @@
 // How clients share a limit. The rule is the same everywhere: when room is scarce, whoever holds most gives way.
 //
 // `SharedLimit` divides a limit among databases or addresses. `Quota` adds the users (payers): it refuses those who
-// hold much, and takes back from the largest holder what a smaller one needs. `Headroom` is for queues, from which
+// hold much, and takes back from the largest payer what a smaller one needs. `Headroom` is for queues, from which
 // nothing can be taken back. docs/limits.md lists what each of them guards.
 
 export const shareLimits = {
@@ -21,9 +21,9 @@ export const shareLimits = {
 }
 
 /**
- * A limit that several groups share. A group is a database, or a single payer. Each group may use the fraction `share`
- * of what the others have not taken. So some room always remains for the next group, while a single group can use
- * nearly the whole limit.
+ * A limit that several groups share. A group is a database, an address or a payer. Each group may use the fraction
+ * `share` of what the others have not taken. So some room always remains for the next group, while a single group can
+ * use nearly the whole limit.
  */
 export class SharedLimit {
   used = 0
@@ -169,7 +169,7 @@ export class Quota<Item> extends SharedLimit {
     else if (this.#large.size > 0) this.#large.delete(payer)
   }
 
-  /** True if `add` may be called with these arguments, because there is room, or because a larger holder gives way. */
+  /** True if `add` may be called with these arguments, because there is room, or because a larger payer gives way. */
   admits(database: string, amount: number, payer?: string, charged = amount): boolean {
     const room = this.roomFor(database)
     const isScarce = room - amount < Math.floor(this.max * this.share * this.reserve)

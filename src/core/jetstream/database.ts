@@ -76,7 +76,7 @@ export class StreamDatabase {
     readonly shared: SharedState,
     readonly context: LogContext,
     /**
-     * Who caused this database to be opened: the account that made the request or, for an internal presence database,
+     * Who caused this database to be opened: the payer of the request or, for an internal presence database,
      * its parent database.
      */
     readonly chargedTo: string | StreamDatabase | undefined,

@@ -2,8 +2,8 @@
 // stream.
 //
 // `StreamHistory` shares the page fetches fairly among users. A `HistoryRead` decides which pages one answer needs. It
-// follows the same rules as the rings: `SeenClaims` recognizes duplicates, and `Findings` keeps only the newest messages
-// of a channel where a retention rule or `last:N` says so.
+// follows the same rules as the rings: `SeenClaims` recognizes duplicates, and `Findings` keeps only the newest
+// messages of a channel where a retention rule or `last:N` says so.
 
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'

@@ -291,7 +291,7 @@ export class StreamReader {
   }
 
   /**
-   * Serves this tenant's database as empty, because NATS has no stream for it yet. When that stream is created, this
+   * Serves this database as empty, because NATS has no stream for it yet. When that stream is created, this
    * node reads the stream from its first message.
    */
   #awaitStream(): void {

@@ -58,7 +58,7 @@ export class FollowedLog {
 
   /**
    * Discards a node's log up to `seq`, as the members have done. `isNamed` means that the followed node still lists
-   * this log because its owner has returned. The records after `seq` are then kept.
+   * this log because its origin has returned. The records after `seq` are then kept.
    */
   #forget(id: NodeId, seq: number, isNamed: boolean, nowMs: number): void {
     const { orderedLog, tombstones, store } = this.#log

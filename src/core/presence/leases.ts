@@ -22,7 +22,7 @@ const renewedBelow = 0.75
 export const recoveryMs = 1500
 
 /**
- * One user's visit in one presence room, with the subscribers that the visit has on this node. This node renews the
+ * One user's visit to one presence room, with the subscribers that the visit has on this node. This node renews the
  * visit's lease.
  */
 interface Seat extends Writer {
@@ -76,8 +76,8 @@ export class Leases {
   }
 
   /**
-   * True if the visit that owns this lease has explicitly left the room. Leaving is final, even if a renewal of the
-   * lease is ordered after it.
+   * True if a leave has ended the visit of this lease. Leaving is final, even if a renewal of the lease is ordered
+   * after it.
    */
   hasLeft({ database, name }: Pick<Channel, 'database' | 'name'>): boolean {
     return (this.find(database, siblingName(name, 'left'))?.ring.length ?? 0) > 0
@@ -189,9 +189,9 @@ export class Leases {
     if (this.mayBeOutdated(nowMs)) {
       if (subscribers.size === 0) this.#seats.delete(seat.key)
     } else if (this.hasLeft(seat)) {
-      // The visit has left the room, although a proxy may still hold its connection open. Overwrite its lease with
-      // one that expires at once. After a network split, the old lease could otherwise outlast the record that says the
-      // visit has left.
+      // A leave has ended the visit, although a proxy may still hold its connection open. Overwrite its lease with one
+      // that expires immediately. After a network split, the old lease could otherwise outlast the record that says the
+      // visit has ended.
       if (leftMs > 0) write(1)
       this.#seats.delete(seat.key)
     } else if (subscribers.size > 0 || news === 'asked') {

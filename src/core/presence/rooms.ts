@@ -27,7 +27,7 @@ export const listBytesMax = 750_000
 
 const never = Number.NEGATIVE_INFINITY
 
-/** One room: the channel of its member list, and the channels of its members' leases, departures and states. */
+/** One room: the channel of its member list, and the channels of its members' leases, leaves and states. */
 interface RoomState extends Writer {
   readonly database: string
   readonly name: string

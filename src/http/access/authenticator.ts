@@ -58,8 +58,8 @@ export interface Identity {
   /** True if the client's `subject` is shown to subscribers as the `sender` of the messages that it publishes. */
   readonly isSender?: boolean
   /**
-   * The account to which this user's CPU time and memory are charged. The same subject has a separate account in each
-   * database.
+   * The name under which this user's CPU time and memory are charged. It combines the subject with the databases that
+   * the credential is valid for.
    */
   readonly payer?: string | undefined
   /**

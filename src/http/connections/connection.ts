@@ -14,7 +14,9 @@ import { type Concerned, readsTooSlowly } from '../client-events.js'
 import type { Counters } from '../counters.js'
 import type { HttpOptions } from '../limits.js'
 
-/** The handler of a connection's input: an `HttpProtocol` at first, and perhaps an event stream or a WebSocket later. */
+/**
+ * The handler of a connection's input: an `HttpProtocol` at first, and perhaps an event stream or a WebSocket later.
+ */
 export interface ConnectionHandler {
   /** True while the handler cannot accept input. When it can again, it must call `Connection.proceed`. */
   readonly isBusy: boolean
@@ -69,7 +71,7 @@ export class Connection {
   isLeaving = false
   /**
    * The user or address that sent the latest request, and that is charged for this connection's work. See
-   * `BusRequest.client`.
+   * `BusRequest.payer`.
    */
   payer = ''
   #held: Buffer | undefined

@@ -1,6 +1,6 @@
-// The WebSocket protocol at `/{database}/bus/socket`: the upgrade, and one `WebSocketProtocol` for each socket. A socket carries
-// subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order in which they
-// arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
+// The WebSocket protocol at `/{database}/bus/socket`: the upgrade, and one `WebSocketProtocol` for each socket. A
+// socket carries subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order
+// in which they arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
 import type { IncomingMessage } from 'node:http'
 import { type ServerOptions, type WebSocket, WebSocketServer } from 'ws'
 import { isPatternName, plainName } from '../../core/channels/names.js'

@@ -306,7 +306,7 @@ class _LoopState:
         self.tasks: set[asyncio.Task[Any]] = set()
 
     async def _live(self) -> AsyncGenerator[None, None]:
-        """End the loop state when this generator is closed.
+        """Release all that this object owns when this generator is closed.
 
         asyncio has no hook for the end of a loop, but asyncio.run() closes all asynchronous generators and waits for them.
         """
@@ -324,14 +324,14 @@ class _LoopState:
                     await asyncio.gather(*self.tasks, *map(self.leave, self.leaving.values()), return_exceptions=True)
 
     async def leave(self, room: JsonObject) -> None:
-        """Take a member out of its room. If this is cancelled, it is repeated at the end of the loop state."""
+        """Take a member out of its room. If this is cancelled, it is repeated when the client or its loop closes."""
         with contextlib.suppress(CarillonError):
             call = self.client._prepare_presence(room, b'leave', True, LEAVE_SECONDS, None)
             call.read_results(await self._retry(call, self._turns))
         del self.leaving[room['visit']]
 
     async def run(self, call: Call, turns: asyncio.Semaphore | None = None) -> JsonObject:
-        """Return the response to a call, which fails if the loop state ends. Each attempt waits for one of the `turns`."""
+        """Return the response to a call, or fail on closing. Each attempt waits for one of the `turns`."""
         call.is_closed = lambda: self._is_closed
         # A long poll would hold its turn for too long, so it gets a semaphore of its own.
         return await self._retry(call, turns or (asyncio.Semaphore() if call.wait else self._turns))
@@ -385,7 +385,7 @@ class _LoopState:
         feed.add(reader, size)
 
     def spawn(self, work: Any) -> asyncio.Task[Any]:
-        """Start a task that ends with the loop state. asyncio does not log its error if nobody is left to read it."""
+        """Start a task that ends with the client or its loop. asyncio does not log its error if nobody reads it."""
         task = self.loop.create_task(work)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
