@@ -111,7 +111,7 @@ export class Stream implements ResultHandler {
   readonly request: HttpRequest
   /** Copied from the request, because a new token or a reload may change it there while the stream is counted. */
   readonly payer: string | undefined
-  readonly owner: StreamTransport
+  readonly transport: StreamTransport
   /**
    * A connection can carry several subscriptions, each with its own `Stream`. For such a stream, this is the stream
    * that represents the whole connection.
@@ -128,14 +128,14 @@ export class Stream implements ResultHandler {
    * Creates a stream for the HTTP request that opened it. If the stream is one of several subscriptions on a
    * connection, `parent` is the stream of that connection.
    */
-  constructor(streams: Streams, request: HttpRequest, owner: StreamTransport, parent?: Stream) {
+  constructor(streams: Streams, request: HttpRequest, transport: StreamTransport, parent?: Stream) {
     this.socket = request.connection.socket
-    this.#format = owner.format
-    this.#counts = owner.counts
+    this.#format = transport.format
+    this.#counts = transport.counts
     this.#streams = streams
     this.request = request
     this.payer = request.memoryPayer
-    this.owner = owner
+    this.transport = transport
     this.parent = parent
     if (parent) {
       parent.#children ??= new Set()
@@ -151,7 +151,7 @@ export class Stream implements ResultHandler {
    * credential) may not, because the ticket may have expired by the time the client reconnects.
    */
   get canMove(): boolean {
-    return this.owner.resumes === true && this.identity.ticketKey === undefined
+    return this.transport.resumes === true && this.identity.ticketKey === undefined
   }
 
   /** Starts to send pings and the list of nodes in the transport's frames, if the client has asked for them. */
@@ -287,7 +287,7 @@ export class Stream implements ResultHandler {
   /** Ends the stream, and tells the client why. */
   end(why: StreamEnd): void {
     this.#endReason = why === 'slow' ? readsTooSlowly : describeRefusal(why)
-    this.owner.end(why)
+    this.transport.end(why)
   }
 
   close(): void {
@@ -336,13 +336,13 @@ export class Stream implements ResultHandler {
   #tellStarted(): void {
     if (this.#nextNotice !== 'started') return
     this.#nextNotice = this.#from === 'now' ? undefined : 'caughtUp'
-    this.owner.started(this.#resumeText, this.channels)
+    this.transport.started(this.#resumeText, this.channels)
   }
 
   #tellCaughtUp(): void {
     if (this.#nextNotice !== 'caughtUp') return
     this.#nextNotice = undefined
-    this.owner.caughtUp(this.#resumeText)
+    this.transport.caughtUp(this.#resumeText)
   }
 
   #deliver(answer: Answer): void {
@@ -461,11 +461,11 @@ export class Streams {
   }
 
   #count(stream: Stream, count: 1 | -1): void {
-    const { request, payer, owner } = stream
+    const { request, payer, transport } = stream
     this.#quota.add(request.database, count, payer)
     if (count > 0) this.#quota.holdings.hold(payer, stream)
     else this.#quota.holdings.release(payer, stream)
-    owner.counts.open += count
+    transport.counts.open += count
   }
 
   /** True if this stream's payer has too many unread bytes, summed over all of its connections. */
@@ -516,7 +516,7 @@ export class Streams {
       } else if (this.#isStale(stream)) this.#recheck(stream)
       else if (this.#isIdle(stream)) {
         stream.probedMs &&= this.nowMs
-        stream.owner.checkClient?.()
+        stream.transport.checkClient?.()
         if (stream.isCurrent) current.push(stream)
         else stream.heartbeat()
       }

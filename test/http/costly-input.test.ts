@@ -187,7 +187,7 @@ test('streams whose tokens expire together end in several turns', async (t) => {
     const end = (): void => streams.remove(stream)
     const identity = { ...anonymous, untilMs: 0 }
     const request = { database: 'main', identity, reportAccess() {} }
-    const fields = { owner: { counts }, end, identity, request, socket: { writableLength: 0 } }
+    const fields = { transport: { counts }, end, identity, request, socket: { writableLength: 0 } }
     const stream = fields as unknown as Stream
     streams.add(stream)
   }

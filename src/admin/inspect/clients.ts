@@ -61,7 +61,7 @@ const describe = ({ streams }: HttpServer, node: string, client: OpenClient): Co
   const { request, stream, subscriptions, openedMs } = client
   const { publisher: subject, untilMs = Number.POSITIVE_INFINITY } = request.identity
   const family = stream?.family ?? []
-  const [transport = 'embedded'] = [...streams.counts].find(([, counts]) => counts === stream?.owner.counts) ?? []
+  const [transport = 'embedded'] = [...streams.counts].find(([, counts]) => counts === stream?.transport.counts) ?? []
   const first = subscriptions.flatMap(({ channels }) => channels.slice(0, clientLimits.channels))
   return {
     node,

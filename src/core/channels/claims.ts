@@ -133,11 +133,19 @@ export class Claims {
     const { database, claim } = entry
     if (!claim) return
     const account = this.#findAccount(database, claim)
+    if (claim.digest !== undefined) {
+      // There may be a million keys, so each keeps only the fields that it needs, and shares its account's subject.
+      entry.claim = { subject: account.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
+      this.#add(account, claim, entry, true)
+      return
+    }
     const isNewRequest = this.#lastHeld !== claim
-    if (!isNewRequest && this.#extend(account, claim, entry)) return
-    if (claim.digest === undefined) this.#lastHeld = claim
-    // There may be a million keys, so each keeps only the fields that it needs, and shares its account's subject.
-    else entry.claim = { subject: account.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
+    this.#lastHeld = claim
+    if (isNewRequest || !this.#extend(account, claim, entry)) this.#add(account, claim, entry, isNewRequest)
+  }
+
+  /** Adds a holder, and charges the account for the change in the number of its holders. */
+  #add(account: ClaimAccount, claim: Claim, entry: Entry, isNewRequest: boolean): void {
     const cells = listCells(account.claims.get(claim.key))
     const before = cells.length
     if (!this.#insert(cells, entry)) return

@@ -145,7 +145,7 @@ export class StreamHistory {
       if (event.type === 'fetch_failed') this.#end(read, unreadable(event.reason))
       else if (event.page.stream.id !== this.database.log.origin.id || event.page.stream.last < until)
         this.#end(read, unreadable('the servers have another or a shorter stream than this node has read'))
-      else if (read.take(event.page)) this.#end(read)
+      else if (!read.take(event.page)) this.#end(read)
       else if (this.#reads.delete(read.key)) this.#reads.set(read.key, read)
     }
     this.#fetch(this.#reads.values())
@@ -200,7 +200,7 @@ class HistoryRead {
   /** When the read began or got its latest page. */
   pageMs: number
   readonly #beganMs: number
-  readonly #origin: number
+  readonly #firstPlace: number
   /** Set for `from=last:N`: `count` is N, and the messages are counted backwards from the log position `upTo`. */
   readonly #last: { readonly count: number; readonly upTo: number } | undefined
   readonly #globs: readonly Glob[]
@@ -227,7 +227,7 @@ class HistoryRead {
     this.#beganMs = context.results.nowMs
     this.pageMs = this.#beganMs
     this.tip = log.origin.committed
-    this.#origin = Math.max(log.reached(start), endOf(0))
+    this.#firstPlace = Math.max(log.reached(start), endOf(0))
     const count = start.missed ? 0 : (last ?? reported?.time)
     this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
     this.#globs = log.store.channels.findAll(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
@@ -242,7 +242,7 @@ class HistoryRead {
   /** Starts reading a range (window) of `size` stream messages that ends at the log position `high`. */
   #openWindow(high: number, size: number): void {
     this.#high = high
-    this.#low = size < seqAfter(high) ? Math.max(this.#origin, endOf(seqAfter(high) - 1 - size)) : this.#origin
+    this.#low = size < seqAfter(high) ? Math.max(this.#firstPlace, endOf(seqAfter(high) - 1 - size)) : this.#firstPlace
     this.#place = this.#low
     this.#next = seqAfter(this.#low)
     this.#claims.startAt(this.#next)
@@ -256,7 +256,7 @@ class HistoryRead {
     const from = this.#next
     const scans = this.#globs.length > 0 || (typeof from === 'number' && from <= this.#claims.scansUpTo)
     const channels = scans ? undefined : [...this.#found.wanted.keys()]
-    const bytes = this.#place === this.#origin ? 2 * this.#found.bytesMax : undefined
+    const bytes = this.#place === this.#firstPlace ? 2 * this.#found.bytesMax : undefined
     return { from, until: seqAfter(this.#end) - 1, channels, bytes }
   }
 
@@ -271,45 +271,70 @@ class HistoryRead {
    */
   get hasAdvanced(): boolean {
     if (this.poll.lenientMs !== undefined) return this.#found.size > 0
-    return this.#isSearching ? this.#high !== this.#last?.upTo : this.#place > this.#origin
+    return this.#isSearching ? this.#high !== this.#last?.upTo : this.#place > this.#firstPlace
   }
 
-  /** Processes one page fetched from the stream. Returns true if the read is finished and can be answered. */
+  /** Processes one page of the stream. Like each of its steps below, it returns false if the read ends here. */
   take(page: StreamPage): boolean {
-    const { log, context } = this.database
-    const isEmpty = this.#found.size === 0
-    this.pageMs = context.results.nowMs
-    // Work out again whether the poll needs the stream, because the stream may have deleted its oldest messages since
-    // this node last checked.
-    const start = isEmpty || this.#last ? log.before(this.poll, page.stream.first) : this.start
+    this.pageMs = this.database.context.results.nowMs
+    const isOpen = this.#last ? this.#searchLast(page) : this.#readForward(page)
+    const isOverdue =
+      this.pageMs >= this.#beganMs + historyLimits.sliceMs || this.#found.bytes > historyLimits.heldBytes
+    return isOpen && !(isOverdue && this.hasAdvanced)
+  }
+
+  /** Reads towards the present, until the rings have the rest. */
+  #readForward(page: StreamPage): boolean {
+    if (this.#found.size === 0 && !this.#needsStream(page)) return false
+    if (this.#isFresh) this.#skipDeleted(page)
+    else if (!this.#reportDeleted(page)) return false
+    this.#isFresh = false
+    if (!this.#readMessages(page)) return false
+    if (this.#found.size === 0) this.tip = this.database.log.origin.committed
+    this.#leaveRestToRings()
+    return !this.#inRings && this.#place < this.tip
+  }
+
+  /** Reads ever earlier windows, until they hold the last N messages. */
+  #searchLast(page: StreamPage): boolean {
+    if (!this.#needsStream(page)) return false
+    this.#skipDeleted(page)
+    if (!this.#readMessages(page)) return false
+    if (this.#found.size === 0) this.tip = this.database.log.origin.committed
+    if (this.#place < this.#high || this.#widen(page.stream)) return true
+    this.#leaveRestToRings()
+    return false
+  }
+
+  /** Checks again whether the stream has more than the rings, because it may have deleted its oldest messages. */
+  #needsStream({ stream }: StreamPage): boolean {
+    const start = this.database.log.before(this.poll, stream.first)
     this.#gap ??= start?.missed
     if (!start) this.#inRings = 'all'
-    if (!start || !this.#skipDeleted(endOf(page.start - 1)) || !this.#readMessages(page)) return true
-    if (this.#found.size === 0) this.tip = log.origin.committed
-    const isComplete = this.#place >= this.#end && !this.#widen(page.stream)
-    const hasNothing = this.#found.size === 0 && (isComplete || !this.#last)
-    if (hasNothing && this.#place >= log.keptFrom(this.poll)) this.#inRings = 'rest'
-    if (isComplete || this.#inRings) return true
-    const { sliceMs, heldBytes } = historyLimits
-    return this.hasAdvanced && (this.pageMs >= this.#beganMs + sliceMs || this.#found.bytes > heldBytes)
+    return !this.#inRings
   }
 
-  /**
-   * Skips ahead to the log position `place`, because the stream has deleted the messages up to there. Returns false if
-   * the read must end here instead of continuing with the page.
-   */
-  #skipDeleted(place: number): boolean {
+  /** A read that has found nothing before the oldest message of the rings continues there. */
+  #leaveRestToRings(): void {
+    if (this.#found.size === 0 && this.#place >= this.database.log.keptFrom(this.poll)) this.#inRings = 'rest'
+  }
+
+  /** Passes the messages that the stream has deleted before this page, for a subscriber that is not owed them. */
+  #skipDeleted({ start }: StreamPage): void {
+    if (endOf(start - 1) > this.#place) this.#place = Math.min(endOf(start - 1), this.#end)
+  }
+
+  /** Reports a gap for the messages that the stream has deleted before this page, unless the rings still have them. */
+  #reportDeleted({ start }: StreamPage): boolean {
     const { log } = this.database
-    const isExpected = this.#isFresh || this.#last !== undefined
-    this.#isFresh = false
+    const place = endOf(start - 1)
     if (place <= this.#place) return true
-    // If messages were found before the deleted range, stop and send those first. A gap in an answer always refers to
-    // the time before the answer's messages.
-    if (!isExpected && this.#found.size > 0) return false
-    const to = Math.min(place, isExpected ? this.#end : Math.max(this.#place, log.keptFrom(this.poll)))
-    if (!isExpected && to > this.#place && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
+    // A gap always refers to the time before the messages of its answer, so those that were found are sent first.
+    if (this.#found.size > 0) return false
+    const to = Math.min(place, Math.max(this.#place, log.keptFrom(this.poll)))
+    if (to > this.#place && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
     this.#place = to
-    if (!isExpected && to < place) this.#inRings = 'rest'
+    if (to < place) this.#inRings = 'rest'
     return !this.#inRings
   }
 
@@ -360,7 +385,7 @@ class HistoryRead {
   /** Ends a window. If a `from=last` read still needs messages, opens a larger, earlier window and returns true. */
   #widen({ first }: StreamDescription): boolean {
     if (!this.#last || this.#globs.length > 0) return false
-    this.#found.endWindow(this.#low <= Math.max(this.#origin, endOf(first - 1)))
+    this.#found.endWindow(this.#low <= Math.max(this.#firstPlace, endOf(first - 1)))
     if (!this.#isSearching) this.#place = this.#last.upTo
     else this.#openWindow(this.#low, (seqAfter(this.#high) - seqAfter(this.#low)) * historyLimits.window.growth)
     return this.#isSearching
@@ -377,7 +402,7 @@ class HistoryRead {
     const { count = 0, upTo = 0 } = this.#last ?? {}
     if (this.#isSearching) {
       const lacking = count - Math.min(...this.#found.wanted.values())
-      return { messages: [], cursor: cursorAt(this.#origin, lacking, this.#high), more: true }
+      return { messages: [], cursor: cursorAt(this.#firstPlace, lacking, this.#high), more: true }
     }
     const page = this.#found.firstPage()
     const isCut = page.length < this.#found.size

@@ -202,9 +202,9 @@ export class Rooms {
     const members = hasNames ? formatMembers(ids.sort(), census, before) : undefined
     const content = members ? `"count":${count},"members":${members},` : `"count":${count}}`
     const isSame = last ? last.tail.startsWith(content) : count === 0
-    const refreshMs = last && count > 0 ? last.bornMs + this.#refreshMs : Number.POSITIVE_INFINITY
-    const isStale = last !== undefined && (last.bornMs <= room.staleMs || nowMs >= refreshMs)
-    room.dueMs = Math.min(room.dueMs, refreshMs)
+    const refreshAtMs = last && count > 0 ? last.bornMs + this.#refreshMs : Number.POSITIVE_INFINITY
+    const isStale = last !== undefined && (last.bornMs <= room.staleMs || nowMs >= refreshAtMs)
+    room.dueMs = Math.min(room.dueMs, refreshAtMs)
     if (isSame && !isStale) return
     const tail = members ? content + formatChanges(ids, before) : content
     out.add(room, { database: room.database, channel: room.name, head: '', tail })

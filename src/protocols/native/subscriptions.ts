@@ -164,7 +164,7 @@ export class Subscriptions {
     const { parent, frames } = this
     return {
       format: frames.createFormat(subscription),
-      counts: parent.owner.counts,
+      counts: parent.transport.counts,
       started: (cursor) => parent.write(frames.one('subscribed', subscription, encodeJson({ cursor }))),
       caughtUp: (cursor) => parent.write(frames.one('caught_up', subscription, encodeJson({ cursor }))),
       end: (why) => (why === 'slow' ? parent.end(why) : this.#refuse(subscription, why)),
