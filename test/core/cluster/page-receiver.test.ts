@@ -289,3 +289,11 @@ test('a node that empties its log keeps nothing staged', (t) => {
   t.equal(receiver.streams.size, 0)
   t.end()
 })
+
+test('a node that knows of fewer losses does not cancel a gap', (t) => {
+  const { log, orderedLog, take, completeFrom } = start()
+  take([part(0, 5)], {}, true)
+  for (const lost of [3, 1]) log.store.skip(orderedLog.add(origin), [], lost)
+  t.equal(completeFrom('b'), 3)
+  t.end()
+})
