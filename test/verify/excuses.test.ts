@@ -153,3 +153,8 @@ test('a file that is no history of this format is refused', (t) => {
   t.throws(() => readHistory(JSON.stringify({ ...start, format: 2 })), /not a history/)
   t.end()
 })
+
+test('a run with a single publish has no excused share', (t) => {
+  t.strictSame(one().publish('m').judge().excusedShares, { split: 0, disturbed: 0 })
+  t.end()
+})

@@ -128,3 +128,14 @@ test('a node that stops publishes nothing more', (t) => {
   t.strictSame(batches(all), ['1'])
   t.end()
 })
+
+test('the pause before a retry doubles up to a limit, and starts again after a success', (t) => {
+  const timers = t.capture(globalThis, 'setTimeout', () => 0)
+  const all = scene({ retryMs: { first: 50, max: 150 } })
+  all.add('1', '2')
+  for (const isRefused of [true, true, true, false, true]) all.answer(isRefused ? () => failed('not_ready') : undefined)
+  const pauses = timers().map(({ args }) => args[1])
+  timers.restore()
+  t.strictSame(pauses, [50, 100, 150, 50])
+  t.end()
+})
