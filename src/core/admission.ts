@@ -9,10 +9,11 @@ import { isLeaseDatabase, isPresenceName } from './channels/names.js'
 import { Headroom, shareLimits } from './channels/quota.js'
 import { revocationDatabase } from './channels/revocations.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
-import { formatId } from './log/cursor.js'
+import { countAll, detachBlock, sizeOfAll, splitAll } from './log/block.js'
+import { formatIds } from './log/cursor.js'
 import { missing } from './log/missing.js'
-import type { NewMessage } from './log/record.js'
-import { detachMessage, type Entry, sizeOfAll } from './log/record-store.js'
+import type { Block } from './log/record.js'
+import { lastOf, type Run } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
 import type { Results } from './results.js'
 import type { Outcome, Poll, Publish, Publisher, Subscriber } from './step.js'
@@ -44,18 +45,17 @@ export class PendingPublish {
     this.publisher = publisher
     this.minCopies = minCopies
     // Allocate the arrays at their final length, because V8 reserves 17 slots at the first push to an empty array.
-    this.ids = new Array<string | undefined>(messages.length)
-    this.duplicates = new Array<boolean>(messages.length)
-    this.fresh = new Array<number>(messages.length)
-    let i = 0
+    const length = countAll(messages)
+    this.ids = new Array<string | undefined>(length)
+    this.duplicates = new Array<boolean>(length)
+    this.fresh = new Array<number>(length)
     let count = 0
-    for (const holder of repeats) {
-      this.ids[i] = holder?.id
-      this.duplicates[i] = holder !== undefined
-      if (!holder) this.fresh[count++] = i
-      i++
+    for (let i = 0; i < length; i++) {
+      this.ids[i] = repeats[i]?.id
+      this.duplicates[i] = repeats[i] !== undefined
+      if (!repeats[i]) this.fresh[count++] = i
     }
-    if (count < i) this.fresh.length = count
+    if (count < length) this.fresh.length = count
   }
 
   get lastSeq(): number {
@@ -63,14 +63,16 @@ export class PendingPublish {
   }
 
   /**
-   * Records that the `index`-th new message of this publish was committed. If the message turned out to be a duplicate,
-   * `first` describes the original message.
+   * Records that a run was committed, which begins with the `index`-th new message of this publish. If that message
+   * turned out to be a duplicate, `first` describes the original.
    */
-  confirm(index: number, entry: Entry, first: Repeat | undefined): void {
+  confirm(index: number, run: Run, first: Repeat | undefined): void {
     const message = this.fresh[index] ?? missing()
-    this.ids[message] = first?.id ?? formatId(entry)
+    const ids = first ? [first.id] : formatIds(run)
+    for (let i = 0; i < ids.length; i++) this.ids[this.fresh[index + i] ?? missing()] = ids[i]
     this.duplicates[message] = first !== undefined
-    if (entry.origin.failedSeq === entry.seq) this.#hasFailed = true
+    const { origin, seq } = lastOf(run)
+    if (origin.failedSeq === seq) this.#hasFailed = true
     if (!first?.conflict) return
     this.#conflicts ??= new Array(this.ids.length)
     this.#conflicts[message] = first.conflict
@@ -158,8 +160,8 @@ export class PendingPublishes {
 /** The log to which accepted publishes are appended: the node's own log in a mesh, or a stream on JetStream. */
 export interface PublishLog {
   readonly pending: PendingPublishes
-  /** Appends the messages that `publish.fresh` lists. Their payloads are valid only during this call. */
-  append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack']): void
+  /** Appends the messages of a publish that are no duplicates. Their payloads are valid only during this call. */
+  append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack']): void
 }
 
 interface PublishingContext {
@@ -235,8 +237,10 @@ export class Publishing {
     let repeats: readonly (Repeat | undefined)[] = []
     let refusal: Refusal | undefined = internalError
     try {
-      repeats = publish.messages.map((message) => claims.find(message, results.nowMs))
-      const conflict = joinConflicts(findConflicts(publish.messages, repeats))
+      // Only a request with keys, or a retry, has to be checked message by message.
+      const messages = publish.messages.every((block) => claims.areNew(block)) ? [] : splitAll(publish.messages)
+      repeats = messages.map((message) => claims.find(message, results.nowMs))
+      const conflict = joinConflicts(findConflicts(messages, repeats))
       refusal = this.#context.refusal() ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
       results.contain(error)
@@ -289,7 +293,7 @@ export class Publishing {
     // Revocations have a limit of their own, so that no user can prevent being locked out by filling the node.
     if (database === revocationDatabase)
       return channels.usage.revocations.checkRoom(
-        messages.filter((each) => !channels.open(database, each.channel).hasValue).length,
+        splitAll(messages).filter((each) => !channels.open(database, each.channel).hasValue).length,
       )
     return channels.lasting.check(messages) ?? channels.reserve(database, messages, undefined, results.nowMs)
   }
@@ -298,7 +302,8 @@ export class Publishing {
     const { results, log } = this.#context
     const pending = new PendingPublish(publish, sinceMs, repeats)
     results.counters.published += pending.fresh.length
-    if (pending.fresh.length > 0) log.append(pending, publish.messages, publish.ack)
+    const fresh = repeats.some(Boolean) ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
+    if (fresh.length > 0) log.append(pending, fresh, publish.ack)
     else results.published(publish.publisher, pending.outcome(this.#context.copies()), sinceMs)
   }
 
@@ -382,7 +387,8 @@ class RequestQueue {
   }
 
   addPublish(publish: Publish, sinceMs: number): void {
-    const request = { ...publish, messages: publish.messages.map(detachMessage) }
+    // A block of several messages has been given memory of its own when they were joined or forwarded.
+    const request = { ...publish, messages: publish.messages.map((each) => (each.columns ? each : detachBlock(each))) }
     const bytes = sizeOfAll(request.messages)
     this.#requests.set(request, { request, sinceMs, bytes })
     this.publishes++

@@ -12,6 +12,7 @@ import type { Revocations } from './channels/revocations.js'
 import { type Holding, Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
 import { displaced, overloaded, type Refusal } from './errors.js'
+import { joinMessages } from './log/block.js'
 import type { Now } from './log/lamport-order.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
@@ -268,10 +269,13 @@ export class Engine {
    * the node that the client is connected to, because the log does not know the payer of a message.
    */
   #publish(publish: Publish): void {
+    const { messages } = publish
     const refusal = this.#log.draining ? stopping : this.#admit(publish)
     if (refusal) this.#results.refuse(publish, refusal)
-    else if (!isLeaseDatabase(publish.messages[0]?.database ?? '')) this.#log.publish(publish)
-    else this.#log.publish({ ...publish, messages: publish.messages.map((each) => this.#leases.keepLaterCopy(each)) })
+    else if (isLeaseDatabase(messages[0]?.database ?? ''))
+      this.#log.publish({ ...publish, messages: messages.map((each) => this.#leases.keepLaterCopy(each)) })
+    else if (messages.length === 1) this.#log.publish(publish)
+    else this.#log.publish({ ...publish, messages: joinMessages(messages, this.#options.frameBytes) })
   }
 
   /**

@@ -2,7 +2,7 @@
 // which `backend/jetstream` answers them.
 import type { Refusal } from './errors.js'
 import type { NodeId } from './log/node-id.js'
-import type { OwnedMessage } from './log/record.js'
+import type { Owned } from './log/record.js'
 import type { NodeInfo } from './peer-messages.js'
 
 /** Maximum number of messages in a `StreamBatch`. */
@@ -17,7 +17,7 @@ export interface StreamBatch {
    * idempotency keys against all messages up to this number.
    */
   readonly seen: number
-  readonly messages: readonly OwnedMessage[]
+  readonly messages: readonly Owned[]
 }
 
 /** A message of the stream. */

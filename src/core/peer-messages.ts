@@ -5,7 +5,7 @@
 // protocol tolerates the loss of any message, because each one is repeated until it has had its effect.
 import type { Outcome } from './errors.js'
 import type { NodeId } from './log/node-id.js'
-import type { BorrowedRecord, LogEnd, OwnedMessage, ReplicatedRecord } from './log/record.js'
+import type { Block, LogEnd, Owned, StampedBlock } from './log/record.js'
 
 /**
  * Identifies a view, which is an agreed list of the cluster's members. Views are ordered by `ballot`, and then by
@@ -148,7 +148,7 @@ export interface RecordBatch {
   readonly view: ViewId
   readonly row: readonly number[]
   readonly first: number
-  readonly records: readonly BorrowedRecord[]
+  readonly records: readonly StampedBlock[]
 }
 
 /**
@@ -337,7 +337,7 @@ export interface PagePart {
    */
   readonly lost: number
   readonly floors: readonly Floor[]
-  readonly records: readonly ReplicatedRecord[]
+  readonly records: readonly StampedBlock[]
 }
 
 /** Announces that the sender is stopping, so that the members exclude it without waiting for a timeout. */
@@ -488,7 +488,7 @@ export interface Pong {
 export interface CommittedRun {
   readonly origin: NodeId
   readonly first: number
-  readonly records: readonly BorrowedRecord[]
+  readonly records: readonly StampedBlock[]
 }
 
 /**
@@ -528,7 +528,7 @@ export interface Forward extends ForwardId {
   readonly ageMs: number
   readonly ack: 'all' | 'local'
   readonly minCopies: number
-  readonly messages: readonly OwnedMessage[]
+  readonly messages: readonly Owned<Block>[]
   /** True if the publish is split over several frames, and this frame is not the last. */
   readonly more: boolean
 }

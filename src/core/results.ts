@@ -25,11 +25,11 @@ export class Histogram {
   readonly #counts = new Array<number>(boundsMs.length + 1).fill(0)
   #sum = 0
 
-  add(ms: number): void {
+  add(ms: number, count = 1): void {
     let i = 0
     while (i < boundsMs.length && ms > (boundsMs[i] ?? missing())) i++
-    this.#counts[i] = (this.#counts[i] ?? missing()) + 1
-    this.#sum += ms
+    this.#counts[i] = (this.#counts[i] ?? missing()) + count
+    this.#sum += ms * count
   }
 
   data(): HistogramData {

@@ -3,7 +3,7 @@
 import type { Outcome, Refusal } from './errors.js'
 import type { LogEvent, LogRequest } from './jetstream-messages.js'
 import type { NodeId } from './log/node-id.js'
-import type { MessageBody, NewMessage } from './log/record.js'
+import type { Block, MessageBody } from './log/record.js'
 import type { NodeInfo, PeerMessage } from './peer-messages.js'
 import type { Report } from './report.js'
 
@@ -16,8 +16,8 @@ export type Publisher = object
 export interface Publish {
   readonly type: 'publish'
   readonly publisher: Publisher
-  /** Messages of one database. The core accepts all or none. */
-  readonly messages: readonly NewMessage[]
+  /** Messages of one database, which the engine joins into blocks. The core accepts all or none. */
+  readonly messages: readonly Block[]
   readonly ack: 'all' | 'local'
   readonly minCopies: number
   /** Who is charged for the memory of any channels that these messages create. Undefined for trusted clients. */

@@ -4,7 +4,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
-import { sizeOfAll } from '../core/log/record-store.js'
+import { sizeOfAll } from '../core/log/block.js'
 import type { Answer, Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
 import { refuse } from '../json/fields.js'
 import type { WorkQueue } from '../runtime/work-queue.js'

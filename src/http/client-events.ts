@@ -3,7 +3,7 @@
 // push out the events of others.
 import { LRUCache } from 'lru-cache'
 import type { ClientEvent } from '../core/inspection.js'
-import { detachString } from '../core/log/record-store.js'
+import { detachString } from '../core/log/block.js'
 
 /** Upper limits on the events per user, the events of all users, and the characters that are kept of any text. */
 export const eventLimits = { perUser: 8, total: 10_000, textLength: 256 }

@@ -5,7 +5,7 @@
 // answered at most once, and releases its memory whether it is answered, refused or abandoned.
 import { performance } from 'node:perf_hooks'
 import { BusError } from '../core/errors.js'
-import { detachString } from '../core/log/record-store.js'
+import { detachString } from '../core/log/block.js'
 import type { Answer } from '../core/step.js'
 import { JsonReader } from '../json/reader.js'
 import { type Output, plain } from '../runtime/rope.js'

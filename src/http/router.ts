@@ -1,5 +1,5 @@
 // Maps the URL of a request to a route and a database.
-import { detachString } from '../core/log/record-store.js'
+import { detachString } from '../core/log/block.js'
 import { refuse } from '../json/fields.js'
 import type { HttpOptions } from './limits.js'
 import { checkDatabase } from './names.js'

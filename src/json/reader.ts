@@ -4,6 +4,7 @@
 import { isUtf8 } from 'node:buffer'
 import { BusError } from '../core/errors.js'
 import { Piece } from '../core/log/record.js'
+import { decodeName } from './recent-names.js'
 import { decodeIndex, findStringEnd, registerReader } from './string-end.js'
 
 /** Characters that may follow a backslash, except `u`. */
@@ -133,7 +134,7 @@ export class JsonReader {
   /** Decodes the string that was read last. After `nextMember`, that is the member's key. */
   key(): string {
     const [from, to] = [this.from + 1, this.#to - 1]
-    if (!this.#isEscaped && !this.#isWide) return this.own(from, to)
+    if (!this.#isEscaped && !this.#isWide) return decodeName(this.bytes, from, to)
     this.#checkUtf8()
     const text = this.bytes.toString('utf8', from, to)
     return this.#isEscaped ? JSON.parse(`"${text}"`) : text

@@ -2,7 +2,7 @@
 // effects that it returns.
 import type { Backend } from '../backend/backend.js'
 import type { Engine } from '../core/engine.js'
-import { detachMessage } from '../core/log/record-store.js'
+import { detachBlock } from '../core/log/block.js'
 import type { Report } from '../core/report.js'
 import type { Effect, Input } from '../core/step.js'
 import type { ResultHandler } from '../http/bus.js'
@@ -181,4 +181,4 @@ export class StepLoop {
  * the socket's read buffer, which is about to be reused.
  */
 export const keepable = (input: Input): Input =>
-  input.type === 'publish' ? { ...input, messages: input.messages.map(detachMessage) } : input
+  input.type === 'publish' ? { ...input, messages: input.messages.map(detachBlock) } : input

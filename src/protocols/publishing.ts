@@ -6,8 +6,8 @@ import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseDatabase, isPresenceName, joinNames } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
+import { detachString } from '../core/log/block.js'
 import type { Claim, Mutable, NewMessage } from '../core/log/record.js'
-import { detachString } from '../core/log/record-store.js'
 import type { BusRequest, PublishFormat } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
 import { checkChannel, checkKey, fits } from '../http/names.js'
@@ -42,7 +42,7 @@ const readOwnId = (reader: JsonReader): string | undefined => {
 
 /**
  * Parses a message, keeping its bytes unchanged except for the field `message_id`. The result points into the socket's
- * read buffer, so it is valid only until that buffer is reused. `detachMessage` makes a lasting copy.
+ * read buffer, so it is valid only until that buffer is reused. `detachBlock` makes a lasting copy.
  */
 export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayload => {
   if (reader.kind !== 'object') wrongType(reader, 'message must be an object')

@@ -70,9 +70,9 @@ for (const bug of ['an exception in ordering', 'a broken invariant'])
   })
 
 const poisons: { readonly [where: string]: (t: Test) => void } = {
-  'when it is stored': (t) => plant(t, Arena.prototype, 'hold', (_, [, , tail]) => isPoison(tail)),
+  'when it is stored': (t) => plant(t, Arena.prototype, 'hold', (_, [, tail]) => isPoison(tail)),
   'when it is sent to the peers': (t) => plant(t, Entry.prototype, 'borrow', isPoison),
-  'before it is kept': (t) => plant(t, Channels.prototype, 'keep', (_, [entry]) => isPoison(entry)),
+  'before it is kept': (t) => plant(t, Channels.prototype, 'keep', (_, [run]) => (run as Entry[]).some(isPoison)),
   'half-way into its ring': (t) => plant(t, Ring.prototype, 'insert', (_, [entry]) => isPoison(entry), 'after'),
 }
 

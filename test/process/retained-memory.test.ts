@@ -8,7 +8,7 @@ import { Engine } from '../../src/core/engine.js'
 import { JetStreamLog } from '../../src/core/jetstream/jetstream-log.js'
 import { OrderedLog } from '../../src/core/log/ordered-log.js'
 import type { NewMessage } from '../../src/core/log/record.js'
-import { OriginLog, storeRecord } from '../../src/core/log/record-store.js'
+import { OriginLog } from '../../src/core/log/record-store.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { fitToMemory } from '../../src/node/memory-budget.js'
@@ -42,7 +42,7 @@ const keepers: { readonly [place: string]: () => (message: NewMessage, n: number
     const { records } = new OrderedLog()
     const origin = new OriginLog(nodeId(1), records)
     return (message, n) => {
-      const entry = storeRecord(origin, n + 1, n + 1, message, 0)
+      const entry = origin.append(message, n + 1, n + 1, 0)
       records.endStep()
       return entry
     }

@@ -1,7 +1,7 @@
+import { sizeOf, splitAll } from '../../src/core/log/block.js'
 import { parseCursor } from '../../src/core/log/cursor.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { BorrowedRecord, Claim, NewMessage, OwnedMessage, Position } from '../../src/core/log/record.js'
-import { sizeOf } from '../../src/core/log/record-store.js'
+import type { Claim, NewMessage, Owned, Position, StampedBlock } from '../../src/core/log/record.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/step.js'
 import { Violation } from './violation.js'
@@ -61,7 +61,7 @@ const unseenMs = 10_000
 
 /** One try to publish a payload. Its bytes are its own, so that whatever comes out tells which try it was. */
 export class Attempt {
-  readonly message: OwnedMessage
+  readonly message: Owned
   /** Where it was stamped, when that is known. */
   origin: NodeId | undefined
   seq = 0
@@ -265,7 +265,8 @@ export class Truth {
     else if (message.type === 'relay' && message.from === from) this.#hear(from, message.message)
   }
 
-  #records(origin: NodeId, records: readonly BorrowedRecord[]): void {
-    for (const record of records) if (isChecked(record)) this.place(this.of(record), origin, record.seq, record.time)
+  #records(origin: NodeId, records: readonly StampedBlock[]): void {
+    for (const record of splitAll(records))
+      if (isChecked(record)) this.place(this.of(record), origin, record.seq, record.time)
   }
 }

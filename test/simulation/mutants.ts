@@ -467,7 +467,7 @@ export const mutants = {
   },
   /** A node that joins learns the range of a holder. */
   rangesTravel: {
-    edits: [['if (claim && since < number) Object.assign(copy, { since, run })', '']],
+    edits: [['if (claim && since < number) Object.assign(copy, { since, preceding })', '']],
     caughtBy: ['producers', 1, 'key'],
   },
   /** A request waits for the previous one of its producer. */
@@ -751,7 +751,7 @@ export const mutants = {
   },
   /** Other messages do not evict leases and lists. */
   pinnedLeases: {
-    edits: [['entry.isPinned = channels[0]?.retention.pinnedMs !== undefined', '']],
+    edits: [[' || channelsOf(entry)[0]?.retention.pinnedMs !== undefined', '']],
     caughtBy: 'otherMessagesPass',
   },
   /** A stopping node shortens no lease. */

@@ -1,4 +1,5 @@
 import { encode } from '../../src/backend/wire/codec.js'
+import { countAll } from '../../src/core/log/block.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Input } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
@@ -22,9 +23,9 @@ export const leastPingTimeout = 0.7
 
 const countRecords = (message: PeerMessage): number => {
   if (message.type === 'relay') return countRecords(message.message)
-  if (message.type === 'batch') return message.records.length
+  if (message.type === 'batch') return countAll(message.records)
   const lists = message.type === 'page' ? message.parts : message.type === 'committed' ? message.runs : []
-  return lists.reduce((sum, { records }) => sum + records.length, 0)
+  return lists.reduce((sum, { records }) => sum + countAll(records), 0)
 }
 
 /** The wires between hosts: how long they take, which are cut, and the connections over them. */

@@ -1,4 +1,5 @@
 import { patternName } from '../../src/core/channels/names.js'
+import { splitAll } from '../../src/core/log/block.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Answer, Effect, From } from '../../src/core/step.js'
@@ -173,7 +174,7 @@ export class Run {
           : message.type === 'committed'
             ? message.runs.flatMap(({ records }) => records)
             : []
-      for (const record of records) if (isChecked(record)) this.truth.of(record).state(members)
+      for (const record of splitAll(records)) if (isChecked(record)) this.truth.of(record).state(members)
     }
   }
 

@@ -1,4 +1,4 @@
-import { type NewMessage, type OwnedMessage, Piece } from '../../src/core/log/record.js'
+import { type NewMessage, type Owned, Piece } from '../../src/core/log/record.js'
 
 const connection = Buffer.alloc(2 ** 20)
 
@@ -6,7 +6,7 @@ const connection = Buffer.alloc(2 ** 20)
  * The same messages as they come from a connection. The content of every other one is a slice of the read buffer, which
  * the next read overwrites.
  */
-export const asRead = (messages: readonly OwnedMessage[]): NewMessage[] => {
+export const asRead = (messages: readonly Owned[]): NewMessage[] => {
   let end = 0
   return messages.map((message) => {
     const { tail } = message

@@ -1,8 +1,8 @@
 import { Engine } from '../../src/core/engine.js'
 import type { Now } from '../../src/core/log/lamport-order.js'
 import { makeNodeId, type NodeId } from '../../src/core/log/node-id.js'
-import type { NewMessage, OwnedMessage } from '../../src/core/log/record.js'
-import { type Entry, type OriginLog, storeRecord } from '../../src/core/log/record-store.js'
+import type { NewMessage, Owned } from '../../src/core/log/record.js'
+import type { Entry, OriginLog } from '../../src/core/log/record-store.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
@@ -16,17 +16,13 @@ export const wallMs = Date.UTC(2026, 0, 1)
 export const nodeId = (number: number): NodeId => makeNodeId(wallMs + number, () => 0)
 
 /** Fields of a message, with a key and its digest in a short form. */
-export type MessageFields = Partial<OwnedMessage> & { readonly key?: string; readonly digest?: string }
+export type MessageFields = Partial<Owned> & { readonly key?: string; readonly digest?: string }
 
 const toDigest = (text: string): number =>
   [...text].reduce((hash, letter) => (hash * 31 + letter.charCodeAt(0)) % 2 ** 31, 0)
 
 /** For ASCII texts. */
-export const message = (
-  channel: string,
-  text: unknown,
-  { key, digest = '', ...more }: MessageFields = {},
-): OwnedMessage => ({
+export const message = (channel: string, text: unknown, { key, digest = '', ...more }: MessageFields = {}): Owned => ({
   database: 'main',
   channel,
   head: '',
@@ -36,7 +32,7 @@ export const message = (
 })
 
 export const entry = (origin: OriginLog, seq: number, time: number, channel = 'a', more: MessageFields = {}): Entry =>
-  storeRecord(origin, seq, time, message(channel, seq, more), time)
+  origin.append(message(channel, seq, more), seq, time, time)[0]
 
 /** The message as subscribers get it, one character for each byte. */
 export const messageText = (message: DeliveredMessage): string => {

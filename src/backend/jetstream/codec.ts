@@ -1,5 +1,6 @@
 // Encodes batches and node announcements as the payloads of NATS messages, and decodes them.
 import { type Announcement, messagesMax, type OpenDatabase, type StreamBatch } from '../../core/jetstream-messages.js'
+import type { Block } from '../../core/log/record.js'
 import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, PeerError } from '../wire/peer-error.js'
@@ -40,7 +41,7 @@ export const encodeBatch = (value: StreamBatch): Uint8Array => pack(batch, value
 
 export const decodeBatch = (bytes: Uint8Array, database: string): StreamBatch | undefined => {
   const read = parse(batch, bytes)
-  return read?.messages.every((message) => message.database === database) ? read : undefined
+  return read?.messages.every((message: Block) => message.database === database && !message.columns) ? read : undefined
 }
 
 export const encodeAnnouncement = (value: Announcement): Uint8Array => pack(announcement, value)

@@ -4,19 +4,11 @@
 // follows (unsigned LEB128, as in Protocol Buffers). A block is its length followed by its bytes, and a string is a
 // block of UTF-8.
 import { isUtf8 } from 'node:buffer'
+import { decodeName, shortBytes } from '../../json/recent-names.js'
 import { badFrame } from './peer-error.js'
 
 /** The most bytes that one integer takes. */
 const integerBytes = 8
-
-/** The longest string that is handled byte by byte. */
-const shortBytes = 40
-const recentBits = 14
-/**
- * The short ASCII strings that were read last, at the hash of their bytes. Most are names of channels, which recur in
- * every frame. Finding one here is cheaper than making a new string, which the store would then have to hash again.
- */
-const recent = new Array<string>(2 ** recentBits).fill('')
 
 export class BinaryWriter {
   #bytes: Buffer
@@ -100,7 +92,11 @@ export class BinaryReader {
     const from = this.#at
     this.#at += length
     if (length < minBytes || this.#at > this.#bytes.length) throw badFrame('a string that is empty or cut off')
-    return length <= shortBytes ? this.#recall(from) : this.#decode(from)
+    const value = decodeName(this.#bytes, from, this.#at)
+    // Decoding replaces invalid bytes by U+FFFD, so only a string with that character needs the full check.
+    if (value.includes('\ufffd') && !isUtf8(this.#bytes.subarray(from, this.#at)))
+      throw badFrame('text that is not UTF-8')
+    return value
   }
 
   /** Returns a block without copying it. */
@@ -109,28 +105,5 @@ export class BinaryReader {
     this.#at += length
     if (this.#at > this.#bytes.length) throw badFrame('cut off')
     return this.#bytes.subarray(this.#at - length, this.#at)
-  }
-
-  #recall(from: number): string {
-    const bytes = this.#bytes
-    const length = this.#at - from
-    let hash = 0
-    for (let i = 0; i < length; i++) hash = Math.imul(hash ^ (bytes[from + i] as number), 0x9e3779b1)
-    const slot = hash >>> (32 - recentBits)
-    const known = recent[slot] as string
-    let same = 0
-    if (known.length === length) while (same < length && known.charCodeAt(same) === bytes[from + same]) same++
-    if (known.length === length && same === length) return known
-    const value = this.#decode(from)
-    if (value.length === length) recent[slot] = value
-    return value
-  }
-
-  #decode(from: number): string {
-    const value = this.#bytes.toString('utf8', from, this.#at)
-    // Decoding replaces invalid bytes by U+FFFD, so only a string with that character needs the full check.
-    if (value.includes('\ufffd') && !isUtf8(this.#bytes.subarray(from, this.#at)))
-      throw badFrame('text that is not UTF-8')
-    return value
   }
 }

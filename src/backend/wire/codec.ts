@@ -6,6 +6,7 @@
 // throws, so the core only has to check what depends on the state of the cluster.
 import { Packr, Unpackr } from 'msgpackr'
 import { type Code, type MessageFault, refusalCodes, refusalLimits } from '../../core/errors.js'
+import { lastSeqOf, lastTimeOf } from '../../core/log/block.js'
 import {
   type ClockTimes,
   type ClosedLog,
@@ -217,7 +218,8 @@ const pagePart: Field<PagePart> = {
     const [first, second] = array(raw, 2, 2)
     const part = range.parse(first)
     const records = parseRecords(second, part.after)
-    const { seq, time } = records.at(-1) ?? { seq: part.after, time: 0 }
+    const last = records.at(-1)
+    const [seq, time] = last ? [lastSeqOf(last), lastTimeOf(last)] : [part.after, 0]
     if (seq > part.to || time > part.time) throw badFrame('records beyond the announced end')
     return { ...part, records }
   },

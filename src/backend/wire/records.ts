@@ -1,27 +1,27 @@
 // The binary layout of log records, which every frame that carries records uses.
 //
-// A list of records is two blocks of bytes. One holds all payloads, which the receiver copies straight into its store
-// without making strings. The other has a row for each record:
+// A list of blocks is two byte strings. One holds all payloads, which the receiver copies straight into its store
+// without making strings. The other has a row for each block:
 //
-//   flags | increase in Lamport time | length of the payload | channel | the fields that `flags` names, in its order
+//   flags | increase in Lamport time | length of the payloads | channel | the fields that `flags` names, in its order
 //
 // A channel is its index among the distinct channels of the list, followed by its name when it first occurs. A field is
-// left out if it follows from the previous record, so a typical row has six to ten bytes. Parsing validates every
-// length and index.
+// left out if it follows from the previous block, so a typical row has six to ten bytes, and each further message of a
+// block adds three. Parsing validates every length and index.
 import { isJoined } from '../../core/channels/names.js'
-import { copyContent } from '../../core/log/arena.js'
+import { countAll, countOf, joinContent, lastSeqOf, lastTimeOf } from '../../core/log/block.js'
 import { type NodeId, sameIds } from '../../core/log/node-id.js'
 import {
+  type Block,
   type Claim,
   type Lasting,
   type Mutable,
-  type OwnedMessage,
+  type Owned,
   Piece,
   type PositionSource,
-  type Record,
-  type ReplicatedRecord,
+  type StampedBlock,
 } from '../../core/log/record.js'
-import { createRun, isRun } from '../../core/log/record-store.js'
+import { isShared, sharePosition } from '../../core/log/record-store.js'
 import { BinaryReader, BinaryWriter } from './binary.js'
 import { array, ascends, bytes, type Field, nodeId, text } from './fields.js'
 import { badFrame } from './peer-error.js'
@@ -43,7 +43,7 @@ const block = bytes(0, Number.POSITIVE_INFINITY)
 
 /** The bits of a row's `flags`. The frequent ones come first, so that the flags usually fit into one byte. */
 const has = {
-  /** The record has the claim of the previous record. If that is a producer, the number is one higher. */
+  /** The record has the claim of the previous record. If that is a producer, the numbers continue. */
   sameClaim: 1,
   samePosition: 2,
   ageMs: 4,
@@ -55,13 +55,15 @@ const has = {
   database: 128,
   number: 256,
   since: 512,
-  run: 1024,
+  preceding: 1024,
   ttlMs: 2048,
   attributes: 4096,
   head: 8192,
   /** The publisher differs from that of the previous record. The empty string stands for none. */
   publisher: 16_384,
   lasting: 32_768,
+  /** The number of further messages, and the length and channel of each. The first message has the remaining bytes. */
+  columns: 65_536,
 }
 
 /** The optional integers of a claim, each with its largest value. */
@@ -73,25 +75,27 @@ const claimFields = [
 ] as const
 
 /** Returns the stand-in for the record before the first one of a list, whose sequence numbers are above `seq`. */
-const startAfter = (seq: number): ReplicatedRecord => ({ database: '', channel: '', head: '', tail: '', seq, time: 0 })
+const startAfter = (seq: number): StampedBlock => ({ database: '', channel: '', head: '', tail: '', seq, time: 0 })
 
-const flagsOf = (record: ReplicatedRecord, before: ReplicatedRecord): number => {
+const flagsOf = (record: StampedBlock, before: StampedBlock): number => {
   const { claim, number, position } = record
   let flags = 0
   if (claim) flags |= claim === before.claim ? has.sameClaim : has.claim
   if (position) flags |= position === before.position ? has.samePosition : has.position
   if (record.ageMs !== undefined) flags |= has.ageMs
-  if (record.seq !== before.seq + 1) flags |= has.hole
+  if (record.seq !== lastSeqOf(before) + 1) flags |= has.hole
   if (record.batchRemaining !== undefined) flags |= has.batchRemaining
   if (record.database !== before.database) flags |= has.database
-  if (number !== undefined && (claim !== before.claim || number - 1 !== before.number)) flags |= has.number
+  if (number !== undefined && (claim !== before.claim || number - countOf(before) !== before.number))
+    flags |= has.number
   if (record.since !== undefined) flags |= has.since
-  if (record.run !== undefined) flags |= has.run
+  if (record.preceding !== undefined) flags |= has.preceding
   if (record.ttlMs !== undefined) flags |= has.ttlMs
   if (record.attributes !== undefined) flags |= has.attributes
   if (record.head !== '') flags |= has.head
   if (record.publisher !== before.publisher) flags |= has.publisher
   if (record.lasting) flags |= has.lasting
+  if (record.columns) flags |= has.columns
   return flags
 }
 
@@ -99,31 +103,43 @@ class RowWriter extends BinaryWriter {
   readonly #channels = new Map<string, number>()
   #origins: readonly NodeId[] = []
 
-  row(record: ReplicatedRecord, before: ReplicatedRecord): void {
+  row(record: StampedBlock, before: StampedBlock): void {
     const flags = flagsOf(record, before)
-    const known = this.#channels.get(record.channel)
     this.integer(flags)
-    this.integer(record.time - before.time)
+    this.integer(record.time - lastTimeOf(before))
     this.integer(record.head.length + record.tail.length)
-    this.integer(known ?? this.#channels.size)
-    if (known === undefined) {
-      this.#channels.set(record.channel, this.#channels.size)
-      this.text(record.channel)
-    }
+    this.#channel(record.channel)
     if (record.ageMs !== undefined) this.integer(record.ageMs)
     if (record.position && flags & has.position) this.#position(record.position)
-    if (flags & has.hole) this.integer(record.seq - before.seq - 1)
+    if (flags & has.hole) this.integer(record.seq - lastSeqOf(before) - 1)
     if (record.claim && flags & has.claim) this.#claim(record.claim)
     if (record.batchRemaining !== undefined) this.integer(record.batchRemaining)
     if (flags & has.database) this.text(record.database)
     if (record.number !== undefined && flags & has.number) this.integer(record.number)
     if (record.since !== undefined) this.integer(record.since)
-    if (record.run !== undefined) this.integer(record.run)
+    if (record.preceding !== undefined) this.integer(record.preceding)
     if (record.ttlMs !== undefined) this.integer(record.ttlMs)
     if (record.attributes !== undefined) this.text(record.attributes)
     if (flags & has.head) this.integer(record.head.length)
     if (flags & has.publisher) this.text(record.publisher ?? '')
     if (record.lasting) this.#lasting(record.lasting)
+    if (record.columns) this.#columns(record.columns)
+  }
+
+  #channel(channel: string): void {
+    const known = this.#channels.get(channel)
+    this.integer(known ?? this.#channels.size)
+    if (known !== undefined) return
+    this.#channels.set(channel, this.#channels.size)
+    this.text(channel)
+  }
+
+  #columns({ channels, lengths }: NonNullable<Block['columns']>): void {
+    this.integer(lengths.length - 1)
+    for (let i = 1; i < lengths.length; i++) {
+      this.integer(lengths[i] as number)
+      this.#channel(channels[i] as string)
+    }
   }
 
   #lasting({ untilMs, original }: Lasting): void {
@@ -136,17 +152,17 @@ class RowWriter extends BinaryWriter {
 
   /**
    * Writes a position: two bits that say whether its origins and its time follow, and then a number for each origin.
-   * The origins are left out if the previous position had the same, and a `PositionRun` has no time of its own.
+   * The origins are left out if the previous position had the same, and a `SharedPosition` has no time of its own.
    */
   #position(position: PositionSource): void {
-    const [origins, ...seqs] = isRun(position) ? position : [position.origins, ...position.seqs]
+    const [origins, ...seqs] = isShared(position) ? position : [position.origins, ...position.seqs]
     const isNew = origins !== this.#origins && !sameIds(origins, this.#origins)
     this.#origins = origins
-    this.integer((isNew ? 1 : 0) | (isRun(position) ? 0 : 2))
+    this.integer((isNew ? 1 : 0) | (isShared(position) ? 0 : 2))
     if (isNew) this.integer(origins.length)
     if (isNew) for (const origin of origins) this.text(origin)
     for (const seq of seqs) this.integer(seq)
-    if (!isRun(position)) this.integer(position.time)
+    if (!isShared(position)) this.integer(position.time)
   }
 
   #claim(claim: Claim): void {
@@ -165,13 +181,13 @@ class RowReader extends BinaryReader {
   #origins: readonly NodeId[] = []
 
   /** Reads the record after `before`. Its payload begins at the offset `at` of `content`. */
-  row(before: ReplicatedRecord, content: Buffer, at: number): ReplicatedRecord {
-    const flags = this.integer(2 * has.lasting - 1)
-    const time = before.time + this.integer(Number.MAX_SAFE_INTEGER - before.time)
+  row(before: StampedBlock, content: Buffer, at: number): StampedBlock {
+    const flags = this.integer(2 * has.columns - 1)
+    const time = lastTimeOf(before) + this.integer()
     const tail = new Piece(content, at, this.integer(content.length - at))
-    const channel = this.#channels[this.integer(this.#channels.length)] ?? this.#newChannel()
+    const channel = this.#channel()
     const { database } = before
-    const record: Mutable<ReplicatedRecord> = { database, channel, head: '', tail, seq: before.seq + 1, time }
+    const record: Mutable<StampedBlock> = { database, channel, head: '', tail, seq: lastSeqOf(before) + 1, time }
     if (flags & has.samePosition && before.position) record.position = before.position
     if (flags & has.ageMs) record.ageMs = this.integer()
     if (flags & has.position) record.position = this.#position()
@@ -179,40 +195,60 @@ class RowReader extends BinaryReader {
     if (flags & has.claim) record.claim = this.#claim()
     else if (flags & has.sameClaim && before.claim) {
       record.claim = before.claim
-      if (before.number !== undefined) record.number = before.number + 1
+      if (before.number !== undefined) record.number = before.number + countOf(before)
     }
     if (flags >= has.batchRemaining) this.#rareFields(flags, record)
     const publisher = flags & has.publisher ? this.text(nameBytes) : before.publisher
     if (publisher) record.publisher = publisher
     if (flags & has.lasting) record.lasting = this.#lasting(record)
-    const { claim, number, since = 0, run = 0 } = record
-    if (time === before.time || record.database === '' || Math.max(record.seq, number ?? 0) > Number.MAX_SAFE_INTEGER)
+    if (flags & has.columns) record.columns = this.#columns(flags, record)
+    const { claim, number, since = 0, preceding = 0 } = record
+    const highest = Math.max(record.seq, time, number ?? 0) + (countOf(record) - 1)
+    if (time === lastTimeOf(before) || record.database === '' || highest > Number.MAX_SAFE_INTEGER)
       throw badFrame('a record with an invalid time, number or database')
     if ((number !== undefined) !== (claim !== undefined && claim.digest === undefined))
       throw badFrame('a sequence number without a producer, or a producer without one')
-    if (since + run > (number ?? 0)) throw badFrame('record details that contradict each other')
+    if (since + preceding > (number ?? 0)) throw badFrame('record details that contradict each other')
     return record
   }
 
-  #lasting({ time, channel }: ReplicatedRecord): Lasting {
+  #lasting({ time, channel }: StampedBlock): Lasting {
     if (isJoined(channel)) throw badFrame('a lasting value on several channels')
     const [untilMs, seq] = [this.integer(), this.integer()]
     if (seq === 0) return { untilMs }
     return { untilMs, original: { seq, time: this.integer(time), origin: { id: nodeId.parse(this.text(64)) } } }
   }
 
-  #newChannel(): string {
+  #columns(flags: number, { channel, tail, claim }: StampedBlock): NonNullable<Block['columns']> {
+    if (flags & (has.head | has.lasting | has.since | has.preceding) || claim?.digest !== undefined)
+      throw badFrame('a block of several messages with the details of a single one')
+    const [channels, lengths] = [[channel], [0]]
+    let left = tail.length
+    for (let count = this.integer(recordsMax); count > 0; count--) {
+      const length = this.integer(left)
+      lengths.push(length)
+      channels.push(this.#channel())
+      left -= length
+    }
+    lengths[0] = left
+    if (lengths.includes(0)) throw badFrame('a block with an empty message')
+    return { channels, lengths }
+  }
+
+  #channel(): string {
+    const known = this.#channels[this.integer(this.#channels.length)]
+    if (known !== undefined) return known
     const channel = this.text(channelsMax * nameBytes, 1)
     this.#channels.push(channel)
     return channel
   }
 
-  #rareFields(flags: number, record: Mutable<ReplicatedRecord>): void {
+  #rareFields(flags: number, record: Mutable<StampedBlock>): void {
     if (flags & has.batchRemaining) record.batchRemaining = this.integer(2 ** 16 - 1)
     if (flags & has.database) record.database = this.text(nameBytes, 1)
     if (flags & has.number) record.number = this.integer()
     if (flags & has.since) record.since = this.integer()
-    if (flags & has.run) record.run = this.integer()
+    if (flags & has.preceding) record.preceding = this.integer()
     if (flags & has.ttlMs) record.ttlMs = this.integer(2 ** 31 - 1)
     if (flags & has.attributes) record.attributes = this.text(attributesBytes)
     if (!(flags & has.head)) return
@@ -228,7 +264,7 @@ class RowReader extends BinaryReader {
     if (bits & 1 && !ascends(this.#origins)) throw badFrame('origins out of order')
     const origins = this.#origins
     const seqs = origins.map(() => this.integer())
-    return bits & 2 ? { time: this.integer(), origins, seqs } : createRun(origins, seqs)
+    return bits & 2 ? { time: this.integer(), origins, seqs } : sharePosition(origins, seqs)
   }
 
   #claim(): Claim {
@@ -238,8 +274,11 @@ class RowReader extends BinaryReader {
   }
 }
 
-/** Encodes records of one origin, which must ascend in time, and in sequence number from above `after`. */
-export const packRecords = (records: readonly ReplicatedRecord[], after: number): Buffer[] => {
+/**
+ * Encodes blocks of one origin, which must ascend in time, and in sequence number from above `after`. The result may
+ * point into the store, so it must be copied into a frame before the next step.
+ */
+export const packRecords = (records: readonly StampedBlock[], after: number): Uint8Array[] => {
   if (records.length === 0) return []
   const rows = new RowWriter(rowBytes * (records.length + 4))
   let before = startAfter(after)
@@ -247,24 +286,9 @@ export const packRecords = (records: readonly ReplicatedRecord[], after: number)
     rows.row(record, before)
     before = record
   }
-  return [rows.bytes, joinContent(records)]
-}
-
-/** Copies all payloads into one block. Those that lie side by side in the store, as in a batch, are copied together. */
-const joinContent = (records: readonly ReplicatedRecord[]): Buffer => {
-  const pieces: (string | Mutable<Piece>)[] = []
-  for (const { head, tail } of records) {
-    if (head !== '') pieces.push(head)
-    const last = pieces.at(-1)
-    if (typeof tail === 'string') pieces.push(tail)
-    else if (typeof last === 'object' && last.bytes === tail.bytes && last.at + last.length === tail.at)
-      last.length += tail.length
-    else pieces.push(new Piece(tail.bytes, tail.at, tail.length))
-  }
-  const content = Buffer.allocUnsafe(pieces.reduce((sum, { length }) => sum + length, 0))
-  let at = 0
-  for (const piece of pieces) at += copyContent(piece, content, at)
-  return content
+  const { head, tail } = before
+  const isWhole = records.length === 1 && head === '' && tail instanceof Piece
+  return [rows.bytes, isWhole ? tail.bytes.subarray(tail.at, tail.at + tail.length) : joinContent(records)]
 }
 
 export const parseBlock = (raw: unknown): Buffer => {
@@ -277,27 +301,30 @@ export const parseBlock = (raw: unknown): Buffer => {
  * Parses records whose sequence numbers are above `after`. Their payloads are not copied, but point into the frame's
  * buffer, and so are valid only as long as that buffer is.
  */
-export const parseRecords = (raw: unknown, after: number): ReplicatedRecord[] => {
+export const parseRecords = (raw: unknown, after: number): StampedBlock[] => {
   if (array(raw, 0, 2).length === 0) return []
   const [first, second] = array(raw, 2, 2)
   const rows = new RowReader(parseBlock(first))
   const content = parseBlock(second)
-  const records: ReplicatedRecord[] = []
+  const records: StampedBlock[] = []
   let before = startAfter(after)
-  let at = 0
+  let [at, count] = [0, 0]
   while (!rows.isAtEnd) {
     before = rows.row(before, content, at)
     at += before.head.length + before.tail.length
-    if (records.push(before) > recordsMax) throw badFrame('too many records')
+    count += countOf(before)
+    records.push(before)
+    if (count > recordsMax) throw badFrame('too many records')
   }
   if (at < content.length) throw badFrame('content without a record')
   return records
 }
 
 /** Parses records like `parseRecords`, and checks that their sequence numbers count up from `first` without a hole. */
-export const parseConsecutive = (raw: unknown, first: number): ReplicatedRecord[] => {
+export const parseConsecutive = (raw: unknown, first: number): StampedBlock[] => {
   const records = parseRecords(raw, first - 1)
-  if (records.some(({ seq }, i) => seq !== first + i)) throw badFrame('records with a hole')
+  const last = records.at(-1)
+  if (last && lastSeqOf(last) !== first + countAll(records) - 1) throw badFrame('records with a hole')
   return records
 }
 
@@ -306,14 +333,18 @@ export const parseConsecutive = (raw: unknown, first: number): ReplicatedRecord[
  * their position in the list as a dummy sequence number and time. Their payloads are copied, because a message may wait
  * for a later step, and must not keep its whole frame in memory.
  */
-export const messageList = (max: number): Field<readonly OwnedMessage[]> => ({
-  pack: (all) =>
-    packRecords(
-      all.map((message, i): Record => ({ ...message, seq: i + 1, time: i + 1 })),
-      0,
-    ),
+export const messageList = (max: number): Field<readonly Owned<Block>[]> => ({
+  pack: (blocks) => {
+    let next = 1
+    const stamp = (block: Block): StampedBlock => {
+      const seq = next
+      next += countOf(block)
+      return { ...block, seq, time: seq }
+    }
+    return packRecords(blocks.map(stamp), 0)
+  },
   parse: (raw) => {
-    const records = array(parseRecords(raw, 0), 1, max) as readonly ReplicatedRecord[]
+    const records = array(parseRecords(raw, 0), 1, max) as readonly StampedBlock[]
     return records.map(({ seq: _seq, time: _time, ...message }) => ({ ...message, tail: message.tail.toString() }))
   },
 })

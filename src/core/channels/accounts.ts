@@ -1,5 +1,7 @@
 // Knows whose messages and channels a store retains, so that the publisher who holds most can give way when memory is
 // scarce. `Channels` reports every change here, and does the evicting itself.
+
+import { recordOverhead } from '../log/block.js'
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry } from '../log/record-store.js'
@@ -14,6 +16,9 @@ import { costs, type Usage } from './usage.js'
  * make its publisher the largest holder, and be evicted before any subscriber has received it.
  */
 export const recentShare = 1 / 8
+
+/** A publisher loses at most this fraction of its messages in one run, before the largest holder is chosen again. */
+export const runShare = 1 / 64
 
 /**
  * Retained messages in the total order. Each origin's messages form a circular linked list in the columns of the record
@@ -76,12 +81,12 @@ class Account implements Evictable {
     this.shares = createShares(database, this)
   }
 
-  evictOldest(): boolean {
+  evictOldest(bytesMax = 0): boolean {
     const { oldest } = this.messages
     // A publisher with many channels may have only recent messages. They must be charged to its account before they can
     // be evicted.
-    if (!oldest) return this.accounts.chargeOldestRecent()
-    this.accounts.store.evict(oldest)
+    if (!oldest) return this.accounts.chargeOldestRecent() > 0
+    this.accounts.store.evict(oldest, Math.min(bytesMax, this.shares.bytes.amount * runShare))
     return true
   }
 
@@ -108,25 +113,38 @@ export class Accounts {
   constructor(
     private readonly usage: Usage,
     private readonly orderedLog: OrderedLog,
-    /** Evicts a message, or removes a channel that has none. */
-    readonly store: { evict(entry: Entry): void; drop(channel: Channel): void },
+    /** Evicts a message with up to `bytesMax` of its run, or removes a channel that has none. */
+    readonly store: { evict(entry: Entry, bytesMax: number): void; drop(channel: Channel): void },
   ) {}
 
-  /** Accounts for a message: `count` is 1 when it is retained, and -1 when it is evicted. */
-  countMessage(entry: Entry, count: 1 | -1): void {
-    const heap = count * heapOf(entry)
-    this.#addTotal(count * entry.size, heap)
-    if (count > 0 || entry.isRecent) this.#countRecent(entry, count, heap)
-    else this.#charge(entry, -1, heap)
+  /**
+   * Accounts for messages: `count` is 1 when they are retained, and -1 when they are evicted. Pinned ones are skipped,
+   * because their channels pay for them.
+   */
+  countMessages(entries: readonly Entry[], count: 1 | -1): void {
+    const charged: Entry[] = []
+    for (const entry of entries) {
+      if (entry.isPinned) continue
+      const heap = count * heapOf(entry)
+      this.#addTotal(count * entry.size, heap)
+      if (count > 0 || entry.isRecent) this.#countRecent(entry, count, heap)
+      else charged.push(entry)
+    }
+    this.#charge(charged, -1)
     if (!this.#isListed) this.usage.eviction.uncharged.push(this)
     this.#isListed = true
   }
 
-  /** Charges one message that is no longer among the newest. If it returns false, the caller must unlist this store. */
-  chargeNext(): boolean {
+  /**
+   * Charges one run that is no longer among the newest messages, and returns its length. If that is 0, the caller must
+   * unlist this store.
+   */
+  chargeNext(countMax: number): number {
     const { bytes, heap } = this.#recent
-    this.#isListed = (bytes > this.bytes * recentShare || heap > this.#heap * recentShare) && this.chargeOldestRecent()
-    return this.#isListed
+    const excess = Math.max(bytes - this.bytes * recentShare, heap - this.#heap * recentShare)
+    const count = excess > 0 ? this.chargeOldestRecent(Math.min(excess, countMax * recordOverhead)) : 0
+    this.#isListed = count > 0
+    return count
   }
 
   #addTotal(bytes: number, heap: number): void {
@@ -142,29 +160,45 @@ export class Accounts {
     this.#recent.heap += heap
   }
 
-  /** Moves the oldest recent message to its publisher's account, where it can be evicted. False if there is none. */
-  chargeOldestRecent(): boolean {
+  /**
+   * Moves the oldest recent message, and up to `bytesMax` of its run, to its publisher's account, where they can be
+   * evicted. Returns their number.
+   */
+  chargeOldestRecent(bytesMax = 0): number {
     let oldest: Entry | undefined
     for (const origin of this.orderedLog.origins) {
       const entry = origin.oldestRecent()
       if (entry && (!oldest || precedes(entry, oldest))) oldest = entry
     }
-    if (!oldest) return false
-    const heap = heapOf(oldest)
-    this.#countRecent(oldest, -1, -heap)
-    this.#charge(oldest, 1, heap)
-    return true
+    const run = oldest?.runWhile(bytesMax, ({ isRecent }) => isRecent) ?? []
+    for (const entry of run) this.#countRecent(entry, -1, -heapOf(entry))
+    this.#charge(run, 1)
+    return run.length
   }
 
-  #charge(entry: Entry, count: 1 | -1, heap: number): void {
-    const account = this.#open(entry.database, entry.publisher)
-    const { messages, shares } = account
-    if (count < 0) messages.remove(entry)
-    if (messages.isEmpty) this.#addTotal(0, count * costs.account)
-    if (count > 0) messages.push(entry)
-    shares.bytes.add(count * entry.size)
-    shares.heap.add(heap)
-    this.#closeIfEmpty(account)
+  /** Adds messages to their publishers' accounts, or removes them. Neighbours of one publisher are booked together. */
+  #charge(entries: readonly Entry[], count: 1 | -1): void {
+    for (let i = 0; i < entries.length; ) {
+      const { database, publisher } = entries[i] as Entry
+      const account = this.#open(database, publisher)
+      const { messages, shares } = account
+      const wasEmpty = messages.isEmpty
+      let [bytes, heap] = [0, 0]
+      for (
+        let entry = entries[i];
+        entry?.publisher === publisher && entry.database === database;
+        entry = entries[++i]
+      ) {
+        if (count > 0) messages.push(entry)
+        else messages.remove(entry)
+        bytes += entry.size
+        heap += heapOf(entry)
+      }
+      if (wasEmpty || messages.isEmpty) this.#addTotal(0, count * costs.account)
+      shares.bytes.add(count * bytes)
+      shares.heap.add(count * heap)
+      this.#closeIfEmpty(account)
+    }
   }
 
   /**

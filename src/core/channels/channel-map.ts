@@ -1,6 +1,7 @@
 // The lookup of a node's channels by database and name, and the links between patterns and the channels that they
 // match.
-import { detachString, type RecordStore } from '../log/record-store.js'
+import { detachString } from '../log/block.js'
+import type { RecordStore } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Poll } from '../step.js'
 import { Channel, Pattern } from './channel.js'

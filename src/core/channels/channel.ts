@@ -107,6 +107,8 @@ export class Channel implements ChannelRef {
   #indexes: number[] = []
   /** The number of the last round of waking subscribers for which this channel has changed. */
   changedIn = 0
+  /** The number of the last pass of `Channels` over a run that has met this channel. */
+  metIn = 0
   /**
    * True while the channel counts towards the node's limit on channels: from its first message until it has neither
    * messages nor floors.

@@ -5,7 +5,8 @@
 import { overBudget, type Refusal } from '../errors.js'
 import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { ChannelRef, Entry, OriginLog } from '../log/record-store.js'
+import type { Block } from '../log/record.js'
+import type { ChannelRef, Entry, OriginLog, Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
 import type { Poll } from '../step.js'
@@ -45,8 +46,8 @@ const patternIdleMs = 60_000
  */
 export const upkeepLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
 
-/** Anything that names a channel which must exist: a message to be published, or a room membership. */
-type ChannelUser = { readonly channel: string }
+/** Anything that names a channel which must exist: a block to be published, or a room membership. */
+type ChannelUser = Pick<Block, 'channel' | 'columns'>
 
 /**
  * Called whenever an internal presence channel changes, which holds either a user's lease on a room or a room's member
@@ -63,6 +64,11 @@ export class Channels extends ChannelMap {
   #dirty: Channel[] = []
   /** Counts the calls of `takeDirty`. See `Channel.changedIn`. */
   #round = 1
+  /** Counts the passes over runs, each of which does the bookkeeping of a channel only once. See `Channel.metIn`. */
+  #pass = 1
+  /** The channels that have lost messages since the last `#finishEviction`, and the messages that no channel holds. */
+  #losers: Channel[] = []
+  #evicted: Entry[] = []
   readonly claims: Claims
   readonly lasting: LastingValues
   /** The discarded logs that still have records, each with the sequence number up to which those must go. */
@@ -116,9 +122,10 @@ export class Channels extends ChannelMap {
   ): Refusal | undefined {
     this.#nowMs = nowMs
     const names = new Set<string>()
-    for (const { channel } of items)
-      if (!this.#isAdmitted(database, channel))
-        for (const name of namesIn(channel)) if (!this.#isAdmitted(database, name)) names.add(name)
+    for (const item of items)
+      for (const channel of item.columns?.channels ?? [item.channel])
+        if (!this.#isAdmitted(database, channel))
+          for (const name of namesIn(channel)) if (!this.#isAdmitted(database, name)) names.add(name)
     if (names.size === 0) return undefined
     const { usage, options } = this
     const needsUpkeep = isLeaseDatabase(database) || [...names].some(isPatternName)
@@ -317,26 +324,23 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Adds a committed message to its channels. If its idempotency key shows that it is a duplicate, returns the original
-   * instead.
+   * Adds a committed run to its channels. If its claim shows that it is a duplicate, returns the original instead. Only
+   * a run of one record can be a duplicate (see `MessageStore.runAt`).
    */
-  keep(entry: Entry, nowMs: number): Repeat | undefined {
+  keep(run: Run, nowMs: number): Repeat | undefined {
     this.#nowMs = nowMs
-    const first = this.claims.admit(entry, nowMs)
-    if (first) this.#discard(entry)
-    else this.#insert(entry)
+    const first = this.claims.admit(run[0], nowMs)
+    if (first) this.#discard(run[0])
+    else this.#insert(run)
     return first
   }
 
-  /**
-   * Adds a message that another node has already committed. That node's decision on whether it is a duplicate is not
-   * reconsidered.
-   */
-  adopt(entry: Entry, nowMs: number): void {
+  /** Adds a run that another node has already committed. That node's decision on duplicates is not reconsidered. */
+  adopt(run: Run, nowMs: number): void {
     this.#nowMs = nowMs
-    this.claims.hold(entry)
-    if (entry.contentBytes > 0) this.#insert(entry)
-    else this.#discard(entry)
+    this.claims.hold(run[0])
+    if (run[0].contentBytes > 0) this.#insert(run)
+    else this.#discard(run[0])
   }
 
   /**
@@ -355,33 +359,56 @@ export class Channels extends ChannelMap {
     entry.origin.drop(entry.seq)
   }
 
-  #insert(entry: Entry): void {
-    const { channelRef } = entry
-    // Look up or create the record's channel, unless that was already done when the record arrived and the channel
-    // still exists.
-    if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
-    for (const tap of this.taps) tap(entry)
-    const channels = channelsOf(entry)
-    for (const channel of channels) {
-      this.#count(channel)
-      channel.ring.insert(entry)
-      this.#wake(channel)
-      this.#changed(channel, false)
-      // Share the account's string, instead of keeping an equal one for each request.
-      if (entry.publisher === channel.publisher) entry.publisher = channel.publisher
+  #insert(run: Run): void {
+    const { origin, seq, bornMs, lasting } = run[0]
+    const channels = this.#fillRings(run)
+    // Share the account's string, instead of keeping an equal one for each request.
+    const shared = channels[0]?.publisher === run[0].publisher ? channels[0].publisher : run[0].publisher
+    for (const entry of run) {
+      entry.publisher = shared
+      entry.kept = true
+      entry.isPinned = lasting !== undefined || channelsOf(entry)[0]?.retention.pinnedMs !== undefined
     }
-    entry.kept = true
-    entry.isPinned = channels[0]?.retention.pinnedMs !== undefined
-    if (entry.lasting) entry.isPinned = true
-    entry.origin.keep(entry.seq)
-    this.#charge(entry, 1)
-    for (const channel of channels) if (channel.hasValue || entry.lasting) this.#keepLatest(channel)
-    // Immediately evict a message that is already older than the retention time. Such a message comes from a node that
-    // was cut off for long, and other nodes may have evicted it already.
-    if (this.#nowMs - entry.bornMs > this.options.retentionMs && entry.kept && !entry.lasting) this.#evict(entry)
-    for (const channel of channels)
-      while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
+    origin.keep(seq)
+    this.#charge(run, 1)
+    this.claims.holdRun(run)
+    try {
+      for (const channel of channels) {
+        if (channel.hasValue || lasting) this.#keepLatest(channel)
+        while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
+      }
+    } finally {
+      this.#finishEviction()
+    }
+    // Immediately evict messages that are already older than the retention time. They come from a node that was cut
+    // off for long, and other nodes may have evicted them already.
+    if (this.#nowMs - bornMs > this.options.retentionMs && !lasting)
+      for (const entry of run) if (entry.kept) this.#evict(entry)
     this.usage.eviction.fitMessages()
+  }
+
+  /** Puts the records of a run into the rings of their channels, and returns those channels. */
+  #fillRings(run: Run): Channel[] {
+    const channels: Channel[] = []
+    const pass = this.#pass++
+    for (const entry of run) {
+      const { channelRef } = entry
+      // Look up or create the record's channel, unless that was already done when the record arrived and the channel
+      // still exists.
+      if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
+      for (const tap of this.taps) tap(entry)
+      for (const channel of channelsOf(entry)) {
+        this.#count(channel)
+        channel.ring.insert(entry)
+        // A late run may be interleaved with the ring, so any of its records may become the channel's latest message.
+        if (channel.metIn !== pass || channel.publisher !== entry.publisher) this.#changed(channel, false)
+        if (channel.metIn === pass) continue
+        channel.metIn = pass
+        channels.push(channel)
+        this.#wake(channel)
+      }
+    }
+    return channels
   }
 
   /**
@@ -407,31 +434,45 @@ export class Channels extends ChannelMap {
     return new SharedChannels(channels[0]?.database ?? '', channel, channels)
   }
 
-  /** Updates the memory accounting for a message: `count` is 1 when it is retained, and -1 when it is evicted. */
-  #charge(entry: Entry, count: 1 | -1): void {
-    if (entry.lasting) this.lasting.charge(entry, count)
-    if (entry.database === revocationDatabase) this.usage.revocations.update(entry, count)
-    if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
-    else {
-      this.count += count
-      this.#accounts.countMessage(entry, count)
+  /** Updates the memory accounting for messages: `count` is 1 when they are retained, and -1 when they are evicted. */
+  #charge(entries: readonly Entry[], count: 1 | -1): void {
+    for (const entry of entries) {
+      if (entry.lasting) this.lasting.charge(entry, count)
+      if (entry.database === revocationDatabase) this.usage.revocations.update(entry, count)
+      if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
+      else this.count += count
     }
+    this.#accounts.countMessages(entries, count)
   }
 
   /**
-   * Evicts a message from all its channels. An exception is logged instead of thrown, because all nodes evict the same
-   * message at about the same time, so a bug here would crash the whole cluster.
+   * Evicts a message from all its channels, and with it the rest of its run, as far as `bytesMax` and the work of the
+   * step allow. An exception is logged instead of thrown, because all nodes evict the same message at about the same
+   * time, so a bug here would crash the whole cluster.
    */
-  #evict(entry: Entry): void {
-    try {
+  #evict(first: Entry, bytesMax = 0): void {
+    const { eviction } = this.usage
+    const taken: Entry[] = []
+    const take = (entry: Entry): true => {
+      taken.push(entry)
       for (const channel of channelsOf(entry)) this.#evictFrom(channel, entry)
+      return true
+    }
+    const isAlike = ({ kept, isPinned, isRecent }: Entry): boolean => kept && !isPinned && isRecent === first.isRecent
+    try {
+      take(first)
+      first.runWhile(bytesMax, (next) => isAlike(next) && eviction.mayContinue() && take(next))
+      this.#finishEviction()
     } catch (error) {
-      const { origin } = entry
+      const { origin } = first
       origin.records.onFailure(error)
-      if (entry.kept) this.#charge(entry, -1)
-      entry.kept = false
-      this.abandon(entry)
-      origin.evictedUpTo = Math.max(origin.evictedUpTo, entry.seq)
+      this.#takeEvicted()
+      for (const entry of taken) {
+        if (entry.kept) this.#charge([entry], -1)
+        entry.kept = false
+        this.abandon(entry)
+        origin.evictedUpTo = Math.max(origin.evictedUpTo, entry.seq)
+      }
       this.touchAll()
     }
   }
@@ -439,7 +480,7 @@ export class Channels extends ChannelMap {
   /**
    * Removes a message from one channel, and raises the channel's floor, so that subscribers who missed the
    * message get a gap event. The floor is not raised for a message with a time to live that has expired or has been
-   * replaced by a newer message.
+   * replaced by a newer message. `#finishEviction` must follow.
    */
   #evictFrom(channel: Channel, entry: Entry): void {
     this.usage.eviction.work += 1 + Math.floor(channel.patterns.length * removalWork.pattern)
@@ -450,16 +491,35 @@ export class Channels extends ChannelMap {
     const isMarked = origin.slot < 0 || (lasting && (lasting.original || seq <= origin.evictedUpTo))
     if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced)))
       this.#raise(channel, entry.origin, entry.seq, this.#nowMs)
-    this.#changed(channel, true)
+    if (channel.metIn !== this.#pass) this.#losers.push(channel)
+    channel.metIn = this.#pass
     const { channelRef } = entry
     if (channelRef instanceof SharedChannels) {
       channelRef.channels.delete(channel)
       if (channelRef.channels.size > 0) return
     }
     if (!entry.isPinned) this.counters.evicted++
-    this.#charge(entry, -1)
-    entry.kept = false
-    this.#discard(entry)
+    this.#evicted.push(entry)
+  }
+
+  /** Frees the messages that `#evictFrom` has removed, and updates each of their channels and accounts once. */
+  #finishEviction(): void {
+    if (this.#losers.length === 0) return
+    const { losers, evicted } = this.#takeEvicted()
+    for (const channel of losers) this.#changed(channel, true)
+    this.#charge(evicted, -1)
+    for (const entry of evicted) {
+      entry.kept = false
+      this.#discard(entry)
+    }
+  }
+
+  #takeEvicted(): { losers: Channel[]; evicted: Entry[] } {
+    const taken = { losers: this.#losers, evicted: this.#evicted }
+    this.#losers = []
+    this.#evicted = []
+    this.#pass++
+    return taken
   }
 
   #discard(entry: Entry): void {
@@ -482,7 +542,7 @@ export class Channels extends ChannelMap {
     for (const origin of this.orderedLog.origins)
       for (let entry = origin.oldest(); entry && entry.bornMs <= bornMs; entry = origin.oldest()) {
         if (!eviction.mayContinue()) return
-        this.#evict(entry)
+        this.#evict(entry, Number.POSITIVE_INFINITY)
       }
     this.claims.expire(nowMs, eviction)
   }

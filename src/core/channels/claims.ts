@@ -17,8 +17,8 @@ import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { Claim, NewMessage } from '../log/record.js'
-import type { Entry, OriginLog } from '../log/record-store.js'
+import type { Block, Claim, NewMessage } from '../log/record.js'
+import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { ClaimAccount, ClaimBudget, Holders } from './claim-budget.js'
 import type { Eviction } from './eviction.js'
 
@@ -79,6 +79,17 @@ export class Claims {
     return this.#cover(database, claim, number) !== undefined
   }
 
+  /**
+   * True if neither this message nor a later one of its producer can be a duplicate, so that a whole block needs no
+   * further check.
+   */
+  areNew({ database, claim, number = 0 }: Block | Entry): boolean {
+    if (!claim) return true
+    if (claim.settled === undefined) return false
+    const cells = listCells(this.#findAccount(database, claim).claims.get(claim.key))
+    return this.#search(cells, number) === cells.length
+  }
+
   /** Returns the stored message of which a new message is a duplicate, or undefined if it is new. */
   find(message: NewMessage, nowMs: number): Repeat | undefined {
     const { database, claim, number = 0 } = message
@@ -114,7 +125,7 @@ export class Claims {
     for (const cell of cells.slice(from, from + searchedMax)) {
       const later = this.#entry(cell)
       const distance = later.number - number
-      if (distance > later.run) continue
+      if (distance > later.preceding) continue
       const first = later.origin.at(later.seq - distance)
       const isOther = first && first.contentBytes > 0 && differs(first.borrow(), message)
       return { id: idBefore(later, distance), conflict: isOther ? keyConflict : undefined }
@@ -144,6 +155,15 @@ export class Claims {
     if (isNewRequest || !this.#extend(account, claim, entry)) this.#add(account, claim, entry, isNewRequest)
   }
 
+  /** Lets the last record of a run vouch for all of it. The first one must be the latest holder of its producer. */
+  holdRun(run: Run): void {
+    const { database, claim } = run[0]
+    if (!claim || run.length === 1) return
+    for (const entry of run) entry.claim = undefined
+    lastOf(run).claim = claim
+    this.#extend(this.#findAccount(database, claim), claim, lastOf(run), run.length - 1)
+  }
+
   /** Adds a holder, and charges the account for the change in the number of its holders. */
   #add(account: ClaimAccount, claim: Claim, entry: Entry, isNewRequest: boolean): void {
     const cells = listCells(account.claims.get(claim.key))
@@ -167,7 +187,7 @@ export class Claims {
     if (rival?.number === entry.number) {
       // Both sides of a network split may have accepted the same key or number. Every node then keeps the same holder:
       // the one from which more message ids can be computed, or else the later one.
-      if (rival.run === entry.run ? !precedes(rival, entry) : rival.run > entry.run) {
+      if (rival.preceding === entry.preceding ? !precedes(rival, entry) : rival.preceding > entry.preceding) {
         rival.since = entry.since
         entry.claim = undefined
         return false
@@ -190,13 +210,13 @@ export class Claims {
       this.#entry(cells[i]).since = entry.since
   }
 
-  /** The fast path within a request: replaces the producer's last holder, if the record directly follows it. */
-  #extend({ claims }: ClaimAccount, claim: Claim, entry: Entry): boolean {
+  /** Replaces the producer's last holder, if the record follows it at this distance within one request. */
+  #extend({ claims }: ClaimAccount, claim: Claim, entry: Entry, distance = 1): boolean {
     const holders = claims.get(claim.key)
     const previous = this.#entryOrNone(typeof holders === 'number' ? holders : holders?.[holders.length - 1])
-    if (!previous || !continues(previous, entry)) return false
+    if (!previous || !follows(previous, entry, distance)) return false
     entry.since = previous.since
-    entry.run = previous.run + 1
+    entry.preceding = previous.preceding + distance
     entry.isHolder = true
     if (Array.isArray(holders)) holders[holders.length - 1] = entry.cell
     else claims.set(claim.key, entry.cell)
@@ -348,14 +368,14 @@ const letGo = (entry: Entry): void => {
 }
 
 /**
- * True if `entry` directly follows `previous` in Lamport time and sequence number. The id of `previous` can then be
+ * True if `entry` is `distance` after `previous` in Lamport time and sequence number. The id of `previous` can then be
  * computed from that of `entry` with `idBefore`, so `previous` need not be kept.
  */
-const continues = (previous: Entry, entry: Entry): boolean =>
+const follows = (previous: Entry, entry: Entry, distance: number): boolean =>
   previous.positionSource === entry.positionSource &&
-  previous.number + 1 === entry.number &&
-  previous.seq + 1 === entry.seq &&
-  previous.time + 1 === entry.time
+  previous.number + distance === entry.number &&
+  previous.seq + distance === entry.seq &&
+  previous.time + distance === entry.time
 
 /**
  * True if a retry has another channel or payload than the stored message. It compares without copying the payload,

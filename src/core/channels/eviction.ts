@@ -10,8 +10,11 @@ export interface Evictable {
   readonly database: { readonly name: string }
   readonly publisher: string
   readonly shares: Retained
-  /** Takes one step towards evicting the publisher's oldest message. Returns false if there is none. */
-  evictOldest(): boolean
+  /**
+   * Takes one step towards evicting the publisher's oldest message, and up to `bytesMax` of its run. Returns false if
+   * there is none.
+   */
+  evictOldest(bytesMax?: number): boolean
   /** Removes channels without messages, the oldest first, while that is needed. Returns false if there are none. */
   dropDead(isNeeded: () => boolean): boolean
 }
@@ -62,7 +65,7 @@ export class Eviction implements Retained {
   /** The part of `channels` that has no messages left. */
   readonly dead = new Share<Evictable>()
   /** The stores that may have messages to charge to their publishers before the largest account can be chosen. */
-  readonly uncharged: { chargeNext(): boolean }[] = []
+  readonly uncharged: { chargeNext(countMax: number): number }[] = []
   /** The size and the heap of all retained messages, including the recent ones that are in no account yet. */
   readonly total = { bytes: 0, heap: 0 }
   /** The work that the current step has spent on removals. One unit is one message that leaves one ring. */
@@ -103,7 +106,7 @@ export class Eviction implements Retained {
     if (total.bytes < options.retentionBytes * chargedFrom.bytes && total.heap < this.heapMax * chargedFrom.heap) return
     while (this.#chargeAll() && this.excess > 0 && this.#mayFit()) {
       const { largest } = total.bytes > options.retentionBytes ? this.bytes : this.heap
-      if (!largest?.evictOldest()) return
+      if (!largest?.evictOldest(this.excess)) return
       this.#loser = largest
     }
   }
@@ -116,7 +119,8 @@ export class Eviction implements Retained {
   #chargeAll(): boolean {
     while (this.uncharged.length > 0) {
       if (!this.#mayFit()) return false
-      if (this.uncharged.at(-1)?.chargeNext()) this.work += chargeWork
+      const count = this.uncharged.at(-1)?.chargeNext((this.options.stepWorkMax - this.work) / chargeWork)
+      if (count) this.work += count * chargeWork
       else this.uncharged.pop()
     }
     return true

@@ -5,8 +5,9 @@
 // out of the log of a dead node, and lists the copies in the order in which subscribers read them. ARCHITECTURE.md has
 // the rules.
 import type { Refusal } from '../errors.js'
+import { splitAll } from '../log/block.js'
 import { ticksPerMs } from '../log/lamport-order.js'
-import type { NewMessage } from '../log/record.js'
+import type { Block, NewMessage } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Channel } from './channel.js'
@@ -62,17 +63,19 @@ export class LastingValues {
   }
 
   /** Returns a refusal unless the lasting values among the messages of one publish can all be kept. */
-  check(messages: readonly NewMessage[]): Refusal | undefined {
+  check(blocks: readonly Block[]): Refusal | undefined {
     if (!this.isInUse) return undefined
     for (const reservation of this.#reservations) {
       if (reservation.seq > reservation.origin.committed) break
       this.#reservations.delete(reservation)
       this.#quota.add(reservation.database, -reservation.bytes, payerOf(reservation))
     }
-    const [{ database = '', publisher = '' } = {}] = messages
+    const [{ database = '', publisher = '' } = {}] = blocks
+    const isLasting = (channel: string): boolean => namesIn(channel).some((name) => this.#isLasting(database, name))
+    const messages = blocks.filter(({ channel, columns }) => (columns?.channels ?? [channel]).some(isLasting))
     let bytes = 0
-    for (const { channel, head, tail, attributes } of messages) {
-      if (!namesIn(channel).some((name) => this.#isLasting(database, name))) continue
+    for (const { channel, head, tail, attributes } of splitAll(messages)) {
+      if (!isLasting(channel)) continue
       if (isJoined(channel)) return shared
       const value = { channel, attributes, contentBytes: head.length + tail.length }
       bytes += growthOf(value, this.#channels.find(database, channel))

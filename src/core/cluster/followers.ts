@@ -9,8 +9,8 @@ import type { Refusal } from '../errors.js'
 import type { Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { BorrowedRecord, LogEnd, Record } from '../log/record.js'
-import type { Entry } from '../log/record-store.js'
+import type { LogEnd, Owned, StampedBlock } from '../log/record.js'
+import { type Entry, type Run, sizeOfRun } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type {
   Committed,
@@ -59,7 +59,7 @@ export class Followers implements CommitListener {
   readonly #incomplete = new Map<NodeId, Forward>()
   readonly #followers = new Set<NodeId>()
   /** The records that were committed since the last frame was sent to the followers. */
-  #runs: { origin: NodeId; first: number; records: Record[] }[] = []
+  #runs: { origin: NodeId; first: number; records: Owned<StampedBlock>[] }[] = []
   /** How far each node's log was committed before the first record in `#runs`. */
   #before: readonly LogEnd[] = []
   #bytes = 0
@@ -170,19 +170,21 @@ export class Followers implements CommitListener {
   }
 
   /**
-   * Queues a newly committed record to be sent to the observers that follow this node. It must be called before
-   * eviction can free the record's payload.
+   * Queues a newly committed run to be sent to the observers that follow this node. It must be called before eviction
+   * can free the payloads.
    */
-  commit(entry: Entry, nowMs: number): void {
+  commit(run: Run, nowMs: number): void {
     if (this.#followers.size === 0) return
-    if (this.#bytes > 0 && this.#bytes + entry.size > this.#log.options.frameBytes) this.#send(nowMs)
-    const { origin, seq } = entry
-    if (this.#runs.length === 0) this.#before = this.#position(entry)
-    this.#bytes += entry.size
-    const run = this.#runs.at(-1)
-    const record = withoutClaim(entry.record())
-    if (run?.origin === origin.id) run.records.push(record)
-    else this.#runs.push({ origin: origin.id, first: seq, records: [record] })
+    const size = sizeOfRun(run)
+    if (this.#bytes > 0 && this.#bytes + size > this.#log.options.frameBytes) this.#send(nowMs)
+    const { origin, seq } = run[0]
+    if (this.#runs.length === 0) this.#before = this.#position(run[0])
+    this.#bytes += size
+    const last = this.#runs.at(-1)
+    const borrowed = withoutClaim(run[0].borrow(run))
+    const block = Object.assign(borrowed, { tail: borrowed.tail.toString() })
+    if (last?.origin === origin.id) last.records.push(block)
+    else this.#runs.push({ origin: origin.id, first: seq, records: [block] })
   }
 
   /**
@@ -237,8 +239,8 @@ export class Followers implements CommitListener {
  * Returns a record without its idempotency key or producer. Observers need neither, because the members have already
  * decided which messages are duplicates.
  */
-export const withoutClaim = <R extends BorrowedRecord>(record: R): R => {
+export const withoutClaim = (record: StampedBlock): StampedBlock => {
   if (!record.claim) return record
-  const { claim: _claim, number: _number, since: _since, run: _run, ...rest } = record
-  return rest as R
+  const { claim: _claim, number: _number, since: _since, preceding: _preceding, ...rest } = record
+  return rest
 }

@@ -6,10 +6,11 @@
 // is ever sent twice: after a loss, the receiver opens a new stream from its own position (`page-receiver.ts`).
 import { type Channel, Pattern } from '../channels/channel.js'
 import type { MessageStore } from '../delivery/message-store.js'
+import { sizeOf } from '../log/block.js'
 import { type Now, precedes } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { ReplicatedRecord } from '../log/record.js'
-import { type Entry, type OriginLog, sizeOf } from '../log/record-store.js'
+import type { StampedBlock } from '../log/record.js'
+import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Fetch, Floor, Page, PagePart } from '../peer-messages.js'
 
@@ -116,7 +117,7 @@ interface OpenPart {
   readonly after: number
   readonly end: number
   next: Entry | undefined
-  readonly records: ReplicatedRecord[]
+  readonly records: StampedBlock[]
   readonly floors: Floor[]
 }
 
@@ -239,23 +240,27 @@ class OutgoingStream {
       }
       // The records of a batch have consecutive Lamport times.
       this.#batchEndTime = Math.max(this.#batchEndTime, entry.time + entry.batchRemaining)
-      bytes += this.#addRecord(part, entry)
-      part.next = part.origin.next(entry.seq, part.end)
+      const { origin, end } = part
+      const rivals = open.filter((each) => each.next && each.origin !== origin)
+      const isNext = (next: Entry): boolean => rivals.every((each) => precedes(next, each.next as Entry))
+      const run = entry.runWhile(bytesMax - bytes, (next) => next.seq <= end && isNext(next))
+      bytes += this.#addRun(part, run)
+      part.next = origin.next(lastOf(run).seq, end)
     }
     this.#bytesInBatches += bytes
     return bytes
   }
 
-  #addRecord({ origin, records }: OpenPart, entry: Entry): number {
+  #addRun({ origin, records }: OpenPart, run: Run): number {
     try {
-      const copy = entry.copy(this.#log.now.ms)
+      const copy = run[0].copy(this.#log.now.ms, run)
       records.push(copy)
       return sizeOf(copy)
     } catch (error) {
-      // Skip a record that cannot be copied, and report it as lost, so that the receiver's subscribers get a gap event.
+      // Skip a run that cannot be copied, and report it as lost, so that the receiver's subscribers get a gap event.
       // Retrying would not help: every member would fail on the same record, and the transfer would never finish.
       origin.records.onFailure(error)
-      this.#failed.set(origin.id, entry.seq)
+      this.#failed.set(origin.id, lastOf(run).seq)
       return 0
     }
   }

@@ -4,10 +4,11 @@
 // a message without the messages that preceded it. A node that serves nobody commits them as they arrive. Staged records
 // lie in a record store of their own, so they take no more heap than retained ones.
 import type { MessageStore } from '../delivery/message-store.js'
+import { blocksAfter } from '../log/block.js'
 import { byOrder, type Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { LogEnd, ReplicatedRecord } from '../log/record.js'
-import { type Entry, OriginLog, RecordStore, storeRecord } from '../log/record-store.js'
+import type { LogEnd, StampedBlock } from '../log/record.js'
+import { type Entry, lastOf, OriginLog, RecordStore, type Run, sizeOfRun } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor, Page, PagePart } from '../peer-messages.js'
 import { windowLimits } from './page-sender.js'
@@ -103,7 +104,7 @@ export class Staging {
       const origin = isDirect ? this.#context.store.orderedLog.get(part.origin) : undefined
       const log = origin?.received === staged.log.received ? origin : staged.log
       staged.senders.add(sender)
-      for (const record of part.records) if (record.seq > log.received) this.#append(staged, log, record)
+      for (const block of blocksAfter(part.records, log.received)) this.#append(staged, log, block)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
       // Another stream will not bring the floors that the previous one still owed.
       if (stream !== staged.stream) staged.lost = Math.max(staged.lost, staged.owed)
@@ -127,16 +128,19 @@ export class Staging {
     return staged
   }
 
-  #append(staged: Staged, log: OriginLog, record: ReplicatedRecord): void {
-    const { seq, time, database, channel, position, ageMs = 0, batchRemaining = 0 } = record
-    const { store, now } = this.#context
-    const entry = storeRecord(log, seq, time, record, now.ms - ageMs, store.channels.find(database, channel))
-    entry.positionSource = position
-    log.append(entry)
+  #append(staged: Staged, log: OriginLog, block: StampedBlock): void {
+    const { seq, position, ageMs = 0, batchRemaining = 0 } = block
+    const run = this.#store(log, block, this.#context.now.ms - ageMs)
     if (log !== staged.log) return
     staged.batchEnd = Math.max(staged.batchEnd, seq + batchRemaining)
     if (!position) staged.undecided = Math.min(staged.undecided, seq)
-    this.bytes += entry.size
+    this.bytes += sizeOfRun(run)
+  }
+
+  #store(log: OriginLog, block: StampedBlock, bornMs: number): Run {
+    const run = log.append(block, block.seq, block.time, bornMs, this.#context.store.channels)
+    for (const entry of run) entry.positionSource = block.position
+    return run
   }
 
   /** Frees the staged records of a log up to `to`. */
@@ -212,11 +216,7 @@ export class Staging {
       else if (copy.position) held.decide(copy)
     }
     if (to <= origin.received) return
-    for (const staged of log.between(origin.received, to)) {
-      const entry = storeRecord(origin, staged.seq, staged.time, staged.copy(ms), staged.bornMs, staged.channelRef)
-      entry.positionSource = staged.positionSource
-      origin.append(entry)
-    }
+    for (const run of toRuns(log.between(origin.received, to))) this.#store(origin, run[0].copy(ms, run), run[0].bornMs)
     origin.skip(to, log.timeAt(to), ms)
   }
 
@@ -231,10 +231,10 @@ export class Staging {
       log.received > from ? [[id, log.received]] : [],
     )
     this.move(ends)
-    for (const entry of uncommitted(orderedLog.origins, new Map(ends.map(([id, to]) => [id, { to }])))) {
-      orderedLog.advance(entry)
-      entry.positionSource ??= orderedLog.cut(entry)
-      store.adopt(entry)
+    for (const run of toRuns(uncommitted(orderedLog.origins, new Map(ends.map(([id, to]) => [id, { to }]))))) {
+      orderedLog.advance(lastOf(run))
+      run[0].positionSource ??= orderedLog.cut(run[0])
+      store.adopt(run)
     }
     for (const [id, to] of ends) orderedLog.advanceTo(orderedLog.add(id), Math.min(to, orderedLog.received(id)))
     for (const staged of this.#staged.values()) this.#applyFloors(staged, 0)
@@ -283,4 +283,16 @@ export const uncommitted = (
   for (const origin of origins)
     for (const entry of origin.between(origin.committed, ends.get(origin.id)?.to ?? 0)) entries.push(entry)
   return entries.sort(byOrder)
+}
+
+/** Groups records that another node has committed into runs. A record without a position stays alone. */
+export function* toRuns(entries: Iterable<Entry>): Generator<Run> {
+  let run: [Entry, ...Entry[]] | undefined
+  for (const entry of entries)
+    if (run && entry.positionSource && entry.continues(lastOf(run))) run.push(entry)
+    else {
+      if (run) yield run
+      run = [entry]
+    }
+  if (run) yield run
 }

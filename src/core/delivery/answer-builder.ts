@@ -6,13 +6,14 @@ import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from 
 import type { Channels, PresenceListener } from '../channels/channels.js'
 import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
-import { type Cursor, formatId, parseCursor, withReported } from '../log/cursor.js'
+import { joinedBytesMax } from '../log/block.js'
+import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
 import { byPlace, placeOf, ticksPerMs } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
-import type { Entry } from '../log/record-store.js'
+import { type Entry, lastOf, type Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import type { Answer, DeliveredMessage, GapReason, Poll } from '../step.js'
@@ -229,7 +230,8 @@ export class AnswerBuilder {
     let isSelected: ((channel: Channel) => boolean) | undefined
     const messageWork = answerWork.message + reading.unknownOrigins.length * answerWork.origin
     results.work += channels.length + messageWork
-    for (const entry of entries) {
+    while (i < entries.length) {
+      const entry = entries[i] as Entry
       const late = entry.time < reading.time
       last = reading.take(entry)
       const message = toDelivered(
@@ -247,6 +249,13 @@ export class AnswerBuilder {
         const names = entry.channelRef.all.filter(isSelected).map(({ name }) => name)
         messages[i++] = onChannels(message, names)
       } else messages[i++] = message
+      // A subscriber that stands exactly at this message receives the rest of its run with the ordinary ids.
+      if (!entries[i]?.continues(entry) || reading.poll?.showsProvenance || last !== formatId(entry)) continue
+      const run = restOfRun(entries, i)
+      if (!run) continue
+      results.work += run.length * messageWork + Math.floor(deliverRun(run, messages, i) * answerWork.byte)
+      last = reading.take(lastOf(run))
+      i += run.length
     }
     // If the search scanned the log and stopped early, move the cursor to where it stopped. This must come after the
     // gap check, or the cursor could skip an evicted message without the gap being reported.
@@ -318,6 +327,35 @@ export const toDelivered = (
   late,
   attributes,
 })
+
+/** The most payload bytes that become one string. V8 would allocate fresh pages of memory for a much longer one. */
+const sharedTextBytes = 2 ** 16
+
+/** Returns the records from the index `from` on that continue the one before it, if they are short and have one channel. */
+const restOfRun = (entries: readonly Entry[], from: number): Run | undefined => {
+  let end = from
+  for (let bytes = 0; end < entries.length && bytes < sharedTextBytes; end++) {
+    const entry = entries[end] as Entry
+    if (entry.contentBytes > joinedBytesMax || entry.channelRef instanceof SharedChannels) break
+    if (!entry.continues(entries[end - 1] as Entry)) break
+    bytes += entry.contentBytes
+  }
+  return end > from ? (entries.slice(from, end) as unknown as Run) : undefined
+}
+
+/** Puts the messages of a run into `messages` from this index on, and returns the size of their payloads. */
+const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): number => {
+  const ids = formatIds(run)
+  const content = run[0].borrow(run).tail.toString()
+  let at = 0
+  for (let i = 0; i < run.length; i++) {
+    const { channel, contentBytes, attributes } = run[i] as Entry
+    const tail = content.slice(at, at + contentBytes)
+    messages[from + i] = { channel, head: '', tail, id: ids[i] ?? missing(), late: false, attributes }
+    at += contentBytes
+  }
+  return at
+}
 
 const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance'] => ({
   publisher: entry.publisher,

@@ -5,17 +5,17 @@ import type { Repeat } from '../channels/claims.js'
 import { auditChannels, auditCommitted, auditMemory } from '../channels/invariants.js'
 import { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
-import type { Entry, OriginLog } from '../log/record-store.js'
+import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
 import type { MessageStoreOptions } from './answer-builder.js'
 import { Subscribers } from './subscribers.js'
 
 /**
- * A listener that is called for each commit, while the record still has its payload. `Followers` implements it to pass
+ * A listener that is called for each commit, while the records still have their payloads. `Followers` implements it to pass
  * commits on to observers.
  */
 export interface CommitListener {
-  commit(entry: Entry, nowMs: number): void
+  commit(run: Run, nowMs: number): void
   /** Called after `commit` if that record has turned out to be a duplicate. */
   repeats(): void
   /** Called when the log has changed by something other than a commit, so that observers must synchronize again. */
@@ -51,51 +51,64 @@ export class MessageStore {
   }
 
   /**
-   * Adds a newly committed record to its channels. If it is a duplicate, it is dropped instead, and its original is
+   * Returns the uncommitted records from `first` on that can be committed together, as far as `accepts` allows. A record
+   * that is late or may be a duplicate stays alone.
+   */
+  runAt(first: Entry, accepts?: (next: Entry) => boolean): Run {
+    const mayGrow = first.seq < first.origin.received && this.orderedLog.inOrder(first)
+    return mayGrow && this.channels.claims.areNew(first)
+      ? first.runWhile(this.context.options.frameBytes, accepts)
+      : [first]
+  }
+
+  /**
+   * Adds a newly committed run to its channels. If it is a duplicate, it is dropped instead, and its original is
    * returned.
    */
-  commit(entry: Entry): Repeat | undefined {
+  commit(run: Run): Repeat | undefined {
     const { results, options, ageMs } = this.context
-    const age = Math.max(0, ageMs(entry))
-    if (age < options.retentionMs) results.deliveryTimes.add(age)
+    const age = Math.max(0, ageMs(run[0]))
+    if (age < options.retentionMs) results.deliveryTimes.add(age, run.length)
     // The time to live counts from the publish, however long the message took to reach this node.
-    if (entry.ttlMs !== undefined && this.hasClusterClock) entry.bornMs = Math.min(entry.bornMs, results.nowMs - age)
-    results.counters.committed++
+    if (run[0].ttlMs !== undefined && this.hasClusterClock)
+      for (const entry of run) entry.bornMs = Math.min(entry.bornMs, results.nowMs - age)
+    results.counters.committed += run.length
     try {
-      if (entry.contentBytes === 0) return this.#lose(entry)
-      this.listener?.commit(entry, results.nowMs)
-      const first = this.channels.keep(entry, results.nowMs)
+      if (run[0].contentBytes === 0) return this.#lose(run)
+      this.listener?.commit(run, results.nowMs)
+      const first = this.channels.keep(run, results.nowMs)
       if (first) this.listener?.repeats()
       this.#enforceBudgets()
       return first
     } catch (error) {
       results.contain(error)
-      return this.#lose(entry)
+      return this.#lose(run)
     }
   }
 
   /**
-   * Drops a message that could not be stored because of a bug, and marks it as lost, so that subscribers get a gap
-   * event. Observers are made to resynchronize, so that they learn of the loss too.
+   * Drops a run that could not be stored because of a bug, and marks it as lost, so that subscribers get a gap event.
+   * Observers are made to resynchronize, so that they learn of the loss too.
    */
-  #lose(entry: Entry): undefined {
-    const { origin, seq } = entry
+  #lose(run: Run): undefined {
+    const { origin, seq } = lastOf(run)
     origin.failedSeq = Math.max(origin.failedSeq, seq)
-    this.channels.abandon(entry)
+    for (const entry of run) this.channels.abandon(entry)
     this.skip(origin, [], seq)
     this.listener?.restart()
   }
 
-  /** Adds a message that other nodes have already committed, and keeps their decision on whether it is a duplicate. */
-  adopt(entry: Entry): void {
+  /** Adds a run that other nodes have already committed, and keeps their decision on duplicates. */
+  adopt(run: Run): void {
     const { results } = this.context
+    const { contentBytes, seq, origin } = run[0]
     try {
-      if (entry.contentBytes === 0 && entry.seq <= entry.origin.failedSeq) this.#lose(entry)
-      else this.channels.adopt(entry, results.nowMs)
+      if (contentBytes === 0 && seq <= origin.failedSeq) this.#lose(run)
+      else this.channels.adopt(run, results.nowMs)
       this.#enforceBudgets()
     } catch (error) {
       results.contain(error)
-      this.#lose(entry)
+      this.#lose(run)
     }
   }
 

@@ -43,6 +43,9 @@ const smallRing = 4
  */
 const namedOriginsMax = 16_000
 
+/** From this many channels on, a search first tries to read the log instead of merging their rings. */
+export const denseChannelsMin = 8
+
 const nothing: readonly Entry[] = []
 
 /**
@@ -59,16 +62,9 @@ const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
   return true
 }
 
-/**
- * Returns the Lamport time of the oldest record, on any channel, that the subscriber has not read. A search in a
- * channel can skip all earlier records.
- */
-const firstUnreadTime = ({ orderedLog, seqs }: ReadPosition): number => {
-  let time = Number.POSITIVE_INFINITY
-  for (const origin of orderedLog.origins)
-    time = Math.min(time, recordAfter(origin, seqs[origin.slot] ?? missing())?.time ?? time)
-  return time
-}
+/** Returns the first record of each log, on any channel, that the subscriber has not read. */
+const firstUnread = ({ orderedLog, seqs }: ReadPosition): (Entry | undefined)[] =>
+  orderedLog.origins.map((origin) => recordAfter(origin, seqs[origin.slot] ?? missing()))
 
 const isLarge = ({ ring }: Channel): boolean => ring.length > smallRing
 
@@ -81,7 +77,9 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
   const matches = countMatches(channels)
   if (matches <= Math.min(page.mergedMax, recordsAfter(reading))) {
     const all = channels.some(isPattern) ? listed(channels) : channels
-    const time = all.some(isLarge) ? firstUnreadTime(reading) : 0
+    const dense = all.length >= denseChannelsMin && readDense(all, reading, page)
+    if (dense) return dense
+    const time = all.some(isLarge) ? (earliestOf(firstUnread(reading))?.time ?? Number.POSITIVE_INFINITY) : 0
     const startOf = (channel: Channel): number => (isLarge(channel) ? channel.ring.since(time) : 0)
     const [only] = all
     const found =
@@ -244,6 +242,30 @@ function* merged(
   }
 }
 
+/**
+ * Reads a page straight from the log, which is cheaper than a merge if the subscriber wants most of its records. Returns
+ * undefined as soon as that turns out not to be so.
+ */
+const readDense = (channels: readonly Channel[], reading: ReadPosition, page: PageBudget): Entry[] | undefined => {
+  // A lasting value is read at the place of its original, which the log does not show.
+  if (recordsAfter(reading) < channels.length || channels.some(({ hasValue }) => hasValue)) return undefined
+  const followed = new Set<unknown>(channels)
+  const heads = firstUnread(reading)
+  const found: Entry[] = []
+  let [left, skipped] = [page.bytes, 0]
+  for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
+    if (entry.channelRef instanceof SharedChannels || skipped > found.length) return undefined
+    if (entry.kept && followed.has(entry.channelRef) && reading.wants(entry, page.step.nowMs)) {
+      left -= entry.contentBytes
+      reading.hasMore = found.length >= page.limit || (left < 0 && found.length > 0)
+      if (reading.hasMore) break
+      found.push(entry)
+    } else skipped++
+    heads[entry.origin.slot] = recordAfter(entry.origin, entry.seq)
+  }
+  return found
+}
+
 const isPattern = (channel: Channel): boolean => channel instanceof Pattern
 
 /** Returns these channels with each pattern replaced by the channels that it matches. */
@@ -283,7 +305,7 @@ const earliestOf = (heads: readonly (Entry | undefined)[]): Entry | undefined =>
  * is met twice: at the place of its original, and again in its log.
  */
 function* walk(reading: ReadPosition, lasting: LastingValues): Generator<readonly [Entry, Place]> {
-  const heads = reading.orderedLog.origins.map((origin) => recordAfter(origin, reading.seqs[origin.slot] ?? missing()))
+  const heads = firstUnread(reading)
   const copies = lasting.copiesAfter(reading.time, reading.lastOrigin)
   let copy = copies.next().value
   for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {

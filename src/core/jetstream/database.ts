@@ -13,8 +13,8 @@ import {
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import type { DatabaseEvent, LogRequest, StreamBatch, StreamMessage } from '../jetstream-messages.js'
-import type { NewMessage } from '../log/record.js'
-import { detachMessage, sizeOfAll } from '../log/record-store.js'
+import { detachBlock, sizeOfAll, splitAll } from '../log/block.js'
+import type { Block } from '../log/record.js'
 import { OwnPublisher } from '../results.js'
 import type { StreamStatus } from '../status.js'
 import type { Outcome, Poll, Publish, Subscriber } from '../step.js'
@@ -368,14 +368,15 @@ class StoreRequests implements PublishLog {
     return nextMs
   }
 
-  append(publish: PendingPublish, messages: readonly NewMessage[]): void {
+  append(publish: PendingPublish, blocks: readonly Block[]): void {
     const { name, context, reader, shared } = this.database
-    const fresh = publish.fresh.map((i) => detachMessage(messages[i] as NewMessage))
+    // A stream holds blocks of one, because reads of its history select single messages.
+    const fresh = splitAll(blocks).map(detachBlock)
     const number = shared.takeNumber()
     const token = `${context.self}${number}`
     const batch = { token, seen: reader.next - 1, messages: fresh }
     const request = { type: 'store', database: name, ticket: number, id: token, batch } as const
-    const bytes = sizeOfAll(messages)
+    const bytes = sizeOfAll(blocks)
     publish.firstSeq = number
     this.#requests.set(number, { publish, request, bytes, maybeStored: false, retryAtMs: 0, reason: '' })
     this.pending.add(publish)
@@ -396,7 +397,7 @@ class StoreRequests implements PublishLog {
     const stored = token.startsWith(self) ? this.#requests.get(Number(token.slice(self.length))) : undefined
     if (!stored) return
     this.stalledMs = Number.POSITIVE_INFINITY
-    for (const [i, { entry, first }] of messages.entries()) stored.publish.confirm(i, entry, first)
+    for (const [i, { entry, first }] of messages.entries()) stored.publish.confirm(i, [entry], first)
     this.#settle(stored, stored.publish.outcome(copies))
   }
 

@@ -23,7 +23,7 @@ import {
 } from '../jetstream-messages.js'
 import { withReported } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
-import type { OwnedMessage } from '../log/record.js'
+import type { Owned } from '../log/record.js'
 import type { Answer, GapReason, Poll, Subscriber } from '../step.js'
 import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 
@@ -372,7 +372,7 @@ class HistoryRead {
    * Returns the channels of this message that the subscriber follows, or none if the message should be skipped. The
    * subscriber never learns the names of the message's other channels.
    */
-  #select({ channel, ttlMs }: OwnedMessage, place: number, { storedMs }: StreamMessage): readonly string[] {
+  #select({ channel, ttlMs }: Owned, place: number, { storedMs }: StreamMessage): readonly string[] {
     const { log, reader, context } = this.database
     const names = namesIn(channel)
     context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
@@ -433,7 +433,7 @@ class HistoryRead {
 
 /** A message for an answer. Newer messages may still replace it on some or all of its channels. */
 interface Found {
-  readonly message: OwnedMessage
+  readonly message: Owned
   readonly place: number
   readonly storedMs: number
   channels: readonly string[]
@@ -539,7 +539,7 @@ class SeenClaims {
    * True if the read must go back to `unseenFrom(message)`, because it may have missed this message's original. A
    * producer's retry is on the same channel as its original, but an idempotency key may have been used on any channel.
    */
-  rewindsFor({ claim }: OwnedMessage, message: StreamMessage): boolean {
+  rewindsFor({ claim }: Owned, message: StreamMessage): boolean {
     const from = unseenFrom(message)
     const { own, all } = this.#knownFrom
     if (!claim || from >= Math.min(message.seq, claim.digest === undefined ? own : all)) return false
@@ -549,7 +549,7 @@ class SeenClaims {
   }
 
   /** True if the message's claim was stored earlier, but too late for the publishing node to have seen it. */
-  repeats({ claim, number }: OwnedMessage, place: number, message: StreamMessage): boolean {
+  repeats({ claim, number }: Owned, place: number, message: StreamMessage): boolean {
     if (!claim) return false
     const key = `${claim.subject}\0${claim.key}\0${number}`
     const first = this.#places.get(key) ?? 0
@@ -559,7 +559,7 @@ class SeenClaims {
   }
 }
 
-const bytesOf = ({ channel, head, tail }: OwnedMessage): number =>
+const bytesOf = ({ channel, head, tail }: Owned): number =>
   head.length + tail.length + (isJoined(channel) ? channel.length : 0)
 
 const unreadable = (reason: string): Refusal => ({

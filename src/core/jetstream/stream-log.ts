@@ -16,7 +16,7 @@ import type { Now } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import { isStreamId, makeStreamId, type NodeId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
-import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
 import type { Poll } from '../step.js'
 
 /**
@@ -126,9 +126,10 @@ export class StreamLog {
     const complete = completeClaims(endOf(batch?.seen ?? 0))
     const taken = messages.map((message, i): CommittedMessage => {
       const place = placeOf(seq, i, messages.length)
-      const entry = storeRecord(this.origin, place, place, message, now.ms - ageMs)
-      entry.claim = complete(message.claim)
-      return { entry, first: this.#commit(entry) }
+      const run = this.origin.append(message, place, place, now.ms - ageMs)
+      run[0].claim = complete(message.claim)
+      this.store.orderedLog.commit(run)
+      return { entry: run[0], first: this.store.commit(run) }
     })
     if (taken.length === 0) {
       this.origin.skip(endOf(seq), this.origin.time, now.ms)
@@ -136,14 +137,6 @@ export class StreamLog {
       this.store.orderedLog.passTime(endOf(seq))
     }
     return taken
-  }
-
-  #commit(entry: Entry): Repeat | undefined {
-    const { orderedLog } = this.store
-    this.origin.append(entry)
-    orderedLog.advance(entry)
-    entry.positionSource = orderedLog.positionSourceOf(entry)
-    return this.store.commit(entry)
   }
 
   /**

@@ -1,9 +1,10 @@
-// Keeps the payloads of messages outside the JavaScript heap, in large reusable blocks of memory.
+// Keeps the payloads of messages outside the JavaScript heap, in large reusable regions of memory.
 //
-// `RecordStore` owns one `Arena`, and stores in its own columns where each payload lies. The arena copies a payload in
-// when its record is stored, and compacts its blocks incrementally as records are evicted, so that its memory stays
-// proportional to the payloads that are kept.
+// `RecordStore` owns one `Arena`, and stores in its own columns where each payload lies. The arena copies the payloads
+// of a block in together, but releases each on its own and compacts its regions incrementally. So one long-lived message
+// does not keep its block in memory.
 
+import { copyContent } from './block.js'
 import { missing } from './missing.js'
 import { Piece } from './record.js'
 
@@ -122,14 +123,7 @@ interface TextColumns {
   cellOf(index: number): number
 }
 
-/** Copies a payload into a buffer at the given offset, and returns the number of bytes. */
-export const copyContent = (content: string | Piece, target: Buffer, at: number): number => {
-  if (content.length === 0) return 0
-  if (typeof content === 'string') return target.write(content, at, content.length, 'latin1')
-  return content.bytes.copy(target, at, content.at, content.at + content.length)
-}
-
-/** A block of one mebibyte that holds many payloads, in the order in which they were stored. */
+/** A buffer of one mebibyte that holds many payloads, in the order in which they were stored. */
 class Region {
   /** The index of this region in the arena that currently uses it. */
   number = 0
@@ -190,14 +184,22 @@ export class Arena {
     return (this.#regions.length - this.#numbers.length) * regionBytes
   }
 
-  /** Stores `head` followed by `tail` as the payload of the record in row `index` of the table `slab`. */
-  hold(slab: TextColumns, index: number, tail: string | Piece, head = ''): void {
-    const length = head.length + tail.length
-    slab.lengths[index] = length
-    const bytes = length > longMost ? this.#placeAlone(slab, index, length) : this.#place(slab, index, length).bytes
-    const at = slab.ats[index] ?? missing()
-    copyContent(tail, bytes, at + copyContent(head, bytes, at))
-    if (length <= longMost) this.bytes += length
+  /**
+   * Stores `head` followed by `tail` as the payloads of these records, whose `lengths` must be set. It makes one copy
+   * for each region that they reach.
+   */
+  hold(rows: readonly { readonly slab: TextColumns; readonly index: number }[], tail: string | Piece, head = ''): void {
+    let filled: Buffer | undefined
+    let from = 0
+    for (const { slab, index } of rows) {
+      const length = slab.lengths[index] ?? missing()
+      const bytes = length > longMost ? this.#placeAlone(slab, index, length) : this.#place(slab, index, length).bytes
+      const at = slab.ats[index] ?? missing()
+      if (length <= longMost) this.bytes += length
+      if (bytes !== filled) copyContent(tail, bytes, at + copyContent(head, bytes, at), from)
+      filled = bytes
+      from += length
+    }
   }
 
   #placeAlone(slab: TextColumns, index: number, length: number): Buffer {

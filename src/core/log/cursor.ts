@@ -6,7 +6,7 @@
 import { missing } from './missing.js'
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
 import type { Position } from './record.js'
-import { type Entry, isRun } from './record-store.js'
+import { type Entry, isShared, type Run } from './record-store.js'
 
 /**
  * A parsed cursor. Its text is `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a
@@ -79,7 +79,7 @@ const writeDigits = (bits: number, from: number, count: number): number => {
  * Formats a cursor as text.
  * - Origins whose sequence number is 0 are omitted, unless the cursor has `marks`.
  * - If `slot` is given, the origin at that index is written with the sequence number `seq`.
- * - Only the last `origins.length` elements of `seqs` are read, so a `PositionRun` can be passed without copying.
+ * - Only the last `origins.length` elements of `seqs` are read, so a `SharedPosition` can be passed without copying.
  */
 const format = (
   { origins, marks }: Pick<Position, 'origins'> & Partial<Cursor>,
@@ -101,10 +101,15 @@ const format = (
     for (let j = 0; j < origin.length; j++) scratch[at++] = origin.charCodeAt(j)
     at = writeNumber(number, at)
   }
+  return scratch.toString('latin1', 0, writeChecksum(0, at))
+}
+
+/** Appends the checksum to the cursor between these offsets, and returns where it ends. */
+const writeChecksum = (from: number, end: number): number => {
   let hash = emptyHash
-  for (let i = 0; i < at; i++) hash = Math.imul(hash ^ (scratch[i] ?? missing()), prime)
-  scratch[at] = point
-  return scratch.toString('latin1', 0, writeDigits(fold(hash), at + 1, checksumLength - 1))
+  for (let i = from; i < end; i++) hash = Math.imul(hash ^ (scratch[i] ?? missing()), prime)
+  scratch[end] = point
+  return writeDigits(fold(hash), end + 1, checksumLength - 1)
 }
 
 export const formatCursor = (cursor: Cursor): string => format(cursor, cursor.seqs, cursor.time)
@@ -120,11 +125,46 @@ export const formatId = (entry: Entry): string => {
   const { origin, seq, positionSource } = entry
   if (origin.cachedIdSeq === seq) return origin.cachedId
   if (positionSource === undefined) return ''
-  origin.cachedId = isRun(positionSource)
+  origin.cachedId = isShared(positionSource)
     ? format({ origins: positionSource[0] }, positionSource, entry.time, positionSource[0].indexOf(origin.id), seq)
     : formatPosition(positionSource)
   origin.cachedIdSeq = seq
   return origin.cachedId
+}
+
+/**
+ * Returns the ids of a committed run. Neighbours differ only in the last digits of their time and sequence number, so an
+ * id is copied from the one before it, unless one of those digits overflows.
+ */
+export const formatIds = (run: Run): string[] => {
+  const { origin, seq, time, positionSource } = run[0]
+  if (run.length === 1 || !isShared(positionSource)) return run.map(formatId)
+  const [origins] = positionSource
+  const ids = new Array<string>(run.length)
+  for (let done = 0; done < run.length; ) {
+    const id = format({ origins }, positionSource, time + done, origins.indexOf(origin.id), seq + done)
+    const { length } = id
+    const untilOverflow = digits.length - Math.max((time + done) % digits.length, (seq + done) % digits.length)
+    const count = Math.min(run.length - done, untilOverflow, Math.floor(scratch.length / length))
+    const timeAt = id.indexOf('.', version.length) - 1
+    const seqAt = id.indexOf('.', id.indexOf(`.${origin.id}`) + 1) - 1
+    for (let i = 1; i < count; i++) writeNextId(i * length, length, timeAt, seqAt)
+    const text = scratch.toString('latin1', 0, count * length)
+    for (let i = 0; i < count; i++) ids[done++] = text.slice(i * length, (i + 1) * length)
+  }
+  return ids
+}
+
+/** Repeats the id that ends at the offset `from`, with its digits at `timeAt` and `seqAt` raised by one. */
+const writeNextId = (from: number, length: number, timeAt: number, seqAt: number): void => {
+  scratch.copyWithin(from, from - length, from)
+  raiseDigit(from + timeAt)
+  raiseDigit(from + seqAt)
+  writeChecksum(from, from + length - checksumLength)
+}
+
+const raiseDigit = (at: number): void => {
+  scratch[at] = digits[(values[scratch[at] as number] as number) + 1] ?? missing()
 }
 
 /**
@@ -254,7 +294,7 @@ const valueAt = (text: string, at: number): number => {
  * cursors. It does not prevent forgery, which would gain a client nothing.
  */
 const prime = 0x01000193
-const emptyHash = 0x811c9dc5
+const emptyHash = 0x811c9dc5 | 0
 
 const checksumLength = 5
 

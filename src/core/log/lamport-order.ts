@@ -67,9 +67,11 @@ export class Lamport {
     return Math.max(this.#time, Math.floor(this.clockMs(nowMs)) * ticksPerMs)
   }
 
-  stamp(nowMs: number): number {
-    this.#time = Math.max(this.#time + 1, Math.floor(this.clockMs(nowMs)) * ticksPerMs)
-    return this.#time
+  /** Takes `count` consecutive Lamport times for new records, and returns the first. */
+  stamp(nowMs: number, count = 1): number {
+    const first = Math.max(this.#time + 1, Math.floor(this.clockMs(nowMs)) * ticksPerMs)
+    this.#time = first + count - 1
+    return first
   }
 
   witness(time: number): void {

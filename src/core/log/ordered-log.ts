@@ -2,8 +2,8 @@
 // that is, merged into the single order that subscribers see.
 
 import type { NodeId } from './node-id.js'
-import type { LogEnd, Position, PositionRun, PositionSource } from './record.js'
-import { createRun, type Entry, OriginLog, RecordStore } from './record-store.js'
+import type { LogEnd, Position, PositionSource, SharedPosition } from './record.js'
+import { type Entry, lastOf, OriginLog, RecordStore, type Run, sharePosition } from './record-store.js'
 
 /**
  * The logs of all origins (nodes that have accepted messages) known to this node, sorted by id. The set of origins
@@ -29,7 +29,7 @@ export class OrderedLog {
    * The position data of the most recently committed record. If the next record comes from the same origin node, it
    * shares this data, which saves memory.
    */
-  #run: { readonly origin: OriginLog; readonly positions: PositionRun } | undefined
+  #shared: { readonly origin: OriginLog; readonly positions: SharedPosition } | undefined
 
   get(id: NodeId): OriginLog | undefined {
     return this.#byId.get(id)
@@ -79,7 +79,7 @@ export class OrderedLog {
     this.origins.forEach((origin, slot) => {
       origin.slot = slot
     })
-    this.#run = undefined
+    this.#shared = undefined
   }
 
   /**
@@ -124,6 +124,13 @@ export class OrderedLog {
     return entry.time > this.lastTime || (entry.time === this.lastTime && entry.origin.id > this.lastOrigin)
   }
 
+  /** Makes a run the next in the order. Its records get their position from this log, unless one is given. */
+  commit(run: Run, position?: PositionSource): void {
+    this.advance(lastOf(run))
+    const positionSource = position ?? this.positionSourceOf(lastOf(run))
+    for (const entry of run) entry.positionSource = positionSource
+  }
+
   advance(entry: Entry): void {
     this.advanceTo(entry.origin, entry.seq)
     if (!this.inOrder(entry)) return
@@ -139,7 +146,7 @@ export class OrderedLog {
     if (seq <= origin.committed) return
     origin.committed = seq
     this.committed[origin.slot] = seq
-    if (this.#run?.origin !== origin) this.#run = undefined
+    if (this.#shared?.origin !== origin) this.#shared = undefined
   }
 
   position(): Position {
@@ -149,9 +156,9 @@ export class OrderedLog {
   /** Returns the position to store with a record that has just been committed. */
   positionSourceOf(entry: Entry): PositionSource {
     if (this.lastTime !== entry.time) return this.position()
-    if (this.#run?.origin !== entry.origin)
-      this.#run = { origin: entry.origin, positions: createRun(this.ids, this.committed) }
-    return this.#run.positions
+    if (this.#shared?.origin !== entry.origin)
+      this.#shared = { origin: entry.origin, positions: sharePosition(this.ids, this.committed) }
+    return this.#shared.positions
   }
 
   /**

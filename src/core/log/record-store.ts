@@ -4,24 +4,25 @@
 // `Entry` is a temporary accessor for one cell, and `OriginLog` finds one node's records by sequence number. Payloads
 // are stored in the `Arena`. Logs and channels refer to records by cell, so a node can keep millions of messages
 // without slowing down the garbage collector. A released cell stays readable until the current engine step ends.
+//
+// Records enter and leave a log as blocks. In between, neighbours that still form a block are called a run, and the
+// core orders, claims, sends and evicts a run at once.
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
+import { countOf, recordOverhead } from './block.js'
 import { CellIndex } from './cell-index.js'
 import { missing } from './missing.js'
 import type { NodeId } from './node-id.js'
 import { PrefixFloors } from './prefix-floors.js'
-import type {
-  BorrowedRecord,
-  Claim,
-  Lasting,
-  Mutable,
-  NewMessage,
-  OwnedMessage,
-  Position,
-  PositionRun,
-  PositionSource,
-  Record,
-  RecordMeta,
-  ReplicatedRecord,
+import {
+  type Block,
+  type Claim,
+  type Lasting,
+  type Mutable,
+  Piece,
+  type Position,
+  type PositionSource,
+  type SharedPosition,
+  type StampedBlock,
 } from './record.js'
 
 /** The maximum number of empty slabs (record tables) that are kept for reuse. */
@@ -64,7 +65,7 @@ export class Slab {
   readonly held = new Uint8Array(slabCells)
   /**
    * The following columns are optional, and allocated when the first record needs them. `numbers` has three
-   * values per record, which `Entry` exposes as `number`, `since` and `run`.
+   * values per record, which `Entry` exposes as `number`, `since` and `preceding`.
    */
   numbers: Float64Array | undefined
   attributes: (string | undefined)[] | undefined
@@ -190,10 +191,10 @@ export class RecordStore {
  * Packs the ids of all origins and their committed sequence numbers into one flat array, which consecutive records can
  * share. A node may keep a million such arrays, so this uses `concat`: with a spread, V8 would reserve unused slots.
  */
-export const createRun = (origins: readonly NodeId[], seqs: readonly number[]): PositionRun =>
-  ([origins] as unknown[]).concat(seqs) as unknown as PositionRun
+export const sharePosition = (origins: readonly NodeId[], seqs: readonly number[]): SharedPosition =>
+  ([origins] as unknown[]).concat(seqs) as unknown as SharedPosition
 
-export const isRun = (source: PositionSource | undefined): source is PositionRun => Array.isArray(source)
+export const isShared = (source: PositionSource | undefined): source is SharedPosition => Array.isArray(source)
 
 export interface ChannelRef {
   readonly database: string
@@ -202,9 +203,19 @@ export interface ChannelRef {
 
 const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? missing()
 
+const isPlain = ({ slab, index, heldBytes, lasting }: Entry): boolean =>
+  heldBytes > 0 && slab.headLengths[index] === 0 && !lasting
+
 /** Returns the payload of a record as a string. For a long payload, all callers in the same step get the same copy. */
 const readPayload = (entry: Entry): string =>
   lengthOf(entry) === 0 ? '' : entry.origin.records.arena.read(entry.slab, entry.index)
+
+/** Consecutive records of one log that differ only in their channel and payload. See `Entry.continues`. */
+export type Run = readonly [Entry, ...Entry[]]
+
+export const lastOf = (run: Run): Entry => run[run.length - 1] as Entry
+
+export const sizeOfRun = (run: Run): number => run.reduce((sum, { size }) => sum + size, 0)
 
 /**
  * An accessor for one stored record, whose data lies in a row of a `Slab`. It is valid until the current engine step
@@ -316,7 +327,7 @@ export class Entry {
   /** The position of this record in the total order, or undefined while it is not committed. */
   get position(): Position | undefined {
     const { positionSource } = this
-    if (!isRun(positionSource)) return positionSource
+    if (!isShared(positionSource)) return positionSource
     const [origins, ...seqs] = positionSource
     seqs[origins.indexOf(this.origin.id)] = this.seq
     return { time: this.time, origins, seqs }
@@ -367,6 +378,11 @@ export class Entry {
     return this.slab.attributes?.[this.index]
   }
 
+  set attributes(attributes: string) {
+    this.slab.attributes ??= new Array<string | undefined>(slabCells).fill(undefined)
+    this.slab.attributes[this.index] = attributes
+  }
+
   /**
    * The record's idempotency key or producer id. After the commit, the field stays set only if later duplicates are to
    * be checked against this record.
@@ -392,6 +408,14 @@ export class Entry {
     return this.slab.numbers?.[3 * this.index] ?? 0
   }
 
+  /** Also resets `since` and `preceding`, so that the record vouches only for itself. */
+  set number(number: number) {
+    if (number > 0) this.slab.numbers ??= new Float64Array(3 * slabCells)
+    if (this.slab.numbers) this.slab.numbers[3 * this.index] = number
+    this.since = number
+    this.preceding = 0
+  }
+
   /**
    * The start of the range of producer sequence numbers that this record proves to be stored: the producer's messages
    * from `since` up to `number` are all in the log.
@@ -408,12 +432,12 @@ export class Entry {
    * How many of the same producer's messages come immediately before this record in the log. Their ids can be computed
    * from this record's id.
    */
-  get run(): number {
+  get preceding(): number {
     return this.slab.numbers?.[3 * this.index + 2] ?? 0
   }
 
-  set run(run: number) {
-    if (this.slab.numbers) this.slab.numbers[3 * this.index + 2] = run
+  set preceding(count: number) {
+    if (this.slab.numbers) this.slab.numbers[3 * this.index + 2] = count
   }
 
   /** In the first record of a batch, the number of further records in that batch. Otherwise 0. */
@@ -428,11 +452,11 @@ export class Entry {
   /**
    * Takes over the results of another node's commit of this record: its log position, and whether it is a duplicate.
    */
-  decide(copy: ReplicatedRecord): void {
+  decide(copy: StampedBlock): void {
     this.positionSource = copy.position
     this.claim = copy.claim
     this.since = copy.since ?? this.number
-    this.run = copy.run ?? 0
+    this.preceding = copy.preceding ?? 0
     if (copy.tail.length === 0) this.strip()
   }
 
@@ -480,15 +504,57 @@ export class Entry {
     origin.records.onFailure(error)
   }
 
-  record(): Record {
-    const record = this.borrow()
-    return Object.assign(record, { tail: record.tail.toString() })
+  /**
+   * True if this record and the one before it can be in one block. The columns are compared each time, so a record
+   * leaves its run as soon as anything about it changes.
+   */
+  continues(previous: Entry): boolean {
+    const { slab, index, claim, positionSource } = this
+    const { slab: other, index: at } = previous
+    return (
+      this.time === previous.time + 1 &&
+      this.seq === previous.seq + 1 &&
+      this.origin === previous.origin &&
+      this.bornMs === previous.bornMs &&
+      this.batchRemaining === 0 &&
+      positionSource === previous.positionSource &&
+      this.database === previous.database &&
+      this.publisher === previous.publisher &&
+      this.attributes === previous.attributes &&
+      slab.ttls[index] === other.ttls[at] &&
+      claim === previous.claim &&
+      // A committed record with a claim is a holder, which has a range of its own.
+      (!claim || (!positionSource && this.number === previous.number + 1)) &&
+      isPlain(this) &&
+      isPlain(previous) &&
+      slab.regions[index] === other.regions[at] &&
+      slab.ats[index] === (other.ats[at] ?? missing()) + previous.contentBytes
+    )
   }
 
-  borrow(): BorrowedRecord {
+  /** Returns the run that begins here. It grows while its size stays within `bytesMax` and `accepts` returns true. */
+  runWhile(bytesMax: number, accepts: (next: Entry) => boolean = () => true): Run {
+    const run: [Entry, ...Entry[]] = [this]
+    for (let last: Entry = this, bytes = this.size; ; ) {
+      const next = this.origin.at(last.seq + 1)
+      if (!next || bytes + next.size > bytesMax || !next.continues(last) || !accepts(next)) return run
+      run.push(next)
+      bytes += next.size
+      last = next
+    }
+  }
+
+  /** Returns this record, or the run that it begins, as a block. The payloads are not copied. */
+  borrow(run?: Run): StampedBlock {
     const { database, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining, slab, index } = this
     const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
-    const record: Mutable<BorrowedRecord> = { database, channel, head, tail, seq, time }
+    const record: Mutable<StampedBlock> = { database, channel, head, tail, seq, time }
+    if (run && run.length > 1 && tail !== '') {
+      const lengths = run.map(lengthOf)
+      const bytes = lengths.reduce((sum, length) => sum + length)
+      record.tail = new Piece(tail.bytes, tail.at, bytes)
+      record.columns = { channels: run.map((each) => each.channel), lengths }
+    }
     if (this.publisher !== '') record.publisher = this.publisher
     if (claim) record.claim = claim
     if (claim && claim.digest === undefined) record.number = this.number
@@ -499,57 +565,20 @@ export class Entry {
     return record
   }
 
-  /** Returns this record as another node needs it, with its age and position. The payload is only borrowed. */
-  copy(nowMs: number): ReplicatedRecord {
-    const copy: Mutable<ReplicatedRecord> = this.borrow()
+  /** Like `borrow`, but with the age and the position, as a node that catches up needs them. */
+  copy(nowMs: number, run?: Run): StampedBlock {
+    const copy: Mutable<StampedBlock> = this.borrow(run)
     copy.ageMs = Math.max(0, Math.floor(nowMs - this.bornMs))
-    const { positionSource, claim, since, run, number } = this
+    const { positionSource, claim, since, preceding, number } = this
     if (positionSource !== undefined) copy.position = positionSource
-    if (claim && since < number) Object.assign(copy, { since, run })
+    if (claim && since < number) Object.assign(copy, { since, preceding })
     return copy
   }
 }
 
-/**
- * Stores a record and returns its accessor. The caller must then pass it to `origin.append`, and the record is freed
- * later by `origin.drop`. Pass `channelRef` if the record's channel already exists.
- */
-export const storeRecord = (
-  origin: OriginLog,
-  seq: number,
-  time: number,
-  message: NewMessage & RecordMeta,
-  bornMs: number,
-  channelRef: ChannelRef = { database: message.database, name: message.channel },
-): Entry => {
-  const entry = origin.records.take(origin)
-  const { slab, index } = entry
-  slab.seqs[index] = seq
-  slab.times[index] = time
-  slab.bornMs[index] = Math.floor(bornMs)
-  slab.sizes[index] = sizeOf(message)
-  slab.channelRefs[index] = channelRef
-  const { head, tail, claim, number = 0, since = number, run = 0, attributes, ttlMs = -1, batchRemaining = 0 } = message
-  slab.headLengths[index] = head.length
-  slab.ttls[index] = ttlMs
-  slab.batchRemainders[index] = batchRemaining
-  slab.publishers[index] = message.publisher ?? ''
-  slab.claims[index] = claim
-  if (number > 0) slab.numbers ??= new Float64Array(3 * slabCells)
-  if (slab.numbers) slab.numbers[3 * index] = number
-  entry.since = since
-  entry.run = run
-  if (message.lasting) entry.lasting = message.lasting
-  if (attributes !== undefined) {
-    slab.attributes ??= new Array<string | undefined>(slabCells).fill(undefined)
-    slab.attributes[index] = attributes
-  }
-  try {
-    if (tail.length > 0) origin.records.arena.hold(slab, index, tail, head)
-  } catch (error) {
-    entry.fail(error)
-  }
-  return entry
+/** Finds the existing channels, so that their records share one object instead of each keeping the names. */
+interface ChannelFinder {
+  find(database: string, name: string): ChannelRef | undefined
 }
 
 /**
@@ -624,11 +653,54 @@ export class OriginLog {
     for (let entry = this.next(seq, last); entry; entry = this.next(entry.seq, last)) yield entry
   }
 
-  append(entry: Entry): void {
-    this.#cells.push(entry.seq, entry.cell)
-    this.received = entry.seq
-    this.time = entry.time
-    this.touchedMs = entry.bornMs
+  /**
+   * Stores a block at the end of this log, and returns its records. `seq` and `time` are those of the first one. Each
+   * record is freed later by `drop`.
+   */
+  append(
+    block: Block & Partial<StampedBlock>,
+    seq: number,
+    time: number,
+    bornMs: number,
+    channels?: ChannelFinder,
+  ): Run {
+    const { database, channel, head, tail, columns, claim, number = 0, attributes, ttlMs = -1, publisher = '' } = block
+    const entries = new Array<Entry>(countOf(block))
+    for (let i = 0; i < entries.length; i++) {
+      const entry = this.records.take(this)
+      const { slab, index } = entry
+      const name = columns?.channels[i] ?? channel
+      const length = columns?.lengths[i] ?? (tail.length > 0 ? head.length + tail.length : 0)
+      slab.seqs[index] = seq + i
+      slab.times[index] = time + i
+      slab.bornMs[index] = Math.floor(bornMs)
+      slab.lengths[index] = length
+      slab.sizes[index] = length + name.length + recordOverhead
+      slab.channelRefs[index] = channels?.find(database, name) ?? { database, name }
+      slab.headLengths[index] = head.length
+      slab.ttls[index] = ttlMs
+      slab.batchRemainders[index] = 0
+      slab.publishers[index] = publisher
+      slab.claims[index] = claim
+      entry.number = claim ? number + i : 0
+      if (attributes !== undefined) entry.attributes = attributes
+      this.#cells.push(seq + i, entry.cell)
+      entries[i] = entry
+    }
+    const first = entries[0] ?? missing()
+    first.batchRemaining = block.batchRemaining ?? 0
+    first.since = block.since ?? number
+    first.preceding = block.preceding ?? 0
+    if (block.lasting) first.lasting = block.lasting
+    this.received = seq + entries.length - 1
+    this.time = time + entries.length - 1
+    this.touchedMs = first.bornMs
+    try {
+      if (tail.length > 0) this.records.arena.hold(entries, tail, head)
+    } catch (error) {
+      for (const entry of entries) entry.fail(error)
+    }
+    return entries as unknown as Run
   }
 
   /**
@@ -730,43 +802,4 @@ export class OriginLog {
     const next = this.next(seq)
     return next ? next.time - 1 : this.time
   }
-}
-
-/**
- * V8 copies a substring that is shorter than this. A longer substring is a view, which keeps the whole original string
- * in memory.
- */
-const pieceLength = 13
-
-/**
- * Returns a copy of a substring that does not keep the original string in memory. The string must have no lone
- * surrogate.
- */
-export const detachString = (text: string): string => (text.length < pieceLength ? text : Buffer.from(text).toString())
-
-const detachBytes = (text: string): string =>
-  text.length < pieceLength ? text : Buffer.from(text, 'latin1').toString('latin1')
-
-/**
- * Returns a copy of a message that stays valid after the current step. The original's payload may still lie in the
- * buffer of its request.
- */
-export const detachMessage = (message: NewMessage): OwnedMessage => {
-  const { head, tail } = message
-  return { ...message, head: detachBytes(head), tail: typeof tail === 'string' ? detachBytes(tail) : tail.toString() }
-}
-
-const overhead = 200
-
-/**
- * Returns the bytes that a record is charged against the retention limit: its payload and channel name, plus a fixed
- * overhead.
- */
-export const sizeOf = (message: Pick<NewMessage, 'head' | 'tail' | 'channel'>): number =>
-  message.head.length + message.tail.length + message.channel.length + overhead
-
-export const sizeOfAll = (messages: readonly NewMessage[]): number => {
-  let sum = 0
-  for (const message of messages) sum += sizeOf(message)
-  return sum
 }

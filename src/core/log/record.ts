@@ -1,4 +1,4 @@
-// The forms that a message takes in the core: as published, as a record in a log, and as a copy for another node.
+// The forms that a message takes in the core: as published, in a block, and in a block that has its place in a log.
 import type { NodeId } from './node-id.js'
 
 /**
@@ -32,6 +32,10 @@ export class Piece {
     readonly at: number,
     readonly length: number,
   ) {}
+
+  slice(from: number, end: number): Piece {
+    return new Piece(this.bytes, this.at + from, end - from)
+  }
 
   toString(): string {
     return this.bytes.toString('latin1', this.at, this.at + this.length)
@@ -117,13 +121,27 @@ export interface Lasting {
   readonly original?: Place
 }
 
-/** A message whose payload is a string of its own, so that it stays valid after the current step. */
-export interface OwnedMessage extends NewMessage {
-  readonly tail: string
+/**
+ * Consecutive messages that differ only in their channel and payload. The core accepts, stores and sends messages only
+ * in this form, and a single message is a block of one. `channel` and `number` are those of the first message, and the
+ * producer's numbers count up from there. `tail` holds all payloads side by side.
+ */
+export interface Block extends NewMessage {
+  /**
+   * The channel and the length of the payload of each message, if there are several. Such a block has no `head`, no
+   * idempotency key and no lasting value.
+   */
+  readonly columns?: { readonly channels: readonly string[]; readonly lengths: readonly number[] }
 }
 
-/** Bookkeeping that nodes add to a message when it becomes a record. */
-export interface RecordMeta {
+/** A message or block whose payload is a string of its own, so that it stays valid after the current step. */
+export type Owned<Kind extends NewMessage = NewMessage> = Omit<Kind, 'tail'> & { readonly tail: string }
+
+/** A block of records, as one node sends it to another. Its payload may be valid only during the current step. */
+export interface StampedBlock extends Block {
+  /** The sequence number and the Lamport time of the first record. Both rise by one with each further record. */
+  readonly seq: number
+  readonly time: number
   /**
    * Deduplication state, set when a producer's record is copied to another node: all of that producer's messages from
    * this sequence number up to the record's own are known to be stored.
@@ -133,23 +151,13 @@ export interface RecordMeta {
    * Set together with `since`: this many of the producer's messages directly precede the record in the order, so their
    * ids can be computed from its id.
    */
-  readonly run?: number
-  /** Set in the first record of a batch: how many further records belong to that batch. */
+  readonly preceding?: number
+  /** Set if the first record begins a batch: how many further records belong to that batch. */
   readonly batchRemaining?: number
-}
-
-/**
- * An accepted message with its sequence number in its origin's log and its Lamport time. Its payload may be valid only
- * during the current step.
- */
-export interface BorrowedRecord extends NewMessage, RecordMeta {
-  readonly seq: number
-  readonly time: number
-}
-
-/** A record whose payload is a string of its own, so that it stays valid after the current step. */
-export interface Record extends BorrowedRecord {
-  readonly tail: string
+  /** In a page, the integer milliseconds since some node accepted the messages. A missing age counts as 0. */
+  readonly ageMs?: number
+  /** In a page, present if the sender has committed the records. */
+  readonly position?: PositionSource
 }
 
 /**
@@ -171,27 +179,19 @@ export interface Position {
  * This is a flat array because that takes a third less memory than an object. The saving matters when nodes publish
  * alternately, since every record then needs its own array.
  */
-export type PositionRun = readonly [origins: readonly NodeId[], ...seqs: number[]]
+export type SharedPosition = readonly [origins: readonly NodeId[], ...seqs: number[]]
 
 /**
- * The data from which a committed record computes its log position: either the position itself, or a `PositionRun` that
+ * The data from which a committed record computes its log position: either the position itself, or a `SharedPosition` that
  * it shares with adjacent records.
  */
-export type PositionSource = Position | PositionRun
+export type PositionSource = Position | SharedPosition
 
 /**
  * Makes the properties of a type writable, for code that adds optional properties one by one because that is faster
  * than a spread.
  */
 export type Mutable<T> = { -readonly [Name in keyof T]: T[Name] }
-
-/** A record as it is copied to a node that lacks it. */
-export interface ReplicatedRecord extends BorrowedRecord {
-  /** The integer milliseconds since some node accepted the message. A missing age counts as 0. */
-  readonly ageMs?: number
-  /** Present if the sender has committed the record. */
-  readonly position?: PositionSource
-}
 
 /** An origin, and the last sequence number of its log that a node holds or has committed. */
 export type LogEnd = readonly [origin: NodeId, seq: number]

@@ -1,12 +1,12 @@
 // The last step of a view (membership) change: every member commits the agreed set of records, in the same order.
 import type { Repeat } from '../channels/claims.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
-import { uncommitted } from '../cluster/staging.js'
+import { toRuns, uncommitted } from '../cluster/staging.js'
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { LogEnd } from '../log/record.js'
-import type { Entry } from '../log/record-store.js'
+import { type Entry, lastOf } from '../log/record-store.js'
 import type { Sync } from '../peer-messages.js'
 import type { CatchUp, Decision } from './catch-up.js'
 import type { OwnLog, Replication } from './replication.js'
@@ -104,14 +104,14 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     return positionSource === undefined && decision?.ours === true && seq <= decision.decided
   }
   const confirm = (entry: Entry, first: Repeat | undefined): void => {
-    if (entry.origin === mesh.origin) mesh.own.committed(entry, first)
+    if (entry.origin === mesh.origin) mesh.own.committed([entry], first)
   }
   const commit = (entry: Entry, logs = decisions): void => {
     const inOrder = orderedLog.inOrder(entry)
     if (inOrder) for (const { id, to } of logs) passHoles(orderedLog, id, to, entry.time)
     orderedLog.advance(entry)
     entry.positionSource = inOrder ? orderedLog.positionSourceOf(entry) : orderedLog.cut(entry)
-    confirm(entry, store.commit(entry))
+    confirm(entry, store.commit([entry]))
   }
   const decided = entries.filter(({ positionSource }) => positionSource !== undefined)
   // When committing records of the previous view, skip missing sequence numbers only in the logs of that view's
@@ -119,10 +119,10 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
   // it first.
   const ofMembers = decisions.filter(({ wasMember }) => wasMember)
   for (const entry of entries.filter(isOurs)) commit(entry, ofMembers)
-  for (const entry of decided) {
-    orderedLog.advance(entry)
-    store.adopt(entry)
-    confirm(entry, undefined)
+  for (const run of toRuns(decided)) {
+    orderedLog.advance(lastOf(run))
+    store.adopt(run)
+    for (const entry of run) confirm(entry, undefined)
   }
   // Skip the sequence numbers of records that other nodes committed and evicted before this node could copy them. The
   // ids of the records that are committed next must come after those numbers.

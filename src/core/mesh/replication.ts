@@ -6,15 +6,17 @@
 // member does (rules R2, R3 and R5). `MeshLog` owns both.
 
 import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
+import { Channel } from '../channels/channel.js'
 import { completeClaims, type Repeat } from '../channels/claims.js'
 import { copyValues } from '../channels/lasting.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
+import { blocksAfter, countOf, lastSeqOf, lastTimeOf } from '../log/block.js'
 import { formatPosition } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
-import type { LogEnd, NewMessage } from '../log/record.js'
-import { type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
+import type { Block, LogEnd } from '../log/record.js'
+import { type Entry, lastOf, type OriginLog, type Run, sizeOfRun } from '../log/record-store.js'
 import type { RecordBatch } from '../peer-messages.js'
 import type { Outcome, Publish } from '../step.js'
 import { Replicator } from './replicator.js'
@@ -50,15 +52,15 @@ export class OwnLog implements PublishLog {
     this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut: () => timedOut })
   }
 
-  append(publish: PendingPublish, messages: readonly NewMessage[], ack: Publish['ack']): void {
+  append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack']): void {
     const { origin } = this.#mesh
     const count = publish.fresh.length
     publish.firstSeq = origin.received + 1
     const { orderedLog, options } = this.#mesh
     const complete = completeClaims(orderedLog.seen(), Math.ceil(options.retentionMs))
-    for (const i of publish.fresh) {
-      const message = messages[i] as NewMessage
-      this.#stamp(message).claim = complete(message.claim)
+    for (const block of blocks) {
+      const claim = complete(block.claim)
+      for (const entry of this.#stamp(block)) entry.claim = claim
     }
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.batchRemaining = count - 1
@@ -68,15 +70,17 @@ export class OwnLog implements PublishLog {
     else this.pending.add(publish)
   }
 
-  #stamp(message: NewMessage): Entry {
+  #stamp(block: Block): Run {
     const { origin, lamport, store, results } = this.#mesh
     const { nowMs } = results
-    const channel = store.channels.find(message.database, message.channel)
-    const entry = storeRecord(origin, origin.received + 1, lamport.stamp(nowMs), message, nowMs, channel)
-    if (channel?.isLasting && !message.lasting) store.channels.lasting.accept(entry, channel)
-    origin.append(entry)
-    this.uncommittedBytes += entry.size
-    return entry
+    const run = origin.append(block, origin.received + 1, lamport.stamp(nowMs, countOf(block)), nowMs, store.channels)
+    for (const entry of run) {
+      const { channelRef: channel } = entry
+      if (channel instanceof Channel && channel.isLasting && !block.lasting)
+        store.channels.lasting.accept(entry, channel)
+      this.uncommittedBytes += entry.size
+    }
+    return run
   }
 
   /**
@@ -90,7 +94,7 @@ export class OwnLog implements PublishLog {
     if (carrier !== origin.id || origin.committed < this.#carriedSeq || store.channels.lasting.count === 0) return
     let bytes = 0
     for (const copy of copyValues(tombstones.due(detector, members, members, now.ms), now.ms)) {
-      bytes += this.#stamp(copy).size
+      bytes += sizeOfRun(this.#stamp(copy))
       this.#carriedSeq = origin.received
       if (bytes >= options.frameBytes) return
     }
@@ -111,15 +115,15 @@ export class OwnLog implements PublishLog {
   }
 
   /**
-   * Called when a record that this node accepted is committed. If the record is a duplicate, `first` describes the
-   * original message.
+   * Called when a run of one of this node's publishes is committed. If it is a duplicate, `first` describes the original
+   * message.
    */
-  committed(entry: Entry, first: Repeat | undefined): void {
-    this.passed(entry.seq - 1)
+  committed(run: Run, first: Repeat | undefined): void {
+    this.passed(run[0].seq - 1)
     const publish = this.pending.first
-    if (!publish || entry.seq < publish.firstSeq) return
-    publish.confirm(entry.seq - publish.firstSeq, entry, first)
-    if (entry.seq !== publish.lastSeq) return
+    if (!publish || run[0].seq < publish.firstSeq) return
+    publish.confirm(run[0].seq - publish.firstSeq, run, first)
+    if (lastOf(run).seq !== publish.lastSeq) return
     this.pending.settle(publish, publish.outcome(this.#mesh.viewChange.view.members.length))
   }
 
@@ -147,6 +151,8 @@ export class Replication {
   #matrixClock: MatrixClock
   /** The logs of the view's members. Within a view, no other log has uncommitted records. */
   #origins: readonly OriginLog[]
+  /** For each log, the last sequence number of the latest batch that all members of this view are known to hold. */
+  readonly #batchEnds = new Map<OriginLog, number>()
   readonly #send = (to: readonly NodeId[], batch: RecordBatch): void => this.#mesh.send(to, batch)
 
   constructor(mesh: ReplicationContext) {
@@ -166,6 +172,7 @@ export class Replication {
     const { view } = viewChange
     const reach = new Map(target)
     const start = view.members.map((id) => reach.get(id) ?? 0)
+    this.#batchEnds.clear()
     this.#origins = view.members.map((id) => orderedLog.add(id))
     this.#matrixClock = new MatrixClock(view.members, origin.id, start)
     this.replicator = new Replicator(view, origin, reach.get(origin.id) ?? 0, options, now.ms)
@@ -184,13 +191,10 @@ export class Replication {
       results.hangup(from, fault)
       return
     }
-    for (const record of batch.records) {
-      if (record.seq !== origin.received + 1) continue
-      const channel = store.channels.find(record.database, record.channel)
-      const entry = storeRecord(origin, record.seq, record.time, record, now.ms, channel)
-      origin.append(entry)
-      own.uncommittedBytes += entry.size
-      lamport.witness(record.time)
+    for (const block of blocksAfter(batch.records, origin.received)) {
+      if (block.seq !== origin.received + 1) break
+      own.uncommittedBytes += sizeOfRun(origin.append(block, block.seq, block.time, now.ms, store.channels))
+      lamport.witness(origin.time)
     }
     // Schedule an acknowledgement even if this node already had all of these records. The sender probably repeated them
     // because the previous acknowledgement was lost.
@@ -212,11 +216,13 @@ export class Replication {
       return 'a row of acknowledgements whose length differs from the size of the view'
     if ((row[this.#matrixClock.indexOf(own.id)] ?? missing()) > own.received)
       return 'an acknowledgement of more messages than were ever sent'
-    let time = 0
-    for (const [i, record] of records.entries()) {
-      if (record.seq !== first + i) return 'records with a hole'
-      if (record.time <= Math.max(time, record.seq > origin.received ? origin.time : 0)) return 'records out of order'
-      time = record.time
+    let [seq, time] = [first - 1, 0]
+    for (const block of records) {
+      if (block.seq !== seq + 1) return 'records with a hole'
+      seq = lastSeqOf(block)
+      const firstNewTime = block.time + Math.max(0, origin.received + 1 - block.seq)
+      if (block.time <= time || (seq > origin.received && firstNewTime <= origin.time)) return 'records out of order'
+      time = lastTimeOf(block)
     }
     const { lamport } = this.#mesh
     // Accept the records' timestamp if it is plausible by the cluster's clock, or else by the wall clock of any node.
@@ -236,18 +242,31 @@ export class Replication {
     // Copy the log position from before these commits only if subscribers are waiting. Nothing else needs it, and the
     // copy takes time.
     const before = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
-    for (; next; next = this.#next()) this.#commitOne(next)
+    for (; next; next = this.#next()) this.#commitRun(next)
     if (before) store.subscribers.wake(before, true)
   }
 
-  #next(): Entry | undefined {
+  /** Returns the run that is next in the order, if it may be committed. It ends with its batch at the latest. */
+  #next(): Run | undefined {
+    const first = this.#earliest()
+    if (!first || !this.#mayCommit(first)) return undefined
+    const { origin, seq, batchRemaining } = first
+    if (batchRemaining > 0) this.#batchEnds.set(origin, seq + batchRemaining)
+    const end = this.#batchEnds.get(origin) ?? seq
+    if (end <= seq) return [first]
+    const rival = this.#earliest(origin)
+    return this.#mesh.store.runAt(first, (next) => next.seq <= end && (!rival || precedes(next, rival)))
+  }
+
+  /** Returns the earliest uncommitted record, leaving out the log `except`. */
+  #earliest(except?: OriginLog): Entry | undefined {
     let least: Entry | undefined
     for (const origin of this.#origins) {
-      if (origin.committed >= origin.received) continue
+      if (origin === except || origin.committed >= origin.received) continue
       const entry = origin.at(origin.committed + 1)
       if (entry && (least === undefined || precedes(entry, least))) least = entry
     }
-    return least && this.#mayCommit(least) ? least : undefined
+    return least
   }
 
   /**
@@ -259,15 +278,15 @@ export class Replication {
     return origin.received >= seq && this.#matrixClock.allHold(origin.id, seq)
   }
 
-  #commitOne(entry: Entry): void {
+  #commitRun(run: Run): void {
+    const entry = run[0]
     const { orderedLog, store, own, origin, results } = this.#mesh
     if (!orderedLog.inOrder(entry))
       results.stopBroken(`I4: ${entry.origin.id} ${entry.seq} comes after a later one was committed`)
-    own.uncommittedBytes -= entry.size
-    orderedLog.advance(entry)
-    entry.positionSource = orderedLog.positionSourceOf(entry)
-    const first = store.commit(entry)
-    if (entry.origin === origin) own.committed(entry, first)
+    own.uncommittedBytes -= sizeOfRun(run)
+    orderedLog.commit(run)
+    const first = store.commit(run)
+    if (entry.origin === origin) own.committed(run, first)
   }
 
   /** Sends this node's new records and acknowledgements to the other members, if a send is due. */

@@ -3,9 +3,11 @@
 // `Replication` creates one `Replicator` for each view. Every frame also carries this node's row of the matrix clock,
 // which says how far it holds each member's log and so serves as its confirmation. The replicator guarantees that each
 // member eventually receives every record without a hole, as long as any route to it works.
+
+import { countAll } from '../log/block.js'
 import type { NodeId } from '../log/node-id.js'
-import type { BorrowedRecord } from '../log/record.js'
-import type { OriginLog } from '../log/record-store.js'
+import type { StampedBlock } from '../log/record.js'
+import { type OriginLog, sizeOfRun } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { RecordBatch, View } from '../peer-messages.js'
 
@@ -132,7 +134,7 @@ export class Replicator {
       do {
         const records = this.#records(from + 1)
         send(to, { type: 'batch', view: this.view.id, row, first: from + 1, records })
-        from += records.length
+        from += countAll(records)
         if (records.length === 0) break
       } while (from < this.origin.received)
       for (const member of members) member.sent = from
@@ -149,20 +151,21 @@ export class Replicator {
     return groups
   }
 
-  #records(first: number): BorrowedRecord[] {
-    const records: BorrowedRecord[] = []
-    let bytes = 0
-    for (let seq = first; seq <= this.origin.received && records.length < recordsMax; seq++) {
-      const entry = this.origin.at(seq)
-      if (entry === undefined) break
-      bytes += entry.size
-      if (records.length > 0 && bytes > this.options.frameBytes) break
+  #records(first: number): StampedBlock[] {
+    const records: StampedBlock[] = []
+    const end = first + recordsMax
+    let room = this.options.frameBytes
+    let entry = this.origin.at(first)
+    while (entry && entry.seq < end && (entry.size <= room || records.length === 0)) {
+      const run = entry.runWhile(room, ({ seq }) => seq < end)
       try {
-        records.push(entry.borrow())
+        records.push(entry.borrow(run))
       } catch (error) {
-        entry.fail(error)
-        records.push(entry.borrow())
+        for (const each of run) each.fail(error)
+        records.push(...run.map((each) => each.borrow()))
       }
+      room -= sizeOfRun(run)
+      entry = this.origin.at(entry.seq + run.length)
     }
     return records
   }

@@ -2,10 +2,11 @@
 // store.
 
 import type { ClusterLog } from '../cluster/cluster-log.js'
+import { blocksAfter, lastSeqOf } from '../log/block.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
-import type { BorrowedRecord, LogEnd } from '../log/record.js'
-import { createRun, type Entry, type OriginLog, storeRecord } from '../log/record-store.js'
+import type { LogEnd, PositionSource, StampedBlock } from '../log/record.js'
+import { type Entry, type OriginLog, sharePosition } from '../log/record-store.js'
 import type { Committed, Following } from '../peer-messages.js'
 
 /**
@@ -84,17 +85,9 @@ export class FollowedLog {
     for (const { origin: id, records } of runs) {
       const origin = orderedLog.add(id)
       const slot = ids.indexOf(id)
-      const run = isSame ? undefined : createRun(ids, seqs)
-      for (const record of records) {
-        seqs[slot] = record.seq
-        if (record.seq <= origin.received) continue
-        const channel = store.channels.find(record.database, record.channel)
-        const entry = storeRecord(origin, record.seq, record.time, record, nowMs, channel)
-        origin.append(entry)
-        orderedLog.advance(entry)
-        entry.positionSource = run ?? orderedLog.positionSourceOf(entry)
-        this.#keep(entry, record)
-      }
+      const position = isSame ? undefined : sharePosition(ids, seqs)
+      for (const block of records) seqs[slot] = lastSeqOf(block)
+      for (const block of blocksAfter(records, origin.received)) this.#commit(origin, block, position, nowMs)
     }
     if (start) store.subscribers.wake(start, isSame)
     return true
@@ -111,12 +104,17 @@ export class FollowedLog {
   }
 
   /**
-   * Stores a committed record. A record without a payload is one that the members have found to be a duplicate, and it
+   * Stores a committed block. One without a payload is a record that the members have found to be a duplicate, and it
    * only advances the log position.
    */
-  #keep(entry: Entry, { tail }: BorrowedRecord): void {
-    const { store } = this.#log
-    if (tail.length === 0) store.adopt(entry)
-    else store.commit(entry)
+  #commit(origin: OriginLog, block: StampedBlock, position: PositionSource | undefined, nowMs: number): void {
+    const { orderedLog, store } = this.#log
+    let first: Entry | undefined = origin.append(block, block.seq, block.time, nowMs, store.channels)[0]
+    for (; first; first = origin.next(origin.committed)) {
+      const run = store.runAt(first)
+      orderedLog.commit(run, position)
+      if (block.tail.length === 0) store.adopt(run)
+      else store.commit(run)
+    }
   }
 }

@@ -2,10 +2,10 @@
 
 import type { ClusterLog } from '../cluster/cluster-log.js'
 import { overloaded } from '../errors.js'
+import { detachBlock, sizeOf, sizeOfAll } from '../log/block.js'
 import { parseCursor } from '../log/cursor.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
-import { detachMessage, sizeOf, sizeOfAll } from '../log/record-store.js'
 import type { Forward, Forwarded, ForwardId, ObserverMessage } from '../peer-messages.js'
 import { ForwardedPublisher } from '../results.js'
 import type { Outcome, Publish, Publisher } from '../step.js'
@@ -93,7 +93,7 @@ export class Forwards {
   append({ publisher, messages, ack, minCopies, payer }: Publish): void {
     const { self, results } = this.#observer
     const plain = { type: 'forward', observer: self, number: ++this.#number, ageMs: 0, ack, minCopies } as const
-    this.#add({ ...plain, messages: messages.map(detachMessage), more: false }, publisher, results.nowMs, payer)
+    this.#add({ ...plain, messages: messages.map(detachBlock), more: false }, publisher, results.nowMs, payer)
   }
 
   /** Forwards a publish that came from another observer, which follows this one. */

@@ -5,8 +5,8 @@
 // as long as any node serves the user, and expires within a bounded time after that, even if that node dies.
 import type { Channel } from '../channels/channel.js'
 import { leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from '../channels/names.js'
+import { detachString } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
-import { detachString } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Membership, Poll, Subscriber } from '../step.js'
 import type { OwnPublishes, Writer } from './own-publishes.js'

@@ -1,6 +1,6 @@
 // Batches the messages that the core publishes itself for presence: leases and lists of members.
+import { sizeOf } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
-import { sizeOf } from '../log/record-store.js'
 import { OwnPublisher } from '../results.js'
 import type { Publish } from '../step.js'
 

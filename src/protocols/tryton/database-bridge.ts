@@ -1,7 +1,7 @@
 // Publishes the bus messages that trytond sends through PostgreSQL's `NOTIFY` (`--tryton-listen`).
 import { BusError } from '../../core/errors.js'
+import { detachBlock } from '../../core/log/block.js'
 import type { NewMessage } from '../../core/log/record.js'
-import { detachMessage } from '../../core/log/record-store.js'
 import type { Report } from '../../core/report.js'
 import type { FeedStatus } from '../../core/status.js'
 import type { NodeHandle } from '../../http/bus.js'
@@ -99,7 +99,7 @@ export class DatabaseBridge {
   #receive(payload: string): void {
     this.#received++
     try {
-      this.#queue.add(detachMessage(readNewMessage(Buffer.from(payload), this.database, this.#dependencies.http)))
+      this.#queue.add(detachBlock(readNewMessage(Buffer.from(payload), this.database, this.#dependencies.http)))
     } catch (error) {
       if (!(error instanceof BusError)) throw error
       // Log only the first invalid notification, because any user of the database could flood the log with them.

@@ -1,5 +1,5 @@
 // Publishes the notifications of one Tryton database in the order in which they arrived.
-import type { OwnedMessage } from '../../core/log/record.js'
+import type { Owned } from '../../core/log/record.js'
 import type { Report } from '../../core/report.js'
 import type { Effect, Outcome } from '../../core/step.js'
 import type { NodeHandle, ResultHandler } from '../../http/bus.js'
@@ -46,7 +46,7 @@ export class PublishQueue implements ResultHandler {
   dropped = 0
   subscription?: object | undefined
   readonly #dependencies: PublishQueueDependencies
-  #waiting: { readonly message: OwnedMessage; readonly atMs: number }[] = []
+  #waiting: { readonly message: Owned; readonly atMs: number }[] = []
   /** The number of messages at the front of the queue that belong to the publish in progress. */
   #inProgress = 0
   #batch: number
@@ -63,7 +63,7 @@ export class PublishQueue implements ResultHandler {
     return this.#waiting.length
   }
 
-  add(message: OwnedMessage): void {
+  add(message: Owned): void {
     if (this.#closed) return
     this.#waiting.push({ message, atMs: this.#dependencies.now() })
     if (this.#waiting.length > this.#dependencies.options.waitingMax) this.#drop(this.#inProgress, 1, 'too many wait')

@@ -58,9 +58,9 @@ test('a relay carries neither a relay nor a message of an observer', (t) => {
 test('the details of a record must fit each other', (t) => {
   const transfer = (more: object) => parseRecords(packRecords([{ ...record, ...more }], 0), 0)[0]
   const claim = { subject: '', key: 'p', holdMs: 5000 }
-  const details = { number: 5, since: 2, run: 3, publisher: 'ann' }
+  const details = { number: 5, since: 2, preceding: 3, publisher: 'ann' }
   t.hasStrict(transfer({ claim, ...details }), details)
-  t.throws(() => transfer({ claim, ...details, run: 4 }), /contradict each other/)
+  t.throws(() => transfer({ claim, ...details, preceding: 4 }), /contradict each other/)
   t.throws(() => transfer({ claim }), /a producer without one/)
   t.throws(() => parseRecords([Buffer.alloc(0), Buffer.from('}')], 0), /content without a record/)
   t.end()

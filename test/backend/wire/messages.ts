@@ -1,15 +1,14 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
-import type { LogEnd } from '../../../src/core/log/record.js'
 import {
   type Claim,
+  type LogEnd,
   Piece,
   type Position,
   type PositionSource,
-  type Record,
-  type ReplicatedRecord,
+  type StampedBlock,
 } from '../../../src/core/log/record.js'
-import { createRun } from '../../../src/core/log/record-store.js'
+import { sharePosition } from '../../../src/core/log/record-store.js'
 import type { Direct, Floor, MemberState, PeerMessage, ViewId } from '../../../src/core/peer-messages.js'
 
 import { observerMessages } from './observer-messages.js'
@@ -101,7 +100,7 @@ const claim = fc.record(
 const claiming = fc.oneof(fc.constantFrom('none' as const, 'same' as const), claim)
 
 /** Records with rising times and numbers without a hole. */
-const records = (first: number): Arbitrary<Record[]> =>
+const records = (first: number): Arbitrary<StampedBlock[]> =>
   fc
     .array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), claiming, fc.nat(2)), { maxLength: 8 })
     .map((list) => {
@@ -121,9 +120,9 @@ const position: Arbitrary<Position> = fc
   .tuple(count, ascending, fc.array(count, { minLength: 6, maxLength: 6 }))
   .map(([time, origins, seqs]) => ({ time, origins, seqs: seqs.slice(0, origins.length) }))
 
-const run = position.map(({ origins, seqs }) => createRun(origins, seqs))
+const run = position.map(({ origins, seqs }) => sharePosition(origins, seqs))
 
-const copies = (after: number): Arbitrary<ReplicatedRecord[]> =>
+const copies = (after: number): Arbitrary<StampedBlock[]> =>
   fc
     .tuple(
       records(0),

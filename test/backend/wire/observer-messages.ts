@@ -1,7 +1,7 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { refusalLimits } from '../../../src/core/errors.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
-import type { LogEnd, OwnedMessage, Record } from '../../../src/core/log/record.js'
+import type { LogEnd, Owned, StampedBlock } from '../../../src/core/log/record.js'
 import type { ObserverMessage, ObserverState } from '../../../src/core/peer-messages.js'
 import type { Outcome } from '../../../src/core/step.js'
 
@@ -10,9 +10,9 @@ interface Parts {
   readonly count: Arbitrary<number>
   readonly text: Arbitrary<string>
   readonly ends: Arbitrary<readonly LogEnd[]>
-  readonly message: Arbitrary<OwnedMessage>
+  readonly message: Arbitrary<Owned>
   readonly observers: Arbitrary<readonly ObserverState[]>
-  records(first: number): Arbitrary<readonly Record[]>
+  records(first: number): Arbitrary<readonly StampedBlock[]>
 }
 
 /** What observers and their sources may send. */

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { earlyLimits } from '../../../src/core/admission.js'
 import { holdersMax } from '../../../src/core/channels/claims.js'
-import type { OwnedMessage } from '../../../src/core/log/record.js'
+import type { Owned } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Outcome } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
@@ -16,11 +16,11 @@ const start = (options: Partial<CoreOptions> = {}, names = ['a']) => {
   const net = new SimulatedNetwork()
   const nodes = net.start(names, options) as Three
   /** Returns a function that gives the outcome, once there is one. */
-  const send = (messages: readonly OwnedMessage[], node = nodes[0]): (() => Outcome | undefined) => {
+  const send = (messages: readonly Owned[], node = nodes[0]): (() => Outcome | undefined) => {
     const publisher = node.publish(messages)
     return () => node.outcomes.get(publisher)
   }
-  const publish = (messages: readonly OwnedMessage[], node = nodes[0]): Outcome | undefined => {
+  const publish = (messages: readonly Owned[], node = nodes[0]): Outcome | undefined => {
     const outcome = send(messages, node)
     net.pass(20)
     return outcome()
@@ -76,7 +76,7 @@ test('a number is the property of one subject, and is refused with another messa
   const { publish } = start()
   publish(numbered(0, 2))
   t.match(publish(numbered(0, 2, 0, 'p', 'ann')), { duplicates: [false, false] })
-  t.match(publish([{ ...(retried(0)[0] as OwnedMessage), tail: '"text":7}' }]), { code: 'key_conflict' })
+  t.match(publish([{ ...(retried(0)[0] as Owned), tail: '"text":7}' }]), { code: 'key_conflict' })
   t.end()
 })
 

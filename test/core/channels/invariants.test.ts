@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import type { Channels } from '../../../src/core/channels/channels.js'
 import { missing } from '../../../src/core/log/missing.js'
+import { OriginLog } from '../../../src/core/log/record-store.js'
 import { entry, message, SingleNode } from '../../support/single-node.js'
 
 const accountOf = ({ usage }: Channels) => [...usage.budgets.keys.accounts.values()][0] ?? missing()
@@ -29,6 +30,7 @@ test('the audit names each kind of damage to holders and payers', (t) => {
 })
 
 const originOf = ({ orderedLog }: Channels) => orderedLog.origins[0] ?? missing()
+const strayLogIn = (store: Channels) => new OriginLog(originOf(store).id, store.orderedLog.records)
 const entryOf = (store: Channels, seq: number) => originOf(store).at(seq) ?? missing()
 
 /** Moves the Lamport time of the second record before that of the first. */
@@ -43,8 +45,8 @@ const storeDamages: readonly (readonly [RegExp, (store: Channels) => unknown])[]
   [/I3: \S+ 2 out of order/, swapTimes],
   [/I7: \S+ lost 3, committed 2/, (store) => Object.assign(originOf(store), { evictedUpTo: 3 })],
   [/I7: a floor 3 of/, (store) => store.open('main', 'a').raise(originOf(store), 3, 0)],
-  [/I9: records own \d+ of \d+ bytes/, (store) => entry(originOf(store), 3, 3, 'a', { tail: 'x'.repeat(1000) })],
-  [/I9: records own 2 of 3 cells/, (store) => entry(originOf(store), 3, 3)],
+  [/I9: records own \d+ of \d+ bytes/, (store) => entry(strayLogIn(store), 3, 3, 'a', { tail: 'x'.repeat(1000) })],
+  [/I9: records own 2 of 3 cells/, (store) => entry(strayLogIn(store), 3, 3)],
   [/I9: the sums are off/, (store) => store.count++],
   [/I9: the sums are off/, (store) => entryOf(store, 1).slab.sizes.fill(1)],
   [/I9: a has a foreign record at 0/, (store) => Object.assign(entryOf(store, 1), { kept: false })],

@@ -1,6 +1,6 @@
 import { test } from 'tap'
+import { sizeOf } from '../../../src/core/log/block.js'
 import { formatCursor } from '../../../src/core/log/cursor.js'
-import { sizeOf } from '../../../src/core/log/record-store.js'
 import type { From } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
 import { message, nodeId, SingleNode, textsOf } from '../../support/single-node.js'

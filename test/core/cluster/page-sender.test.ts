@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import { patternName } from '../../../src/core/channels/names.js'
 import { windowLimits } from '../../../src/core/cluster/page-sender.js'
+import { splitAll } from '../../../src/core/log/block.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { Fetch, Page } from '../../../src/core/peer-messages.js'
 import { compare } from '../../support/compare.js'
@@ -40,7 +41,8 @@ const start = (options: Partial<CoreOptions> = {}) => {
 }
 
 const partsOf = (pages: readonly Page[]) => pages.flatMap(({ parts }) => parts)
-const seqsOf = (pages: readonly Page[]) => partsOf(pages).flatMap(({ records }) => records.map(({ seq }) => seq))
+const seqsOf = (pages: readonly Page[]) =>
+  partsOf(pages).flatMap(({ records }) => splitAll(records).map(({ seq }) => seq))
 const floorsOf = (pages: readonly Page[]) =>
   partsOf(pages).flatMap(({ floors }) => floors.map(({ channel, seq }) => `${channel} ${seq}`))
 const countsOf = (pages: readonly Page[]) => pages.map((page) => seqsOf([page]).length)
@@ -152,7 +154,7 @@ test('the records of several origins are sent in Lamport order', (t) => {
   net.pass(20)
   t.equal(
     partsOf(pages)
-      .flatMap(({ records }) => records.map(({ channel }) => channel))
+      .flatMap(({ records }) => splitAll(records).map(({ channel }) => channel))
       .join(''),
     '01234',
   )

@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import { losingMs } from '../../../src/core/cluster/page-receiver.js'
 import { windowLimits } from '../../../src/core/cluster/page-sender.js'
+import { splitAll } from '../../../src/core/log/block.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Page } from '../../../src/core/peer-messages.js'
 import { compare } from '../../support/compare.js'
@@ -41,7 +42,7 @@ const watchPages = (net: SimulatedNetwork): Page[] => {
 }
 
 const countRecords = (pages: readonly Page[]): number =>
-  pages.flatMap(({ parts }) => parts.flatMap(({ records }) => records)).length
+  pages.flatMap(({ parts }) => parts.flatMap(({ records }) => splitAll(records))).length
 
 /** Lets each frame to the node `new` take this long. */
 const moveAway = (net: SimulatedNetwork, ms: number): void => {

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { Engine } from '../../../src/core/engine.js'
 import { JetStreamLog } from '../../../src/core/jetstream/jetstream-log.js'
-import { sizeOf } from '../../../src/core/log/record-store.js'
+import { sizeOf } from '../../../src/core/log/block.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { message, textsOf, wallMs } from '../../support/single-node.js'
 import { SimulatedCluster } from './simulated-cluster.js'

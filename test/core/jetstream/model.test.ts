@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import type { OwnedMessage } from '../../../src/core/log/record.js'
+import type { Owned } from '../../../src/core/log/record.js'
 import type { Answer } from '../../../src/core/step.js'
 import { asRead } from '../../support/pieces.js'
 import { message, textsOf } from '../../support/single-node.js'
@@ -24,7 +24,7 @@ class Truth {
   isForgetful = false
   readonly #keys = new Map<FakeStream, Map<string, number>>()
 
-  store(stream: FakeStream, seq: number, seen: number, messages: readonly OwnedMessage[]): void {
+  store(stream: FakeStream, seq: number, seen: number, messages: readonly Owned[]): void {
     const keys = this.#keys.get(stream) ?? new Map<string, number>()
     this.#keys.set(stream, keys)
     for (const { channel, tail, claim } of messages) {
@@ -159,7 +159,7 @@ class Play {
   readonly #published: {
     readonly seat: SimulatedNode
     readonly publisher: object
-    readonly messages: readonly OwnedMessage[]
+    readonly messages: readonly Owned[]
   }[] = []
   #text = 0
 

@@ -22,7 +22,8 @@ class Store {
 
   hold(text: string): Held {
     const { slab, index } = this.#slabs.take(this.#origin)
-    this.arena.hold(slab, index, text)
+    slab.lengths[index] = text.length
+    this.arena.hold([{ slab, index }], text)
     return { slab, index, text }
   }
 

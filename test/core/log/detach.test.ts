@@ -1,7 +1,8 @@
 import { test } from 'tap'
+import { detachBlock, sizeOf } from '../../../src/core/log/block.js'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
 import { Piece } from '../../../src/core/log/record.js'
-import { detachMessage, OriginLog, sizeOf, storeRecord } from '../../../src/core/log/record-store.js'
+import { OriginLog } from '../../../src/core/log/record-store.js'
 import { nodeId } from '../../support/single-node.js'
 
 const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i))
@@ -20,8 +21,8 @@ test('a slice of a read buffer is kept as the text that it was', (t) => {
     const text = bytes.toString('latin1', from, to)
     const message = { database: 'main', channel: 'c', head: '', tail: new Piece(bytes, from, to - from) }
     t.equal(message.tail.length, text.length)
-    const kept = detachMessage(message)
-    const entry = storeRecord(origin, seq + 1, seq + 1, message, 0)
+    const kept = detachBlock(message)
+    const entry = origin.append(message, seq + 1, seq + 1, 0)[0]
     t.equal(entry.size, sizeOf({ ...message, tail: text }))
     // The next request overwrites the buffer.
     bytes.fill('?')

@@ -5,11 +5,10 @@ import { entry, nodeId } from '../../support/single-node.js'
 test('a record that waits for its commit is not counted as seen', (t) => {
   const orderedLog = new OrderedLog()
   const [one, two] = [orderedLog.add(nodeId(1)), orderedLog.add(nodeId(2))]
-  const [first, waiting] = [entry(one, 1, 100), entry(two, 1, 100)]
-  one.append(first)
+  const first = entry(one, 1, 100)
   orderedLog.advance(first)
   t.equal(orderedLog.seen(), 100)
-  two.append(waiting)
+  const waiting = entry(two, 1, 100)
   t.equal(orderedLog.seen(), 99)
   orderedLog.advance(waiting)
   t.equal(orderedLog.seen(), 100)

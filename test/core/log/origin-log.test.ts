@@ -34,7 +34,6 @@ const play = (list: readonly Move[]): { origin: OriginLog; twin: Twin } => {
   for (const move of list) {
     if ('append' in move) {
       const each = entry(origin, twin.have + 1, twin.time + move.append)
-      origin.append(each)
       twin.held.set(each.seq, each)
       twin.have = each.seq
       twin.time = each.time
@@ -102,7 +101,6 @@ test('the oldest kept is found over holes and after drops', (t) => {
   for (let seq = 1; seq <= 5; seq++) {
     const each = entry(origin, seq, seq)
     each.kept = seq !== 2
-    origin.append(each)
   }
   t.equal(origin.oldest(), undefined, 'nothing is kept that was not shown')
   origin.committed = 5

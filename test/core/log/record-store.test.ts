@@ -1,8 +1,9 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import { slabCells } from '../../../src/core/log/arena.js'
+import { detachBlock } from '../../../src/core/log/block.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
-import { type Entry, OriginLog, RecordStore, storeRecord } from '../../../src/core/log/record-store.js'
+import { type Entry, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { message, nodeId } from '../../support/single-node.js'
 
 type Move = { readonly come: number; readonly to: number } | { readonly go: number; readonly count: number } | 'step'
@@ -17,7 +18,7 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
 )
 
 /** The compared fields of a record. */
-const told = (entry: Entry): string => JSON.stringify([entry.origin.id, entry.record()])
+const told = (entry: Entry): string => JSON.stringify([entry.origin.id, detachBlock(entry.borrow())])
 
 /** Adds and removes records of three origins, and remembers what each one was. */
 class Twin {
@@ -32,7 +33,7 @@ class Twin {
     for (let i = 0; i < count; i++) {
       const seq = ++this.#seq
       const more: Partial<NewMessage> = seq % 5 === 0 ? { attributes: `,"k":${seq}`, ttlMs: seq } : {}
-      const entry = storeRecord(origin, seq, seq * 3, { ...message(`c${seq % 7}`, seq), ...more }, seq)
+      const entry = origin.append({ ...message(`c${seq % 7}`, seq), ...more }, seq, seq * 3, seq)[0]
       this.held.push({ cell: entry.cell, text: told(entry) })
     }
   }

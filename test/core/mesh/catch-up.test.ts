@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { countAll } from '../../../src/core/log/block.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
 import { read, tipOf } from './scenarios.js'
@@ -15,7 +16,7 @@ test('a new node commits what it copies before it joins, so members wait for it 
   const copied = { ahead: 0, frozen: 0 }
   net.lose = (_, to, message) => {
     if (to === c && message.type === 'page')
-      for (const { records } of message.parts) copied[a?.state === 'ready' ? 'ahead' : 'frozen'] += records.length
+      for (const { records } of message.parts) copied[a?.state === 'ready' ? 'ahead' : 'frozen'] += countAll(records)
     return false
   }
   const c = net.add('c', { founder: false })

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
-import type { Record } from '../../../src/core/log/record.js'
+import type { StampedBlock } from '../../../src/core/log/record.js'
 import type { Page, PeerMessage, RecordBatch, Sync } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, nodeId } from '../../support/single-node.js'
@@ -16,13 +16,13 @@ const pair = (): { net: SimulatedNetwork; a: SimulatedNode; b: SimulatedNode; sa
 
 const view = { ballot: 1, proposer: nodeId(0) }
 
-const record = (net: SimulatedNetwork, seq: number, aheadMs = 0): Record => ({
+const record = (net: SimulatedNetwork, seq: number, aheadMs = 0): StampedBlock => ({
   ...message('a', `forged ${seq}`),
   seq,
   time: (net.now.wall + aheadMs) * ticksPerMs + seq,
 })
 
-const batch = (node: SimulatedNode, records: readonly Record[], row: readonly number[]): RecordBatch => {
+const batch = (node: SimulatedNode, records: readonly StampedBlock[], row: readonly number[]): RecordBatch => {
   const [ballot, proposer] = node.engine.status(node.net.now).view.id.split('.')
   const id = { ballot: Number(ballot), proposer: (proposer ?? '') as typeof view.proposer }
   return { type: 'batch', view: id, row, first: records[0]?.seq ?? 1, records }

@@ -1,4 +1,4 @@
-import type { OwnedMessage } from '../../../src/core/log/record.js'
+import type { Owned } from '../../../src/core/log/record.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
 import type { Scenario } from './scenarios.js'
@@ -36,10 +36,7 @@ export const numbered = (from: number, count: number, settled: number | undefine
 export const retried = (number: number) => [message('a', number, { claim: { subject: '', key: 'p' }, number })]
 
 /** Sends the requests to one node in turn, and says if it then has other messages than these. */
-const expectStored = (
-  requests: readonly (readonly OwnedMessage[])[],
-  wanted: readonly number[],
-): string | undefined => {
+const expectStored = (requests: readonly (readonly Owned[])[], wanted: readonly number[]): string | undefined => {
   const net = new SimulatedNetwork()
   const [node] = net.start(['a']) as [SimulatedNode]
   for (const messages of requests) {

@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { countAll } from '../../../src/core/log/block.js'
 import { OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { Replicator } from '../../../src/core/mesh/replicator.js'
 import { coreDefaults } from '../../../src/core/options.js'
@@ -23,10 +24,10 @@ const start = (): Line => {
   const at = (ms: number): number[] => {
     const sent: RecordBatch[] = []
     outbox.flush([origin.received, 0], ms, (_, batch) => sent.push(batch))
-    return sent.map(({ records }) => records.length)
+    return sent.map(({ records }) => countAll(records))
   }
   const add = (count: number): void => {
-    for (let i = 0; i < count; i++) origin.append(entry(origin, origin.received + 1, origin.received + 1))
+    for (let i = 0; i < count; i++) entry(origin, origin.received + 1, origin.received + 1)
   }
   at(0)
   return { outbox, add, at }

@@ -1,5 +1,6 @@
 // What becomes of a publish that an observer forwards to a member.
 import { test } from 'tap'
+import { countAll } from '../../../src/core/log/block.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { Forward } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -27,7 +28,7 @@ test('a large batch is forwarded in several frames, and stored as one', (t) => {
   const frames = intercept()
   const publisher = observer.publish([message('a', '0'.repeat(5000)), ...[1, 2, 3].map(large)])
   t.strictSame(
-    frames.map(({ messages }) => messages.length),
+    frames.map(({ messages }) => countAll(messages)),
     [1, 2, 1],
   )
   for (const message of frames) net.step(a, { type: 'received', from: observer.id, message })

@@ -1,5 +1,5 @@
 import { joinPresenceName, leaseDatabaseOf } from '../../../src/core/channels/names.js'
-import type { OwnedMessage } from '../../../src/core/log/record.js'
+import type { Owned } from '../../../src/core/log/record.js'
 import type { Membership, Subscriber } from '../../../src/core/step.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, SingleNode } from '../../support/single-node.js'
@@ -21,7 +21,7 @@ export const listOf = (
   return tail === undefined ? undefined : JSON.parse(`{${tail}`)
 }
 
-export const record = (channel: string, tail: string): OwnedMessage => ({
+export const record = (channel: string, tail: string): Owned => ({
   database: leaseDatabaseOf('main'),
   channel,
   head: '',
@@ -29,10 +29,10 @@ export const record = (channel: string, tail: string): OwnedMessage => ({
   ttlMs: 120_000,
 })
 
-export const stateOf = (id: string, state: object, channel = room): OwnedMessage =>
+export const stateOf = (id: string, state: object, channel = room): Owned =>
   record(joinPresenceName(channel, id, '', 'update'), JSON.stringify(state))
 
-export const leaveOf = (id: string, visit: string, channel = room): OwnedMessage =>
+export const leaveOf = (id: string, visit: string, channel = room): Owned =>
   record(joinPresenceName(channel, id, visit, 'left'), 'left')
 
 /** Opens a stream of Ann in this visit. */

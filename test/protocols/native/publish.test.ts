@@ -2,8 +2,8 @@ import type { IncomingHttpHeaders } from 'node:http'
 import fc from 'fast-check'
 import { test } from 'tap'
 import { BusError } from '../../../src/core/errors.js'
+import { detachBlock } from '../../../src/core/log/block.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
-import { detachMessage } from '../../../src/core/log/record-store.js'
 import type { PublishCommand } from '../../../src/http/bus-request.js'
 import type { Route } from '../../../src/http/request.js'
 import { publish } from '../../../src/protocols/native/publish.js'
@@ -23,7 +23,7 @@ const parsed = (body: string, key?: string): NewMessage => {
 }
 
 const filled = (accepted: NewMessage, id: string): string =>
-  Buffer.from(messageText({ ...detachMessage(accepted), id, late: false }), 'latin1').toString()
+  Buffer.from(messageText({ ...detachBlock(accepted), id, late: false }), 'latin1').toString()
 
 const refused = (action: Route['handle'], body: string, headers?: IncomingHttpHeaders): string => {
   try {

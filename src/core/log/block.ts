@@ -1,0 +1,130 @@
+// Joins messages into blocks, measures blocks, and splits them again where messages must be judged one by one.
+import { missing } from './missing.js'
+import { type Block, type Mutable, type NewMessage, type Owned, Piece, type StampedBlock } from './record.js'
+
+/** The bytes that each record is charged beside its payload and the name of its channel. */
+export const recordOverhead = 200
+
+/** A longer payload stays a block of its own, because copying it would cost more than joining it saves. */
+export const joinedBytesMax = 2048
+
+export const countOf = ({ columns }: Block): number => columns?.lengths.length ?? 1
+
+export const countAll = (blocks: readonly Block[]): number => blocks.reduce((sum, each) => sum + countOf(each), 0)
+
+export const lastSeqOf = (block: StampedBlock): number => block.seq + countOf(block) - 1
+
+export const lastTimeOf = (block: StampedBlock): number => block.time + countOf(block) - 1
+
+/** Returns the bytes that the messages of a block are charged against the retention limit. */
+export const sizeOf = ({ head, tail, channel, columns }: Block): number => {
+  let size = head.length + tail.length
+  for (const name of columns?.channels ?? [channel]) size += name.length + recordOverhead
+  return size
+}
+
+export const sizeOfAll = (blocks: readonly Block[]): number => blocks.reduce((sum, each) => sum + sizeOf(each), 0)
+
+/** Copies a payload from its byte `from` on into a buffer, as far as it fits. Returns the number of bytes copied. */
+export const copyContent = (content: string | Piece, target: Buffer, at: number, from = 0): number => {
+  if (content.length === 0) return 0
+  if (typeof content === 'string') return target.write(content.slice(from), at, 'latin1')
+  return content.bytes.copy(target, at, content.at + from, content.at + content.length)
+}
+
+/** Copies the payloads of these blocks side by side into a new buffer. */
+export const joinContent = (blocks: readonly Block[]): Buffer => {
+  const content = Buffer.allocUnsafe(blocks.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0))
+  let at = 0
+  for (const { head, tail } of blocks) {
+    at += copyContent(head, content, at)
+    at += copyContent(tail, content, at)
+  }
+  return content
+}
+
+const isJoinable = ({ head, tail, lasting }: NewMessage): boolean =>
+  head === '' && tail.length <= joinedBytesMax && !lasting
+
+/** True if two neighbours in one request differ only in their channel and payload. */
+const areAlike = (previous: NewMessage, message: NewMessage): boolean =>
+  isJoinable(previous) &&
+  isJoinable(message) &&
+  previous.publisher === message.publisher &&
+  previous.attributes === message.attributes &&
+  previous.ttlMs === message.ttlMs &&
+  previous.claim === message.claim &&
+  (!message.claim || (previous.number ?? Number.NaN) + 1 === message.number)
+
+const toBlock = (messages: readonly NewMessage[]): Block => {
+  const first = messages[0] ?? missing()
+  if (messages.length === 1) return first
+  const content = joinContent(messages)
+  const columns = { channels: messages.map(({ channel }) => channel), lengths: messages.map(({ tail }) => tail.length) }
+  return { ...first, tail: new Piece(content, 0, content.length), columns }
+}
+
+/** Joins the messages of one request into as few blocks as possible. Only a block of one may exceed `bytesMax`. */
+export const joinMessages = (messages: readonly NewMessage[], bytesMax: number): Block[] => {
+  const blocks: Block[] = []
+  let from = 0
+  let bytes = 0
+  messages.forEach((message, i) => {
+    const next = messages[i + 1]
+    bytes += sizeOf(message)
+    if (next && areAlike(message, next) && bytes + sizeOf(next) <= bytesMax) return
+    blocks.push(toBlock(messages.slice(from, i + 1)))
+    from = i + 1
+    bytes = 0
+  })
+  return blocks
+}
+
+/** Returns the messages of these blocks as blocks of one. Their payloads are not copied. */
+export const splitAll = <Kind extends Block>(blocks: readonly Kind[]): readonly Kind[] =>
+  blocks.some(({ columns }) => columns) ? blocks.flatMap(splitBlock) : blocks
+
+const splitBlock = <Kind extends Block>(block: Kind): Kind[] => {
+  const { columns, batchRemaining, tail: content, ...shared }: Block & Partial<StampedBlock> = block
+  if (!columns) return [block]
+  let at = 0
+  return columns.lengths.map((length, i) => {
+    const tail = content.slice(at, at + length)
+    const one: Mutable<Partial<StampedBlock>> = { ...shared, channel: columns.channels[i] ?? missing(), tail }
+    for (const field of ['number', 'seq', 'time'] as const) if (one[field] !== undefined) one[field] += i
+    if (i === 0 && batchRemaining !== undefined) one.batchRemaining = batchRemaining
+    at += length
+    return one as Kind
+  })
+}
+
+/** Returns these blocks without their records up to `seq`, which the receiver already has. */
+export const blocksAfter = (blocks: readonly StampedBlock[], seq: number): readonly StampedBlock[] => {
+  if (blocks.every((block) => block.seq > seq)) return blocks
+  const wanted = blocks.filter((block) => lastSeqOf(block) > seq)
+  return wanted.flatMap((block) => (block.seq > seq ? block : splitBlock(block).slice(seq + 1 - block.seq)))
+}
+
+/**
+ * V8 copies a substring that is shorter than this. A longer substring is a view, which keeps the whole original string
+ * in memory.
+ */
+const pieceLength = 13
+
+/**
+ * Returns a copy of a substring that does not keep the original string in memory. The string must have no lone
+ * surrogate.
+ */
+export const detachString = (text: string): string => (text.length < pieceLength ? text : Buffer.from(text).toString())
+
+const detachBytes = (text: string): string =>
+  text.length < pieceLength ? text : Buffer.from(text, 'latin1').toString('latin1')
+
+/**
+ * Returns a copy of a block that stays valid after the current step. The original's payloads may still lie in the
+ * buffer of a request, or in the store.
+ */
+export const detachBlock = <Kind extends Block>(block: Kind): Owned<Kind> => {
+  const { head, tail } = block
+  return { ...block, head: detachBytes(head), tail: typeof tail === 'string' ? detachBytes(tail) : tail.toString() }
+}
