@@ -84,7 +84,7 @@ export const coreDefaults = {
   /** The maximum total size of the messages in one response to a subscriber. A single larger message is still sent. */
   answerBytes: 2 ** 18,
   /** The maximum total size of the messages in one frame between nodes. A single larger message is still sent. */
-  frameBytes: 256 * 1024,
+  frameBytes: 512 * 1024,
   /** The maximum number of messages in one batch to a stream. Further messages follow immediately in the next batch. */
   streamBatchMax: 1000,
   /**

@@ -55,7 +55,7 @@ export class MessageStore {
    * that is late or may be a duplicate stays alone.
    */
   runAt(first: Entry, accepts?: (next: Entry) => boolean): Run {
-    const mayGrow = first.seq < first.origin.received && this.orderedLog.inOrder(first)
+    const mayGrow = first.origin.at(first.seq + 1)?.continues(first) && this.orderedLog.inOrder(first)
     return mayGrow && this.channels.claims.areNew(first)
       ? first.runWhile(this.context.options.frameBytes, accepts)
       : [first]

@@ -171,7 +171,7 @@ export class Arena {
    * A cache of the large payloads that were converted to strings in the current engine step, keyed by the record's cell
    * number. It lets subscribers share one copy.
    */
-  readonly #fresh = new Map<number, string>()
+  #fresh = new Map<number, string>()
   /** The separate buffers of payloads that are too large for a region, keyed by the record's cell number. */
   readonly #own = new Map<number, Buffer>()
   /** The total size of the payloads that lie in regions, in bytes. */
@@ -236,7 +236,7 @@ export class Arena {
   }
 
   endStep(): void {
-    if (this.#fresh.size > 0) this.#fresh.clear()
+    if (this.#fresh.size > 0) this.#fresh = new Map()
     for (let region = this.#freed.pop(); region && spare.length < slackRegions; region = this.#freed.pop()) {
       region.cells = new Int32Ring()
       region.used = 0

@@ -28,6 +28,10 @@ import {
 /** The maximum number of empty slabs (record tables) that are kept for reuse. */
 const spareMost = 4
 
+/** The first contents of a slab's columns. Copying them is several times faster than filling new ones. */
+const emptyColumn = Array.from({ length: slabCells }, () => undefined)
+const allFree = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
+
 /**
  * A table of 1,024 records from one origin node, with one typed array for each field. If records were objects, the
  * garbage collector would have to copy and scan them. Typed arrays are not scanned, and need half the memory.
@@ -47,17 +51,19 @@ export class Slab {
   readonly ranks = new Int32Array(slabCells)
   /** For each record: 0 if no channel retains it, 1 if a channel does, and 2 if it is also pinned against eviction. */
   readonly kept = new Uint8Array(slabCells)
-  readonly channelRefs = new Array<ChannelRef | undefined>(slabCells).fill(undefined)
-  readonly positionSources = new Array<PositionSource | undefined>(slabCells).fill(undefined)
+  readonly channelRefs: (ChannelRef | undefined)[] = emptyColumn.slice()
+  readonly positionSources: (PositionSource | undefined)[] = emptyColumn.slice()
   /** The time to live of each record in milliseconds, or -1 if it has none. */
   readonly ttls = new Int32Array(slabCells)
   readonly batchRemainders = new Uint16Array(slabCells)
-  readonly publishers = new Array<string>(slabCells).fill('')
+  /** For each record, 1 if it came in one block with the record before it. */
+  readonly joined = new Uint8Array(slabCells)
+  readonly publishers: (string | undefined)[] = emptyColumn.slice()
   /** For each retained record, the cells of its neighbours in the list of its publisher's messages. See `Accounts`. */
   readonly older = new Int32Array(slabCells)
   readonly newer = new Int32Array(slabCells)
   readonly recent = new Uint8Array(slabCells)
-  readonly claims = new Array<Claim | undefined>(slabCells).fill(undefined)
+  readonly claims: (Claim | undefined)[] = emptyColumn.slice()
   /**
    * For each record, 1 if it is kept so that a retry with the same idempotency key or producer can be recognized. See
    * `Claims`.
@@ -71,7 +77,7 @@ export class Slab {
   attributes: (string | undefined)[] | undefined
   lasting: (Lasting | undefined)[] | undefined
   /** A stack of the indexes of free cells. The lowest indexes are used first. */
-  readonly #free = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
+  readonly #free = allFree.slice()
   #freeCount = slabCells
 
   constructor(
@@ -203,14 +209,11 @@ export interface ChannelRef {
 
 const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? missing()
 
-const isPlain = ({ slab, index, heldBytes, lasting }: Entry): boolean =>
-  heldBytes > 0 && slab.headLengths[index] === 0 && !lasting
-
 /** Returns the payload of a record as a string. For a long payload, all callers in the same step get the same copy. */
 const readPayload = (entry: Entry): string =>
   lengthOf(entry) === 0 ? '' : entry.origin.records.arena.read(entry.slab, entry.index)
 
-/** Consecutive records of one log that differ only in their channel and payload. See `Entry.continues`. */
+/** Stored records that came in one block and still differ only in their channel and payload. See `Entry.continues`. */
 export type Run = readonly [Entry, ...Entry[]]
 
 export const lastOf = (run: Run): Entry => run[run.length - 1] as Entry
@@ -347,7 +350,7 @@ export class Entry {
   }
 
   set lasting(lasting: Lasting) {
-    this.slab.lasting ??= new Array<Lasting | undefined>(slabCells).fill(undefined)
+    this.slab.lasting ??= emptyColumn.slice()
     this.slab.lasting[this.index] = lasting
   }
 
@@ -379,7 +382,7 @@ export class Entry {
   }
 
   set attributes(attributes: string) {
-    this.slab.attributes ??= new Array<string | undefined>(slabCells).fill(undefined)
+    this.slab.attributes ??= emptyColumn.slice()
     this.slab.attributes[this.index] = attributes
   }
 
@@ -504,31 +507,23 @@ export class Entry {
     origin.records.onFailure(error)
   }
 
-  /**
-   * True if this record and the one before it can be in one block. The columns are compared each time, so a record
-   * leaves its run as soon as anything about it changes.
-   */
-  continues(previous: Entry): boolean {
-    const { slab, index, claim, positionSource } = this
-    const { slab: other, index: at } = previous
+  /** True if this record came in one block with `previous`, directly after it, and nothing has set them apart since. */
+  continues({ slab: other, index: at }: Entry): boolean {
+    const { slab, index } = this
     return (
-      this.time === previous.time + 1 &&
-      this.seq === previous.seq + 1 &&
-      this.origin === previous.origin &&
-      this.bornMs === previous.bornMs &&
-      this.batchRemaining === 0 &&
-      positionSource === previous.positionSource &&
-      this.database === previous.database &&
-      this.publisher === previous.publisher &&
-      this.attributes === previous.attributes &&
-      slab.ttls[index] === other.ttls[at] &&
-      claim === previous.claim &&
+      slab.joined[index] === 1 &&
+      slab.origin === other.origin &&
+      slab.seqs[index] === (other.seqs[at] as number) + 1 &&
+      slab.bornMs[index] === other.bornMs[at] &&
+      slab.positionSources[index] === other.positionSources[at] &&
+      slab.claims[index] === other.claims[at] &&
       // A committed record with a claim is a holder, which has a range of its own.
-      (!claim || (!positionSource && this.number === previous.number + 1)) &&
-      isPlain(this) &&
-      isPlain(previous) &&
+      !(slab.claims[index] && slab.positionSources[index]) &&
+      slab.lasting?.[index] === other.lasting?.[at] &&
+      // The payloads must still lie side by side in one region.
+      (slab.regions[index] as number) >= 0 &&
       slab.regions[index] === other.regions[at] &&
-      slab.ats[index] === (other.ats[at] ?? missing()) + previous.contentBytes
+      slab.ats[index] === (other.ats[at] as number) + (other.lengths[at] as number)
     )
   }
 
@@ -680,6 +675,7 @@ export class OriginLog {
       slab.headLengths[index] = head.length
       slab.ttls[index] = ttlMs
       slab.batchRemainders[index] = 0
+      slab.joined[index] = i > 0 ? 1 : 0
       slab.publishers[index] = publisher
       slab.claims[index] = claim
       entry.number = claim ? number + i : 0

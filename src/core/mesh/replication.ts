@@ -151,8 +151,6 @@ export class Replication {
   #matrixClock: MatrixClock
   /** The logs of the view's members. Within a view, no other log has uncommitted records. */
   #origins: readonly OriginLog[]
-  /** For each log, the last sequence number of the latest batch that all members of this view are known to hold. */
-  readonly #batchEnds = new Map<OriginLog, number>()
   readonly #send = (to: readonly NodeId[], batch: RecordBatch): void => this.#mesh.send(to, batch)
 
   constructor(mesh: ReplicationContext) {
@@ -172,7 +170,6 @@ export class Replication {
     const { view } = viewChange
     const reach = new Map(target)
     const start = view.members.map((id) => reach.get(id) ?? 0)
-    this.#batchEnds.clear()
     this.#origins = view.members.map((id) => orderedLog.add(id))
     this.#matrixClock = new MatrixClock(view.members, origin.id, start)
     this.replicator = new Replicator(view, origin, reach.get(origin.id) ?? 0, options, now.ms)
@@ -246,16 +243,15 @@ export class Replication {
     if (before) store.subscribers.wake(before, true)
   }
 
-  /** Returns the run that is next in the order, if it may be committed. It ends with its batch at the latest. */
+  /**
+   * Returns the run that is next in the order, if it may be committed. Only its first record needs that check, because a
+   * run lies within one batch.
+   */
   #next(): Run | undefined {
     const first = this.#earliest()
     if (!first || !this.#mayCommit(first)) return undefined
-    const { origin, seq, batchRemaining } = first
-    if (batchRemaining > 0) this.#batchEnds.set(origin, seq + batchRemaining)
-    const end = this.#batchEnds.get(origin) ?? seq
-    if (end <= seq) return [first]
-    const rival = this.#earliest(origin)
-    return this.#mesh.store.runAt(first, (next) => next.seq <= end && (!rival || precedes(next, rival)))
+    const rival = this.#earliest(first.origin)
+    return this.#mesh.store.runAt(first, rival && ((next) => precedes(next, rival)))
   }
 
   /** Returns the earliest uncommitted record, leaving out the log `except`. */

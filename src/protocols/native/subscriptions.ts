@@ -70,7 +70,7 @@ const cachedMax = 64
  */
 export class Frames {
   #answer: Answer | undefined
-  readonly #cached = new Map<number | undefined, Output>()
+  #cached = new Map<number | undefined, Output>()
 
   constructor(private readonly framing: Framing) {}
 
@@ -89,7 +89,8 @@ export class Frames {
   }
 
   #encodeAnswer(subscription: number | undefined, answer: Answer, at: string): Output {
-    if (this.#answer !== answer) this.#cached.clear()
+    // `clear` would not do: V8 links a cleared table to its successor, so all frames would survive until a full collection.
+    if (this.#answer !== answer) this.#cached = new Map()
     this.#answer = answer
     const cached = this.#cached.get(subscription)
     if (cached !== undefined) return cached

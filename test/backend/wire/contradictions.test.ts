@@ -77,3 +77,23 @@ test('each kind of field refuses what lies just outside its range', (t) => {
   t.equal(wholeMs.parse(wholeMs.pack(-3)), 0, 'a negative duration must not break the link')
   t.end()
 })
+
+test('a block of several messages must be consistent to its last record', (t) => {
+  const block = { ...record, tail: '}}}', columns: { channels: ['a', 'b'], lengths: [1, 2] } }
+  const transfer = (more: object) => parseRecords(packRecords([{ ...block, ...more }], 0), 0)[0]
+  const claim = { subject: '', key: 'p' }
+  t.strictSame(transfer({})?.columns, block.columns)
+  const ofOne = [{ head: '{' }, { lasting: { untilMs: 1 } }, { claim: { ...claim, digest: 1 } }]
+  for (const more of [...ofOne, { claim, number: 5, since: 1 }, { claim, number: 5, preceding: 1 }])
+    t.throws(() => transfer(more), /details of a single one/)
+  for (const length of [0, 3, 4])
+    t.throws(() => transfer({ columns: { ...block.columns, lengths: [1, length] } }), /empty message|up to 3/)
+  for (const field of ['time', 'seq', 'number'])
+    t.throws(() => transfer({ claim, number: 1, [field]: Number.MAX_SAFE_INTEGER }), /invalid time, number/)
+  const part = { origin: id, since: 0, after: 0, to: 2, time: 101, lost: 0, floors: [], records: [block] }
+  t.equal(judge({ ...sample('page'), parts: [part] }), 'taken')
+  for (const end of [{ to: 1 }, { time: 100 }])
+    t.match(judge({ ...sample('page'), parts: [{ ...part, ...end }] }), /beyond the announced end/)
+  t.match(judge({ ...sample('batch'), first: 1, records: [block, { ...record, seq: 4, time: 200 }] }), /with a hole/)
+  t.end()
+})

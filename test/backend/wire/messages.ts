@@ -99,20 +99,31 @@ const claim = fc.record(
 )
 const claiming = fc.oneof(fc.constantFrom('none' as const, 'same' as const), claim)
 
-/** Records with rising times and numbers without a hole. */
+/** The channels and payloads of a block of several messages, or none. */
+const further = fc.array(fc.tuple(name, content.filter(Boolean)), { maxLength: 3 })
+
+/** Blocks with rising times and numbers without a hole. */
 const records = (first: number): Arbitrary<StampedBlock[]> =>
   fc
-    .array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), claiming, fc.nat(2)), { maxLength: 8 })
+    .array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), claiming, fc.nat(2), further), { maxLength: 8 })
     .map((list) => {
       let time = 0
       let number = 0
+      let seq = first
       let claim: Claim | undefined
-      return list.map(([some, step, claiming, distance], i) => {
+      return list.map(([some, step, claiming, distance, further]) => {
         time += step
         number += distance
         if (claiming !== 'same') claim = claiming === 'none' ? undefined : claiming
         const numbering = claim && claim.digest === undefined && { number, ...(distance === 2 && { since: 1 }) }
-        return { ...some, seq: first + i, time, ...(claim && { claim }), ...numbering }
+        const record = { ...some, seq: seq++, time, ...(claim && { claim }), ...numbering }
+        const [[channel] = [], ...rest] = further
+        if (!channel || rest.length === 0 || claim?.digest !== undefined || distance === 2) return record
+        seq += rest.length
+        time += rest.length
+        number += rest.length
+        const columns = { channels: further.map(([name]) => name), lengths: further.map(([, { length }]) => length) }
+        return { ...record, channel, head: '', tail: further.map(([, tail]) => tail).join(''), columns }
       })
     })
 
@@ -137,8 +148,8 @@ const copies = (after: number): Arbitrary<StampedBlock[]> =>
       return list.map((record, i) => {
         const [holes = 0, ageMs = 0, drawn] = more[i] ?? []
         if (drawn !== 'same') at = drawn
-        seq += 1 + holes
-        return { ...record, seq, ageMs, ...(at && { position: at }) }
+        seq += holes
+        return { ...record, seq: seq + 1 + record.seq, ageMs, ...(at && { position: at }) }
       })
     })
 
