@@ -40,8 +40,13 @@ export class Ring {
 
   insert(entry: Entry): void {
     const { last } = this
-    if (last === undefined || precedes(last, entry)) this.#cells.push(entry.cell)
+    if (last === undefined || precedes(last, entry)) this.push(entry)
     else this.#cells.insert(this.find(entry), entry.cell)
+  }
+
+  /** Adds a record that comes after all others. */
+  push(entry: Entry): void {
+    this.#cells.push(entry.cell)
   }
 
   /** Removes a record, which must be in this ring. */

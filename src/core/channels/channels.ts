@@ -387,28 +387,34 @@ export class Channels extends ChannelMap {
     this.usage.eviction.fitMessages()
   }
 
-  /** Puts the records of a run into the rings of their channels, and returns those channels. */
+  /** Puts the records of a run into the rings of their channels, and returns those channels, some of them twice. */
   #fillRings(run: Run): Channel[] {
     const channels: Channel[] = []
     const pass = this.#pass++
     for (const entry of run) {
       const { channelRef } = entry
-      // Look up or create the record's channel, unless that was already done when the record arrived and the channel
-      // still exists.
-      if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
-      for (const tap of this.taps) tap(entry)
-      for (const channel of channelsOf(entry)) {
-        this.#count(channel)
-        channel.ring.insert(entry)
-        // A late run may be interleaved with the ring, so any of its records may become the channel's latest message.
-        if (channel.metIn !== pass || channel.publisher !== entry.publisher) this.#changed(channel, false)
-        if (channel.metIn === pass) continue
-        channel.metIn = pass
-        channels.push(channel)
-        this.#wake(channel)
-      }
+      if (channelRef instanceof Channel && channelRef.metIn === pass) channelRef.ring.push(entry)
+      else this.#enter(entry, pass, channels)
     }
+    for (const tap of this.taps) for (const entry of run) tap(entry)
     return channels
+  }
+
+  /** Puts a record into its rings, does the bookkeeping of their channels, and adds those to `channels`. */
+  #enter(entry: Entry, pass: number, channels: Channel[]): void {
+    const { channelRef } = entry
+    // Look up or create the record's channel, unless that was already done when the record arrived and the channel
+    // still exists.
+    if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
+    for (const channel of channelsOf(entry)) {
+      this.#count(channel)
+      channel.ring.insert(entry)
+      this.#wake(channel)
+      this.#changed(channel, false)
+      channels.push(channel)
+      // The run's further records can simply be appended, unless the run is late and the ring has newer ones.
+      if (channel.ring.last?.is(entry)) channel.metIn = pass
+    }
   }
 
   /**

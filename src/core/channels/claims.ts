@@ -263,11 +263,16 @@ export class Claims {
   }
 
   #releaseWhile(origin: OriginLog, isDue: (entry: Entry) => boolean): void {
-    for (const entry of origin.between(this.#expiredUpTo.get(origin) ?? 0, origin.committed)) {
-      if (!isDue(entry)) return
-      this.#expiredUpTo.set(origin, entry.seq)
+    let seq = this.#expiredUpTo.get(origin) ?? 0
+    for (
+      let entry = origin.next(seq, origin.committed);
+      entry && isDue(entry);
+      entry = origin.next(seq, origin.committed)
+    ) {
+      seq = entry.seq
       this.release(entry)
     }
+    this.#expiredUpTo.set(origin, seq)
   }
 
   release(entry: Entry): void {

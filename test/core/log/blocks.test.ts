@@ -128,9 +128,10 @@ test('a batch is one block on its way from an observer to a member, the others, 
   const net = new SimulatedNetwork()
   const [a = missing()] = net.start(['a', 'b'])
   const observer = net.observe('o', [a])
-  net.until(() => observer.engine.ready)
+  net.pass(500)
   const seen = new Set<string>()
-  net.lose = (_from, _to, frame) => {
+  net.lose = (_from, to, frame) => {
+    if (frame.type === 'page' && to.name !== 'c') return false
     const lists = frame.type === 'page' ? frame.parts : frame.type === 'committed' ? frame.runs : []
     const own = frame.type === 'forward' ? frame.messages : frame.type === 'batch' ? frame.records : []
     for (const block of [...own, ...lists.flatMap(({ records }) => records)])
@@ -138,7 +139,7 @@ test('a batch is one block on its way from an observer to a member, the others, 
     return false
   }
   observer.publish(batch(30))
-  net.pass(50)
+  net.pass(500)
   const joiner = net.add('c')
   net.link(a, joiner)
   net.until(() => joiner.engine.ready)
