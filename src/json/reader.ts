@@ -3,6 +3,7 @@
 // `JSON.parse` accepts, up to limits on depth and on the number of values.
 import { isUtf8 } from 'node:buffer'
 import { BusError } from '../core/errors.js'
+import { keepShapes } from '../core/log/keep-shape.js'
 import { Piece } from '../core/log/record.js'
 import { decodeName } from './recent-names.js'
 import { decodeIndex, findStringEnd, registerReader } from './string-end.js'
@@ -335,3 +336,5 @@ const tooManyValues = ({ jsonValues }: JsonLimits): BusError => {
   const advice = 'send fewer messages at a time'
   return new BusError('too_large', `the body has more than ${jsonValues} values and escapes: ${advice}`)
 }
+
+keepShapes(new JsonReader(Buffer.alloc(0), { jsonDepth: 0, jsonValues: 0 }))

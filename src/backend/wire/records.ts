@@ -10,6 +10,7 @@
 // block adds three. Parsing validates every length and index.
 import { isJoined } from '../../core/channels/names.js'
 import { countAll, countOf, joinContent, lastSeqOf, lastTimeOf } from '../../core/log/block.js'
+import { keepShapes } from '../../core/log/keep-shape.js'
 import { type NodeId, sameIds } from '../../core/log/node-id.js'
 import {
   type Block,
@@ -348,3 +349,5 @@ export const messageList = (max: number): Field<readonly Owned<Block>[]> => ({
     return records.map(({ seq: _seq, time: _time, ...message }) => ({ ...message, tail: message.tail.toString() }))
   },
 })
+
+keepShapes(new BinaryWriter(0), new RowWriter(0), new BinaryReader(Buffer.alloc(0)), new RowReader(Buffer.alloc(0)))

@@ -10,6 +10,7 @@
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { countOf, recordOverhead } from './block.js'
 import { CellIndex } from './cell-index.js'
+import { keepShapes } from './keep-shape.js'
 import { missing } from './missing.js'
 import type { NodeId } from './node-id.js'
 import { PrefixFloors } from './prefix-floors.js'
@@ -799,3 +800,5 @@ export class OriginLog {
     return next ? next.time - 1 : this.time
   }
 }
+
+keepShapes(new Entry(new Slab(new OriginLog('' as NodeId, new RecordStore()), 0), 0), new Piece(Buffer.alloc(0), 0, 0))

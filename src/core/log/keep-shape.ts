@@ -1,0 +1,10 @@
+// Keeps the optimized code for short-lived objects from being thrown away.
+//
+// If a full garbage collection finds no instance of a class, V8 drops the class's shape (its hidden class), and with it
+// all code that was optimized for that shape. Collections usually run between two steps, when no accessor or reader
+// exists. A busy node would then compile its whole hot path again every few seconds.
+
+const kept: object[] = []
+
+/** Keeps these instances, and so the shapes of their classes, for the life of the process. */
+export const keepShapes = (...instances: object[]): void => void kept.push(...instances)
