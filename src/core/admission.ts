@@ -238,9 +238,9 @@ export class Publishing {
     let refusal: Refusal | undefined = internalError
     try {
       // Only a request with keys, or a retry, has to be checked message by message.
-      const messages = publish.messages.every((block) => claims.areNew(block)) ? [] : splitAll(publish.messages)
-      repeats = messages.map((message) => claims.find(message, results.nowMs))
-      const conflict = joinConflicts(findConflicts(messages, repeats))
+      const messages = publish.messages.every((block) => claims.areNew(block)) ? undefined : splitAll(publish.messages)
+      if (messages) repeats = messages.map((message) => claims.find(message, results.nowMs))
+      const conflict = messages && joinConflicts(findConflicts(messages, repeats))
       refusal = this.#context.refusal() ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
       results.contain(error)

@@ -287,8 +287,8 @@ export const packRecords = (records: readonly StampedBlock[], after: number): Ui
     rows.row(record, before)
     before = record
   }
-  const { head, tail } = before
-  const isWhole = records.length === 1 && head === '' && tail instanceof Piece
+  const { columns, tail } = before
+  const isWhole = records.length === 1 && columns && tail instanceof Piece
   return [rows.bytes, isWhole ? tail.bytes.subarray(tail.at, tail.at + tail.length) : joinContent(records)]
 }
 

@@ -38,10 +38,13 @@ export class Ring {
     return this.length > 0 ? this.at(this.length - 1) : undefined
   }
 
-  insert(entry: Entry): void {
+  /** Returns true if the record has become the newest of the ring. */
+  insert(entry: Entry): boolean {
     const { last } = this
-    if (last === undefined || precedes(last, entry)) this.push(entry)
+    const isNewest = last === undefined || precedes(last, entry)
+    if (isNewest) this.push(entry)
     else this.#cells.insert(this.find(entry), entry.cell)
+    return isNewest
   }
 
   /** Adds a record that comes after all others. */

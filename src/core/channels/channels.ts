@@ -408,12 +408,11 @@ export class Channels extends ChannelMap {
     if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
     for (const channel of channelsOf(entry)) {
       this.#count(channel)
-      channel.ring.insert(entry)
+      // The run's further records can simply be appended, unless the run is late and the ring has newer ones.
+      if (channel.ring.insert(entry)) channel.metIn = pass
       this.#wake(channel)
       this.#changed(channel, false)
       channels.push(channel)
-      // The run's further records can simply be appended, unless the run is late and the ring has newer ones.
-      if (channel.ring.last?.is(entry)) channel.metIn = pass
     }
   }
 

@@ -121,6 +121,14 @@ interface OpenPart {
   readonly floors: Floor[]
 }
 
+/** Returns the part whose next record comes first in the order, leaving out the part `except`. */
+const findEarliest = (open: readonly OpenPart[], except?: OpenPart): OpenPart | undefined => {
+  let part: OpenPart | undefined
+  for (const each of open)
+    if (each !== except && each.next && (!part?.next || precedes(each.next, part.next))) part = each
+  return part
+}
+
 /** One receiver's position in the logs and among the floors. */
 class OutgoingStream {
   readonly number: number
@@ -230,8 +238,7 @@ class OutgoingStream {
   #addRecords(open: readonly OpenPart[], bytesMax: number): number {
     let bytes = 0
     while (bytes < bytesMax) {
-      let part: OpenPart | undefined
-      for (const each of open) if (each.next && (!part?.next || precedes(each.next, part.next))) part = each
+      const part = findEarliest(open)
       const entry = part?.next
       if (!part || !entry) break
       if (bytes > 0 && entry.time > this.#batchEndTime && this.#bytesInBatches + bytes > bytesMax / 2) {
@@ -241,9 +248,8 @@ class OutgoingStream {
       // The records of a batch have consecutive Lamport times.
       this.#batchEndTime = Math.max(this.#batchEndTime, entry.time + entry.batchRemaining)
       const { origin, end } = part
-      const rivals = open.filter((each) => each.next && each.origin !== origin)
-      const isNext = (next: Entry): boolean => rivals.every((each) => precedes(next, each.next as Entry))
-      const run = entry.runWhile(bytesMax - bytes, (next) => next.seq <= end && isNext(next))
+      const rival = findEarliest(open, part)?.next
+      const run = entry.runWhile(bytesMax - bytes, (next) => next.seq <= end && (!rival || precedes(next, rival)))
       bytes += this.#addRun(part, run)
       part.next = origin.next(lastOf(run).seq, end)
     }

@@ -250,6 +250,7 @@ export class Replication {
   #next(): Run | undefined {
     const first = this.#earliest()
     if (!first || !this.#mayCommit(first)) return undefined
+    if (first.seq === first.origin.received) return [first]
     const rival = this.#earliest(first.origin)
     return this.#mesh.store.runAt(first, rival && ((next) => precedes(next, rival)))
   }
