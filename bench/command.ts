@@ -172,8 +172,9 @@ const checkServers = async (urls: readonly string[]): Promise<void> => {
 
 /** Starts new nodes. They and the generators inherit a new secret and a new API key with the environment. */
 const startNodes = ({ nodes, observers, workers, tokens, kill }: Settings): Promise<LocalCluster> => {
-  for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_TOKEN'])
+  for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_API_KEY'])
     process.env[name] = tokens ? randomBytes(32).toString('hex') : ''
+  process.env['CARILLON_TOKEN'] = process.env['CARILLON_API_KEY']
   // The survivors of --kill would warn about the dead node in the middle of the table.
   const logLevel = kill ? 'error' : 'warn'
   return startCluster({ nodes, observers }, { workers, auth: tokens ? 'jwt' : 'none', logLevel })

@@ -405,6 +405,7 @@ components:
     From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*s?$' }, { $ref: '#/components/schemas/Cursor' }] }
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
     Copies: { type: integer, minimum: 1, description: A number of nodes that hold a message. }
+    StateVersion: { type: integer, minimum: 0, description: 'Answers a `state` or a `leave`, in place of a message id.' }
     GapReason: { enum: [evicted, unknown_origin, other_log] }
 
     # Publishing
@@ -441,16 +442,20 @@ components:
     PublishedOne:
       type: object
       additionalProperties: false
-      required: [message_id, copies]
+      required: [copies]
+      oneOf: [{ required: [message_id] }, { required: [version] }]
       properties:
+        version: { $ref: '#/components/schemas/StateVersion' }
         message_id: { $ref: '#/components/schemas/Cursor' }
         copies: { $ref: '#/components/schemas/Copies' }
         duplicate: { const: true, description: The key was used before. }
     PublishedBatch:
       type: object
       additionalProperties: false
-      required: [message_ids, copies]
+      required: [copies]
+      oneOf: [{ required: [message_ids] }, { required: [versions] }]
       properties:
+        versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
         message_ids: { type: array, items: { $ref: '#/components/schemas/Cursor' } }
         copies: { $ref: '#/components/schemas/Copies' }
         duplicates: { $ref: '#/components/schemas/Duplicates' }
@@ -634,6 +639,8 @@ components:
         type: { const: published }
         id: { $ref: '#/components/schemas/RequestId' }
         message_id: { $ref: '#/components/schemas/Cursor' }
+        version: { $ref: '#/components/schemas/StateVersion' }
+        versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
         message_ids: { type: array, items: { $ref: '#/components/schemas/Cursor' } }
         copies: { $ref: '#/components/schemas/Copies' }
         duplicate: { const: true }
@@ -760,8 +767,9 @@ components:
           enum: [unknown, partial]
           description: >-
             Without it, nothing was stored. With `unknown`, the message may still be delivered, so retry with the same key.
-            With `partial`, the batch is stored except for its `faults`, and the next three fields describe it.
+            With `partial`, the batch is stored except for its `faults`, and the next four fields describe it.
         message_ids: { type: array, items: { type: string } }
+        versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
         copies: { $ref: '#/components/schemas/Copies' }
         duplicates: { $ref: '#/components/schemas/Duplicates' }
         retry_after: { type: number, description: 'Seconds, as in the header `Retry-After`.' }

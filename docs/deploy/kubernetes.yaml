@@ -116,7 +116,7 @@ spec:
             - { name: CARILLON_SECRET_FILE, value: /etc/carillon/peer-secret }
             - { name: CARILLON_AUTH, value: jwt }
             - { name: CARILLON_JWT_SECRET_FILE, value: /etc/carillon/jwt-secret }
-            - { name: CARILLON_TOKEN_FILE, value: /etc/carillon/api-keys }
+            - { name: CARILLON_API_KEY_FILE, value: /etc/carillon/api-keys }
             # Pages on a developer's machine, through kubectl port-forward. Add your site if it has another origin.
             - { name: CARILLON_CORS_ORIGIN, value: "http://localhost:*" }
             # The Ingress has a private address. The nodes take the address of each client from its X-Forwarded-For.

@@ -10,7 +10,7 @@ const { PORT = '3000', FIRST_NODE_PORT = '7410' } = process.env
 if (!existsSync('jwt-secret')) writeFileSync('jwt-secret', randomBytes(48).toString('base64'), { mode: 0o600 })
 
 // The backend's API key. The nodes read it from the same variable.
-process.env.CARILLON_TOKEN = randomBytes(24).toString('base64url')
+process.env.CARILLON_API_KEY = randomBytes(24).toString('base64url')
 
 const carillon = 'node_modules/carillon/dist/bin/carillon.js'
 const options = ['--config', 'carillon.toml', '--port', FIRST_NODE_PORT, '--peer-port', '0']

@@ -56,7 +56,7 @@ const readRevocations = ({ database, context }: HttpRequest, body: JsonReader, k
   const { subject = '', ban } = fields.readBody(body, undefined)
   const { channelBytes } = context.options
   if (!fits(subject, channelBytes)) refuse(`subject must be the sub of a token, of 1 to ${channelBytes} bytes`)
-  if (/^api-key(:|$)/.test(subject)) refuse('this subject is an API key: remove the key from --token-file instead')
+  if (/^api-key(:|$)/.test(subject)) refuse('this subject is an API key: remove the key from --api-key-file instead')
   const earlier = known?.bySubject.get(subject) ?? []
   // `iat` counts whole seconds, so all tokens of the current second are revoked. `atMs` is never before that of an
   // earlier revocation, or a node with a slow clock would make revoked tokens valid again.

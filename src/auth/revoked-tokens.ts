@@ -82,7 +82,7 @@ export const readRevokedTokens = (text: string, file: string): RevokedTokens => 
     const rule = line.trim()
     const place = `line ${i + 1} of ${file}`
     if (/^sub\s+"?api-key(?:[:"\s]|$)/.test(rule))
-      throw new BusError('bad_option', `${place} names an API key: remove the key from --token-file instead`)
+      throw new BusError('bad_option', `${place} names an API key: remove the key from --api-key-file instead`)
     if (rule === '' || rule.startsWith('#') || revoked.add(rule)) continue
     throw new BusError('bad_option', `${place} must be ${forms}. ${syntax}`)
   }

@@ -28,13 +28,13 @@ const checkMs = 250
 const stoppedMs = 8000
 
 /** Returns example commands with the options for this cluster. */
-const hints = (urls: readonly string[], { auth, token: key }: Partial<Options>, joining: string): string => {
+const hints = (urls: readonly string[], { auth, apiKey: key }: Partial<Options>, joining: string): string => {
   const isDefault = urls.every((url, i) => url === localServers[i])
   const server = isDefault ? '' : ` --server ${urls.join(',')}`
   const token =
     auth === undefined || auth === 'none'
       ? ''
-      : `\nThey need a token: ${key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key of --token-file'}`
+      : `\nThey need a token: ${key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key of --api-key-file'}`
   return [
     `See it work in a browser: ${urls[0]}/example`,
     'Or try it in two other terminals, in the same folder:',
@@ -113,22 +113,17 @@ const askedToEnd = (nodes: LocalCluster): Promise<number> =>
     process.on('SIGHUP', () => end(0))
   })
 
-/**
- * Adjusts the API key in the nodes' options. With `--auth`, this command needs a key to read the nodes' status, so a
- * key is generated unless one is configured. Without `--auth`, any key is removed, because the nodes would refuse to
- * start with one.
- */
+/** With `--auth`, this command needs an API key to read the nodes' status, so it generates one unless one is given. */
 const withKey = (options: Partial<Options>): Partial<Options> => {
-  const { auth = 'none', token = '', tokenFile = '' } = options
-  if (auth === 'none') return { ...options, token: '' }
-  if (token !== '' || tokenFile !== '') return options
-  return { ...options, token: randomBytes(24).toString('base64url') }
+  const { auth = 'none', apiKey, apiKeyFile } = options
+  if (auth === 'none' || apiKey || apiKeyFile) return options
+  return { ...options, apiKey: randomBytes(24).toString('base64url') }
 }
 
 /** Puts the cluster's API key into CARILLON_TOKEN, so that this process's own status requests send it. */
-const useKey = async ({ token = '', tokenFile = '' }: Partial<Options>): Promise<void> => {
-  const key = tokenFile === '' ? token : (await readText(tokenFile)).trim().split(/\s/)[0]
-  if (key) process.env[toVariableName('token')] = key
+const useKey = async ({ apiKey = '', apiKeyFile = '' }: Partial<Options>): Promise<void> => {
+  const key = apiKeyFile === '' ? apiKey : (await readText(apiKeyFile)).trim().split(/\s/)[0]
+  if (key) process.env['CARILLON_TOKEN'] = key
 }
 
 const cluster = async (flags: ClusterFlags): Promise<void> => {

@@ -86,7 +86,7 @@ const common: readonly OptionName[] = [
   'tlsKey',
   'auth',
   'jwtSecretFile',
-  'tokenFile',
+  'apiKeyFile',
   'corsOrigin',
   'trustProxy',
   'retentionCount',
@@ -124,7 +124,7 @@ const isPlainRemote = (url: string): boolean => url.startsWith('http://') && !is
 const secretFiles = [
   'secretFile',
   'jwtSecretFile',
-  'tokenFile',
+  'apiKeyFile',
   'tlsKey',
   'jetstreamCredentials',
   'jetstreamTokenFile',
@@ -192,7 +192,7 @@ const checks: readonly Check[] = [
     isMissing: (options) => secretFiles.some((name) => isReadableByAll(options[name])),
     problem: 'every user of this machine can read a file with secrets',
     remedy:
-      'run chmod 640 on the files of --secret-file, --jwt-secret-file, --token-file and --tls-key, and chgrp with the group of the service',
+      'run chmod 640 on the files of --secret-file, --jwt-secret-file, --api-key-file and --tls-key, and chgrp with the group of the service',
   },
 ]
 
@@ -208,7 +208,7 @@ export const missingForProduction = (options: Options): readonly string[] => [
 ]
 
 /** The `CARILLON_` variables that are not options of a node, and so must not be reported as unknown. */
-const otherVariables = ['CARILLON_SERVER', 'CARILLON_DATABASE', 'CARILLON_CONFIG']
+const otherVariables = ['CARILLON_SERVER', 'CARILLON_DATABASE', 'CARILLON_CONFIG', 'CARILLON_TOKEN']
 
 /**
  * Warns about `CARILLON_` variables that match no option, which are probably typos. They are not errors, because users

@@ -12,7 +12,7 @@ const notify = async (title: string, flags: ServerFlags & Notification): Promise
   const client = clientFor({ servers, database, discover: false })
   const ids: string[] = []
   for (const [channel, message] of messagesFor(title, flags))
-    ids.push((await awaitOutcome(client.publish(channel, message, { timeoutMs: timeout * 1000 }))).message_id)
+    ids.push((await awaitOutcome(client.publish(channel, message, { timeoutMs: timeout * 1000 }))).id)
   await print(ids[0] ?? '')
 }
 

@@ -128,7 +128,7 @@ class LinePublisher {
       if (outcome instanceof Error) failure ??= failureFor(outcome, () => `line ${line}`)
       else {
         this.#published.add(line, after)
-        ids.push(outcome.message_id)
+        ids.push(outcome.id)
       }
     }
     if (ids.length > 0) await print(ids.join('\n'))
@@ -192,10 +192,10 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
       await new LinePublisher(send).run()
       return
     }
-    const { message_id, copies } = await awaitOutcome(send(json), (error) => keyWords(error, key))
+    const { id, copies } = await awaitOutcome(send(json), (error) => keyWords(error, key))
     if (process.stderr.isTTY)
       say(`published to ${channels}; ${copies} ${copies === 1 ? 'node holds' : 'nodes hold'} it`)
-    await print(message_id)
+    await print(id)
   } finally {
     await client.close()
   }

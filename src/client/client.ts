@@ -4,7 +4,7 @@
 // one timer and the functions of io.ts. Applications create a client with `connect`; a node embedded in an application
 // uses the same class over an in-process transport.
 import { type CarillonError, ClosedError } from './core/errors.js'
-import type { Content, Event, Gap, Message } from './core/event.js'
+import type { BusEvent, Content, Gap, Message } from './core/event.js'
 import type { PageState } from './core/feed.js'
 import type { SubscriptionInterest } from './core/feed-entry.js'
 import { type ClientInput, ClientMachine } from './core/machine.js'
@@ -50,7 +50,7 @@ export interface HistoryOptions extends Pick<SubscribeOptions, 'text' | 'signal'
 }
 
 /** The retained messages of some channels, as returned by `history`. */
-export interface History<Events = Event> {
+export interface History<Events = BusEvent> {
   readonly messages: readonly Exclude<Events, Gap>[]
   /** The position after these messages. A subscription from this cursor receives exactly the later messages. */
   readonly cursor: string
@@ -207,12 +207,12 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   subscribe<Body extends object = Content>(
     channels: Names<NameOf<Channels>> | Selection<NameOf<Channels>>,
     options?: SubscribeOptions,
-  ): Subscription<Event<Body>>
+  ): Subscription<BusEvent<Body>>
   subscribe<Body extends object = Content>(
     channels: Names<NameOf<Channels>> | Selection<NameOf<Channels>>,
-    handler: Handler<Event<Body>>,
+    handler: Handler<BusEvent<Body>>,
     options?: SubscribeOptions,
-  ): Subscription<Event<Body>>
+  ): Subscription<BusEvent<Body>>
   subscribe(
     channels: Names<string> | Selection,
     first?: Handler<never> | SubscribeOptions,
@@ -235,7 +235,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   history<Body extends object = Content>(
     channels: Names<NameOf<Channels>> | Selection<NameOf<Channels>>,
     options?: HistoryOptions,
-  ): Promise<History<Event<Body>>>
+  ): Promise<History<BusEvent<Body>>>
   async history(channels: Names<string> | Selection, options: HistoryOptions = {}): Promise<History<unknown>> {
     checkOptions('history', options, knownOptions.history)
     const { from = 'earliest', connectMs = historyConnectMs, text, signal } = options
@@ -246,7 +246,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       cursor = subscription.cursor
       void subscription.close()
     }
-    const subscription = this.#subscribe<Event>(parseInterest(channels), undefined, {
+    const subscription = this.#subscribe<BusEvent>(parseInterest(channels), undefined, {
       from,
       connectMs,
       text,

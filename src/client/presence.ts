@@ -1,9 +1,9 @@
 // The `Presence` class, which `Client.presence` returns. It follows the member lists of one room and turns them into
 // join, leave and update events. It also tells the cluster when this client's own member changes its state or leaves.
 import { CarillonError, ClosedError } from './core/errors.js'
-import type { Content, Event } from './core/event.js'
+import type { BusEvent, Content } from './core/event.js'
 import { messageOf } from './core/failure.js'
-import { encodeMessage, type Published, type PublishOptions } from './core/outbox.js'
+import { encodeMessage, type PublishOptions, type Receipt } from './core/outbox.js'
 import { deferred, type Handler, type Owner, type SubscribeOptions, type Subscription } from './subscription.js'
 
 /** Someone who is present in a room. All connections with the same `id` are one member. */
@@ -80,7 +80,7 @@ export interface Visit {
    * The number of open `Presence` objects that share this visit. Once it reaches zero, the visit is never used again.
    */
   users: number
-  send(field: 'state' | 'leave', json: string, options: PublishOptions, version?: number): Promise<Published>
+  send(field: 'state' | 'leave', json: string, options: PublishOptions, version?: number): Promise<Receipt>
   forget(): void
 }
 
@@ -119,7 +119,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     this.#visit = visit
     // Show each member list that arrives. A gap event without `oldest` means that the node has no list for this room,
     // so show the room as empty.
-    const handler = (event: Event): void => {
+    const handler = (event: BusEvent): void => {
       if (event.type === 'message') this.#show(event.message as Content as ListMessage<Info>)
       else if (event.oldest === undefined) this.#show({ count: 0, members: [] })
     }
@@ -165,7 +165,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     if (this.#isClosed) throw new ClosedError('this room is closed')
     if (Object(state) !== state) throw new TypeError('state must be an object')
     const json = encodeMessage(state)
-    const version = Number((await this.#visit.send('state', json, {})).message_id)
+    const { version = 0 } = await this.#visit.send('state', json, {})
     if (version >= (this.#state?.version ?? 0)) this.#state = { json, version }
   }
 

@@ -1,4 +1,5 @@
 // The types and errors that both entry points of the client library export, for Node.js and for browsers.
+/// <reference lib="esnext.disposable" preserve="true" />
 
 export {
   type AnyChannels,
@@ -11,7 +12,7 @@ export {
   type Selection,
 } from './client.js'
 export * from './core/errors.js'
-export type { Content, Event, Gap, Message } from './core/event.js'
+export type { BusEvent, Content, Gap, Message } from './core/event.js'
 export type { SubscriptionStatus } from './core/feed-entry.js'
 export type { BackoffOptions, ConnectOptions, Token, TransportName } from './core/options.js'
 export type { Published, PublishOptions } from './core/outbox.js'

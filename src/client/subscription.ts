@@ -3,7 +3,7 @@
 // handler, and advances and saves its cursor only after an event has been processed.
 import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
-import type { Event } from './core/event.js'
+import type { BusEvent } from './core/event.js'
 import { messageOf } from './core/failure.js'
 import type { FeedSubscriber, SubscriptionInterest, SubscriptionStatus } from './core/feed-entry.js'
 import type { ClientInput } from './core/machine.js'
@@ -55,7 +55,7 @@ export interface SubscribeOptions {
 /**
  * Handles the events of a subscription, one at a time. If it returns a promise, the next event waits for that promise.
  */
-export type Handler<Events = Event> = (event: Events) => unknown
+export type Handler<Events = BusEvent> = (event: Events) => unknown
 
 /** The parts of `Client` that a subscription uses. */
 export interface Owner {
@@ -74,7 +74,7 @@ export interface Owner {
  * subscription)`. The subscription survives node failures and token renewals. It ends only when it is closed, or on an
  * error that trying another node cannot fix.
  */
-export class Subscription<Events = Event> implements AsyncIterable<Events>, AsyncDisposable {
+export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, AsyncDisposable {
   readonly #owner: Owner
   readonly #options: SubscribeOptions
   readonly #ready = deferred()

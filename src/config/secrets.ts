@@ -59,7 +59,7 @@ const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Pr
   return { cert, key, peerCa: ca }
 }
 
-type Secret = 'secret' | 'token' | 'jwtSecret'
+type Secret = 'secret' | 'apiKey' | 'jwtSecret'
 
 const refuse = (name: Secret, file: string, rule: string): never => {
   const advice = `make one with "openssl rand -base64 32 > ${file}"`
@@ -69,7 +69,7 @@ const refuse = (name: Secret, file: string, rule: string): never => {
 const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
 
 const checkApiKey = (line: string, place: string): void => {
-  const rule = brokenRule('token', keyOf(line))
+  const rule = brokenRule('apiKey', keyOf(line))
   if (rule) throw new BusError('bad_option', `${place}: the key ${rule}`)
   try {
     readApiKey(line)
@@ -104,7 +104,7 @@ const isPem = (text: string): boolean => text.trimStart().startsWith('-----BEGIN
  */
 const readLines = async (name: Secret, text: string, file: string, read: ReadFile): Promise<readonly string[]> => {
   if (isPem(text)) throw new BusError('bad_option', `${name} must not be a certificate or a key`)
-  if (name === 'token' && text !== '') checkApiKey(text, 'token')
+  if (name === 'apiKey' && text !== '') checkApiKey(text, name)
   if (file === '') return text === '' ? [] : [text]
   const lines = (await read(file)).split('\n').map((line) => line.trim())
   const found = lines.filter((line) => line !== '')
@@ -120,9 +120,9 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   for (const each of found) {
     const rule = brokenRule(name, each)
     if (rule) refuse(name, file, rule)
-    if (name === 'token') checkApiKey(each, `line ${lines.indexOf(each) + 1} of ${file}`)
+    if (name === 'apiKey') checkApiKey(each, `line ${lines.indexOf(each) + 1} of ${file}`)
   }
-  if (name === 'token') refuseRepeatedKeys(lines, file)
+  if (name === 'apiKey') refuseRepeatedKeys(lines, file)
   return found
 }
 
@@ -158,7 +158,7 @@ const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogi
  * process has read.
  */
 export const readSecrets = async (options: Options, readFile: ReadFile = readText): Promise<Secrets> => {
-  const { secret, secretFile, token, tokenFile, revokedTokens } = options
+  const { secret, secretFile, apiKey, apiKeyFile, revokedTokens } = options
   const files = new Map<string, string>()
   const read = async (file: string): Promise<string> => {
     const text = files.get(file) ?? (await readFile(file))
@@ -166,10 +166,10 @@ export const readSecrets = async (options: Options, readFile: ReadFile = readTex
     return text
   }
   const secrets = await readLines('secret', secret, secretFile, read)
-  const tokens = await readLines('token', token, tokenFile, read)
+  const apiKeys = await readLines('apiKey', apiKey, apiKeyFile, read)
   return {
     secrets: secrets.map((each) => Buffer.from(each)),
-    apiKeys: tokens,
+    apiKeys,
     jwt: await readJwt(options, read),
     revoked: revokedTokens === '' ? undefined : readRevokedTokens(await read(revokedTokens), revokedTokens),
     tls: await readTls(options, read),

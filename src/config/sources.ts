@@ -148,7 +148,7 @@ interface Layer {
  */
 const ways: readonly (readonly [OptionName, OptionName])[] = [
   ['secret', 'secretFile'],
-  ['token', 'tokenFile'],
+  ['apiKey', 'apiKeyFile'],
   ['jwtSecret', 'jwtSecretFile'],
 ]
 

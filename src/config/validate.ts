@@ -238,14 +238,10 @@ const refuseOpenAccess = (options: Options): void => {
     const advice = 'require tokens with --auth jwt, listen on 127.0.0.1 behind a proxy, or accept it with --insecure'
     refuse('listen', `${options.listen} is open to other machines, and everyone may publish and read: ${advice}`)
   }
-  if (options.auth === 'none' && (options.token !== '' || options.tokenFile !== '')) {
-    refuse('tokenFile', 'and token (CARILLON_TOKEN) have no effect without --auth: everyone may publish')
+  if (options.auth === 'none' && (options.apiKey !== '' || options.apiKeyFile !== '')) {
+    refuse('apiKeyFile', 'and apiKey (CARILLON_API_KEY) have no effect without --auth: everyone may publish')
   }
-  // Refuse an API key that looks like a JWT. `carillon publish` reads a user's token from the same variable,
-  // CARILLON_TOKEN, and a node that took that token as an API key would grant it full access forever.
-  if (/^eyJ[\w-]+\.[\w-]+\.[\w-]+$/.test(options.token))
-    refuse('token', "is a user's token, not an API key: unset CARILLON_TOKEN before you start a node")
-  if (options.token !== '' && options.tokenFile !== '') refuse('tokenFile', 'and token exclude each other')
+  if (options.apiKey !== '' && options.apiKeyFile !== '') refuse('apiKeyFile', 'and apiKey exclude each other')
   if (options.proxies > 0 && options.trustProxy.length > 0) refuse('proxies', 'and trustProxy exclude each other')
   if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret exclude each other')
   if (peer && !isLoopback(peer.host) && options.secret === '' && options.secretFile === '' && options.peerCa === '') {

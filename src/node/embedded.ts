@@ -82,7 +82,7 @@ export interface Node<Channels extends object = AnyChannels> extends Bus<Channel
   on<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this
   off<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this
   /**
-   * Serves clients on a server of `node:http` or `node:https`, below `path`. Default: `/push`. Throws BusError
+   * Serves clients on a server of `node:http` or `node:https`, below `path`. Default: `/push`. Throws CarillonError
    * `bad_option` unless the node has `authenticate`, `auth` or `insecure`, and TypeError for any other kind of server.
    * After `close`, the node answers 503 on that path, until another node is attached there.
    */
@@ -202,7 +202,7 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
 }
 
 const refuse = (message: string): never => {
-  throw new BusError('bad_option', message)
+  throw new CarillonError('bad_option', message)
 }
 
 /** Fills in the defaults of a node inside a program, and checks the options. */
@@ -225,7 +225,7 @@ const resolveEmbeddedOptions = (given: GivenOptions & Partial<Pick<Options, 'wor
 
 /**
  * Starts a node inside the program. The promise resolves before the node is ready; see `whenReady`. `createNode<{
- * orders: Order }>(…)` sets the type of each channel's messages. Rejects with BusError `bad_option`, or with the
+ * orders: Order }>(…)` sets the type of each channel's messages. Rejects with CarillonError `bad_option`, or with the
  * system's error if a port cannot be opened or a file cannot be read.
  */
 export const createNode = async <Channels extends object = AnyChannels>(
@@ -234,12 +234,13 @@ export const createNode = async <Channels extends object = AnyChannels>(
   const { authenticate, logger, database, publishMs, onError, ...given } = options
   const changes = new EventEmitter()
   const onChange = (): boolean => changes.emit('change')
-  const inner = await startWith(resolveEmbeddedOptions(given, options), { authenticate, logger, onChange })
+  let inner: InnerNode | undefined
   try {
+    inner = await startWith(resolveEmbeddedOptions(given, options), { authenticate, logger, onChange })
     checkDatabase(database ?? 'main', inner.http.server.context.options)
     return new EmbeddedNode<Channels>(inner, changes, { ...inProcessOptions, database, publishMs, onError })
   } catch (error) {
-    await inner.close()
-    throw error
+    await inner?.close()
+    throw error instanceof BusError ? new CarillonError(error.code, error.message, { cause: error }) : error
   }
 }

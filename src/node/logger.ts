@@ -21,6 +21,7 @@ const secretFields = [
   'jwtSecret',
   'secrets',
   'tokens',
+  'apiKey',
 ]
 
 export const redaction: readonly string[] = ['', '*.', '*.*.', '*.*.*.'].flatMap((depth) =>

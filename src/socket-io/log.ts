@@ -4,7 +4,7 @@
 // lost.
 import { randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Bus, Event, Subscription } from '../client/public.js'
+import type { Bus, BusEvent, Subscription } from '../client/public.js'
 import { type AdapterEntry, decode, type EntryContent, encode, randomId } from './entry.js'
 
 /**
@@ -247,8 +247,8 @@ export class Log {
     const head = { uid: this.uid, node: this.bus.name, first, tag: randomInt(tagsMax), at: Date.now(), count }
     const publish = async (_: unknown, index: number): Promise<void> => {
       const part = { ...head, index, text: text.slice(index * partSize, (index + 1) * partSize) }
-      const { message_id } = await this.bus.publish(this.options.channel, part)
-      if (first === 0) await this.#openShortcut(part, message_id)
+      const { id } = await this.bus.publish(this.options.channel, part)
+      if (first === 0) await this.#openShortcut(part, id)
     }
     return Promise.all(Array.from({ length: count }, publish))
   }
@@ -281,7 +281,7 @@ export class Log {
     for (const returned of pending) returned()
   }
 
-  #receive({ message: part }: Event<BatchPart>): void {
+  #receive({ message: part }: BusEvent<BatchPart>): void {
     if (!part) {
       this.#parts.clear()
       this.listener.gap()

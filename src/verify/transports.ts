@@ -5,7 +5,7 @@ import { on } from 'node:events'
 import { EventSourceParserStream } from 'eventsource-parser/stream'
 import { WebSocket } from 'ws'
 import { askNode, headersFor } from '../client/ask-node.js'
-import { createEvent, type Event, extractElements, type Frame } from '../client/core/event.js'
+import { type BusEvent, createEvent, extractElements, type Frame } from '../client/core/event.js'
 import type { TransportName } from '../client/core/options.js'
 import { subprotocol } from '../client/io.js'
 import { attemptMs, type RunContext } from './context.js'
@@ -15,7 +15,7 @@ import { attemptMs, type RunContext } from './context.js'
  * cursor.
  */
 export interface ReceivedEntry {
-  readonly event?: Event | undefined
+  readonly event?: BusEvent | undefined
   readonly cursor?: string | undefined
 }
 

@@ -87,8 +87,8 @@ test('a refusal names the client if its token is genuine, and always a reason', 
 
 test('a new token, its expiry and a refused ticket are recorded', async (t) => {
   const key = 'k'.repeat(32)
-  const tokenFile = join(t.testdir({ keys: key }), 'keys')
-  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, tokenFile })
+  const apiKeyFile = join(t.testdir({ keys: key }), 'keys')
+  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, apiKeyFile })
   const lines = watchAccess(t, server.node)
   await fetch(`${server.node.url}/main/bus/ticket`, { method: 'POST', headers: { Authorization: `Bearer ${key}` } })
   const claims = { sub: 'ann', subscribe: ['a'] }

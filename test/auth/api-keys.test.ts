@@ -38,7 +38,7 @@ test('settings after an API key limit its rights', async (t) => {
 
 test('a line of the file that can not be understood is named by its number', async (t) => {
   const file = join(t.testdir({}), 'keys')
-  const options = resolveOptions({ auth: 'jwt', jwtSecret: secret, tokenFile: file })
+  const options = resolveOptions({ auth: 'jwt', jwtSecret: secret, apiKeyFile: file })
   const wrong = ['database=shop', 'publish=', 'publish', 'publish=a publish=b', 'admin=yes', 'name=a name=b']
   for (const settings of wrong) {
     writeFileSync(file, `${key}\n\n${key}-2 ${settings}\n`)
@@ -52,7 +52,7 @@ test('a line of the file that can not be understood is named by its number', asy
 
 test('a line that would leave a key more rights than it seems to say is refused', async (t) => {
   const file = join(t.testdir({}), 'keys')
-  const options = resolveOptions({ auth: 'jwt', jwtSecret: secret, tokenFile: file })
+  const options = resolveOptions({ auth: 'jwt', jwtSecret: secret, apiKeyFile: file })
   const cases = [
     [`${key} name=shop,publish=orders`, /^line 1 .* separate settings by spaces/],
     [`${key} databases=shop;subscribe=news`, /^line 1 .* separate settings by spaces/],

@@ -100,7 +100,7 @@ bothWays('with another secret, streams, sockets and waiting polls of the old one
 
 bothWays('a removed API key ends its streams, sockets and polls', async (t, start) => {
   const file = join(t.testdir({ keys: 'the-first-key-of-a-server\nthe-second-key-of-a-server' }), 'keys')
-  const options = { auth: 'jwt', jwtSecret: secret, tokenFile: file } as const
+  const options = { auth: 'jwt', jwtSecret: secret, apiKeyFile: file } as const
   const server = await start(t, options)
   const [first, second] = [
     new Clients(server, 'the-first-key-of-a-server'),
@@ -204,17 +204,17 @@ test('a node that never got the key set refuses tickets with 503', async (t) => 
 test('a connection that repeats its request loses its rights like any other', async (t) => {
   const apiKey = 'k'.repeat(32)
   const folder = t.testdir({ revoked: '# none', secret, keys: apiKey })
-  const [revokedTokens, jwtSecretFile, tokenFile] = [
+  const [revokedTokens, jwtSecretFile, apiKeyFile] = [
     join(folder, 'revoked'),
     join(folder, 'secret'),
     join(folder, 'keys'),
   ]
-  const options = { auth: 'jwt', jwtSecretFile, revokedTokens, tokenFile } as const
+  const options = { auth: 'jwt', jwtSecretFile, revokedTokens, apiKeyFile } as const
   const server = await StreamingNode.set(t, options)
   const rows = [
     [await mint({ ...claims, sub: 'ann' }), revokedTokens, 'sub ann'],
     [await mint(claims), jwtSecretFile, young],
-    [apiKey, tokenFile, 'j'.repeat(32)],
+    [apiKey, apiKeyFile, 'j'.repeat(32)],
   ] as const
   for (const [token, file, text] of rows) {
     const connection = await RawConnection.open(Number(new URL(server.url).port))

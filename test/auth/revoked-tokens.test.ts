@@ -27,7 +27,7 @@ test('a line that would revoke nothing by mistake is refused', (t) => {
   const others = ['user-*', '""', '"bob', '"\\x"', '# bob', `bob befor ${time}`, `bob ${time}`, 'bob before']
   for (const line of [...[...values, ...others].map((value) => `sub ${value}`), `jti abc before ${time}`])
     t.throws(() => readRevokedTokens(`# rules\n${line}`, 'revoked'), { message: /^line 2 of revoked .*quotes/ }, line)
-  t.throws(() => readRevokedTokens('sub api-key:shop', 'revoked'), { message: /remove the key from --token-file/ })
+  t.throws(() => readRevokedTokens('sub api-key:shop', 'revoked'), { message: /remove the key from --api-key-file/ })
   t.end()
 })
 

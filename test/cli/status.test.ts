@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { statusLines } from '../../src/cli/status.js'
 import { redrawn } from '../../src/cli/terminal.js'
 import { Histogram } from '../../src/core/results.js'
-import type { Status } from '../../src/index.js'
+import type { Status } from '../../src/core/status.js'
 import type { NodeStatus } from '../../src/node/node.js'
 
 const status: Status = {

@@ -2,11 +2,11 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import { type Test, test } from 'tap'
 import {
   type Bus,
+  type BusEvent,
   type CarillonError,
   type Client,
   type ConnectOptions,
   connect,
-  type Event,
   type Subscription,
   type SubscriptionStatus,
 } from '../../src/client/index.js'
@@ -103,8 +103,8 @@ for (const way of ways) {
   test(`${way}: keys, refusals and large messages`, async (t) => {
     const bus = await busOn(t, way, { onError: () => {} })
     const text = 'é'.repeat(400_000)
-    const { message_id } = await bus.publish('a', { text }, { key: 'k' })
-    t.match(await bus.publish('a', { text }, { key: 'k' }), { message_id, duplicate: true })
+    const { id } = await bus.publish('a', { text }, { key: 'k' })
+    t.match(await bus.publish('a', { text }, { key: 'k' }), { id, duplicate: true })
     await t.rejects(bus.publish('a', {}, { key: 'k' }), { name: 'RefusedError', code: 'key_conflict', status: 409 })
     await t.rejects(bus.publish('a', { text: text + text }), { name: 'RefusedError', code: 'too_large' })
     await t.rejects(bus.publish('', {}), { name: 'RefusedError', status: 400 })
@@ -119,7 +119,7 @@ for (const way of ways) {
     await publishAll(bus, 'a', numbers(700))
     await bus.publishText('a', '{"n":12345678901234567890,\n"é":1}')
     const got: unknown[] = []
-    for await (const event of bus.subscribe('a', { from: first.message_id, backlog: 7, text: true })) {
+    for await (const event of bus.subscribe('a', { from: first.id, backlog: 7, text: true })) {
       got.push(event.type === 'gap' ? event.reason : event.message['n'])
       if (event.type === 'gap' || event.message['n'] < 700) continue
       t.match(event.text, /"n":12345678901234567890,\n"é":1/)
@@ -137,7 +137,7 @@ for (const way of ['ws', 'embedded'] as const) {
     const fail = (): never => {
       throw new Error('typo')
     }
-    const handler = ({ message }: Event) => {
+    const handler = ({ message }: BusEvent) => {
       got.put(message?.['n'] ?? -1)
       return message?.['n'] === 0 ? fail() : Promise.resolve().then(fail)
     }
@@ -183,7 +183,7 @@ test('wherever close comes, the saved cursor is where the work ended', async (t)
   const got: number[] = []
   for (let round = 0; got.length < 100; round++) {
     const bus = connect({ ...unhurried, servers: [node.url] })
-    const work = async ({ message }: Event): Promise<void> => {
+    const work = async ({ message }: BusEvent): Promise<void> => {
       await (round % 2 === 0 ? nextTurn() : sleep(1))
       got.push(message?.['n'] ?? -1)
     }
@@ -202,7 +202,7 @@ test('wherever close comes, the saved cursor is where the work ended', async (t)
 
 test('a handler is not called after close, even if its event was on the way', async (t) => {
   const bus = open(t, { servers: [(await startNode(t)).url], transport: 'poll' })
-  const got: Event[] = []
+  const got: BusEvent[] = []
   const first = bus.subscribe('a', () => second.close())
   const second: Subscription = bus.subscribe('a', (event) => got.push(event))
   await Promise.all([first.ready, second.ready])

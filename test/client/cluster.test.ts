@@ -102,14 +102,14 @@ for (const [what, line] of [
 ] as const)
   test(`a node that ${what} fails no publish and ends no subscription`, async (t) => {
     const folder = t.testdir({ good: `${key} subscribe=* publish=*`, odd: line })
-    const good = await startNode(t, { ...quick, ...withTokens, tokenFile: `${folder}/good` })
-    const odd = await join(t, good, { ...withTokens, tokenFile: `${folder}/odd` })
+    const good = await startNode(t, { ...quick, ...withTokens, apiKeyFile: `${folder}/good` })
+    const odd = await join(t, good, { ...withTokens, apiKeyFile: `${folder}/odd` })
     const options = { servers: [good.url, odd.url], token: key, discover: false }
     for (const transport of ['auto', 'ws', 'sse', 'poll'] as const)
       for (let i = 0; i < 4; i++) {
         const ids = new Inbox<unknown>()
         await open(t, good, { ...options, transport }).subscribe('a', ({ id }) => ids.put(id)).ready
-        const { message_id: id } = await open(t, good, options).publish('a', {})
+        const { id } = await open(t, good, options).publish('a', {})
         t.equal(await ids.nth(0), id)
       }
   })
@@ -151,8 +151,8 @@ test('the list is built once for all streams, and a change reaches only so many 
 
 test('observers that all give an API key fewer rights end no subscription and fail no publish', async (t) => {
   const folder = t.testdir({ good: `${key} subscribe=* publish=*`, odd: `${key} subscribe=b publish=b` })
-  const member = await startNode(t, { ...quick, ...withTokens, tokenFile: `${folder}/good` })
-  const odd = { ...quick, ...withTokens, tokenFile: `${folder}/odd`, observe: [member.address] }
+  const member = await startNode(t, { ...quick, ...withTokens, apiKeyFile: `${folder}/good` })
+  const odd = { ...quick, ...withTokens, apiKeyFile: `${folder}/odd`, observe: [member.address] }
   const observers = [await startNode(t, odd), await startNode(t, odd)]
   await until('both are listed', () => member.status().observers?.filter(({ weight }) => weight).length === 2)
   const bus = open(t, member, { token: key, checkMs: 300 })

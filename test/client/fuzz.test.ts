@@ -100,7 +100,7 @@ const checkPublishes = (world: World, sent: readonly Sent[]): void => {
   for (const publish of sent) {
     const { atMs, endMs = Number.POSITIVE_INFINITY, options, published, error, channel } = publish
     must(endMs - atMs <= (options.timeoutMs ?? 0), 'its time limit does not hold', publish)
-    if (published) must(published.message_id === `c${indexOf(publish) + 1}`, 'a wrong id', publish)
+    if (published) must(published.id === `c${indexOf(publish) + 1}`, 'a wrong id', publish)
     else
       must(
         error?.code === 'outcome_unknown' || indexOf(publish) < 0,

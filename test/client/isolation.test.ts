@@ -25,7 +25,7 @@ const addBystander = async (t: Test, bus: Client): Promise<() => Promise<void>> 
   const [news, statuses] = [new Inbox<unknown>(), [] as SubscriptionStatus['type'][]]
   await bus.subscribe('news', ({ id }) => news.put(id), { onStatus: ({ type }) => statuses.push(type) }).ready
   return async () => {
-    const { message_id: id } = await bus.publish('news', {})
+    const { id } = await bus.publish('news', {})
     t.equal(await news.find((each) => each === id), id)
     t.strictSame(new Set(statuses), new Set(['connected']))
   }

@@ -18,8 +18,10 @@ export const openOffline = (t: Test, options: Partial<ConnectOptions> = {}) => {
     if (effect.type === 'connect') sockets.set(io, { url, tell })
     queueMicrotask(() => {
       if (effect.type === 'connect') return tell({ type: 'opened', io })
-      const ids = JSON.parse(effect.body ?? '').messages?.map((message: Json) => `${published.push(message)}`)
-      tell({ type: 'response', io, reply: { status: 200, text: JSON.stringify({ message_ids: ids, answered: [] }) } })
+      const { messages = [] } = JSON.parse(effect.body ?? '')
+      const numbers = messages.map((message: Json) => published.push(message))
+      const stored = messages[0]?.member ? { versions: numbers } : { message_ids: numbers.map(String) }
+      tell({ type: 'response', io, reply: { status: 200, text: JSON.stringify({ ...stored, answered: [] }) } })
     })
     return { send: (text) => sent.push(JSON.parse(text)), abort: () => sockets.delete(io) }
   }

@@ -169,7 +169,7 @@ test('of a request that was stored in part, each message gets its own result', (
   const [stored, refused] = publishAll(script, 'aB')
   const partial = { outcome: 'partial', message_ids: ['c1', null], copies: 2 }
   script.last.reply(faultReply('key_conflict', { 1: 'key_conflict', 7: 'key_conflict' }, partial))
-  t.strictSame(stored?.value, { message_id: 'c1', copies: 2 })
+  t.strictSame(stored?.value, { id: 'c1', copies: 2 })
   t.equal(refused?.error?.code, 'key_conflict')
   t.equal(refused?.value, undefined)
   t.end()

@@ -68,9 +68,9 @@ test('a duplicate is reported for the keys of the user, and not for a retry', (t
   world.set('http://a', 'up')
   const [first, second] = [1, 2].map((n) => world.run(6000) ?? world.publish('a', n, { key: 'k' }))
   world.run(1000)
-  t.strictSame(retried.published, { message_id: 'c1', copies: 3 })
-  t.strictSame(first?.published, { message_id: 'c2', copies: 3 })
-  t.strictSame(second?.published, { message_id: 'c2', copies: 3, duplicate: true })
+  t.strictSame(retried.published, { id: 'c1', copies: 3 })
+  t.strictSame(first?.published, { id: 'c2', copies: 3 })
+  t.strictSame(second?.published, { id: 'c2', copies: 3, duplicate: true })
   t.end()
 })
 

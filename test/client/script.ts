@@ -2,7 +2,7 @@
 // by itself and nothing is random: the client begins at server `a`, and each random delay is half of its range.
 import { Backlog } from '../../src/client/core/backlog.js'
 import type { CarillonError } from '../../src/client/core/errors.js'
-import type { Event } from '../../src/client/core/event.js'
+import type { BusEvent } from '../../src/client/core/event.js'
 import type { Failure, HttpReply } from '../../src/client/core/failure.js'
 import type { FeedSubscriber, SubscriptionStatus } from '../../src/client/core/feed-entry.js'
 import { type ClientInput, ClientMachine } from '../../src/client/core/machine.js'
@@ -225,8 +225,8 @@ export class Script {
       ...more,
     }
     /** Processes all events that have arrived, and returns them. */
-    const take = (): Event[] => {
-      const events: Event[] = []
+    const take = (): BusEvent[] => {
+      const events: BusEvent[] = []
       for (; backlog.next; backlog.processed()) events.push(backlog.next)
       this.step({ type: 'resume' })
       return events

@@ -1,6 +1,6 @@
 import { Backlog } from '../../src/client/core/backlog.js'
 import type { CarillonError } from '../../src/client/core/errors.js'
-import type { Event } from '../../src/client/core/event.js'
+import type { BusEvent } from '../../src/client/core/event.js'
 import type { HttpReply } from '../../src/client/core/failure.js'
 import type { FeedSubscriber, SubscriptionStatus } from '../../src/client/core/feed-entry.js'
 import { type ClientInput, ClientMachine } from '../../src/client/core/machine.js'
@@ -60,7 +60,7 @@ const kinds: { readonly [name: string]: Wire['kind'] } = {
 export class Consumer implements FeedSubscriber {
   readonly backlog: Backlog
   readonly withText = false
-  readonly events: Event[] = []
+  readonly events: BusEvent[] = []
   readonly statuses: SubscriptionStatus[] = []
   member: string | undefined
   isClosed = false

@@ -199,8 +199,7 @@ test('unprotected ports are refused unless asked for, and the error names the re
   t.equal(refusal({ peerListen: '10.0.0.1:7600', secret }), 'taken')
   t.equal(refusal({ peerListen: '10.0.0.1:7600', secretFile: '/run/secret' }), 'taken')
   t.equal(refusal({ listen: '0.0.0.0:7400', auth: 'trytond=http://127.0.0.1:8000' }), 'taken')
-  t.match(refusal({ auth: 'jwt', jwtSecret: secret, token: 'eyJhbGciOiJIUzI1NiJ9.e30.c2ln' }), /not an API key/)
-  t.match(refusal({ token: secret }), /^tokenFile and token \(CARILLON_TOKEN\) have no effect without --auth/)
+  t.match(refusal({ apiKey: secret }), /^apiKeyFile and apiKey \(CARILLON_API_KEY\) have no effect without --auth/)
   t.match(refusal({ secret, secretFile: '/run/secret' }), /exclude each other/)
   t.match(refusal({ proxies: 1, trustProxy: ['10.0.0.1'] }), /^proxies and trustProxy exclude each other/)
   t.match(refusal({ peerListen: '0.0.0.0:7600', secret }), /^advertise must say where other nodes reach this one/)
@@ -265,11 +264,15 @@ test('a list may be given piece by piece', (t) => {
 })
 
 test('secrets are passed to other processes by variables', (t) => {
-  const given = { trytonListen: ['postgresql://u:p@h/one', 'postgresql://h/two'], token: 'a token of ours!', name: 'n' }
+  const given = {
+    trytonListen: ['postgresql://u:p@h/one', 'postgresql://h/two'],
+    apiKey: 'a token of ours!',
+    name: 'n',
+  }
   t.strictSame(asArguments(given), ['--name', 'n'])
   const variables = asVariables(given)
   t.strictSame(givenOptions({ name: 'n' }, variables), given)
-  t.strictSame(Object.keys(variables), ['CARILLON_TRYTON_LISTEN', 'CARILLON_TOKEN'])
+  t.strictSame(Object.keys(variables), ['CARILLON_TRYTON_LISTEN', 'CARILLON_API_KEY'])
   t.end()
 })
 
@@ -311,7 +314,7 @@ test('options that contradict each other are refused together, and accepted alon
     [{ observe: peers }, { join: peers }, /exclude each other/],
     [{ proxies: 1 }, { trustProxy: ['10.0.0.0/8'] }, /exclude each other/],
     [{ secret: 's'.repeat(32) }, { secretFile: 'file' }, /exclude each other/],
-    [{ ...jwt, token: 't'.repeat(32) }, { ...jwt, tokenFile: 'file' }, /exclude each other/],
+    [{ ...jwt, apiKey: 't'.repeat(32) }, { ...jwt, apiKeyFile: 'file' }, /exclude each other/],
     [jwt, { auth: 'jwt', jwtKeyFile: 'file' }, /exclude each other/],
   ] as const
   for (const [one, other, words] of pairs) {
@@ -323,7 +326,7 @@ test('options that contradict each other are refused together, and accepted alon
 })
 
 test('options of access control are refused without --auth, where they would protect nothing', (t) => {
-  for (const name of ['token', 'tokenFile', 'jwtKeyFile', 'revokedTokens'])
+  for (const name of ['apiKey', 'apiKeyFile', 'jwtKeyFile', 'revokedTokens'])
     t.match(refusal({ [name]: 'x'.repeat(32) }), /no effect without --auth/)
   t.end()
 })

@@ -112,7 +112,11 @@ test('invalid options are explained', async (t) => {
     [{ database: '' }, /database/],
     [{ authenticate: 'cookie' }, /authenticate must be a function/],
   ]
-  for (const [options, words] of wrong) await t.rejects(createNode(options as NodeOptions), words)
+  for (const [options, words] of wrong) {
+    const starting = createNode(options as NodeOptions)
+    await t.rejects(starting, words)
+    await t.rejects(starting, { name: 'CarillonError' })
+  }
   const { server } = await serve(t)
   const [open, closed] = [await embed(t, { insecure: true }), await embed(t)]
   t.throws(() => closed.attach(server), /give the node authenticate, auth or insecure/)

@@ -23,12 +23,12 @@ test('with access control, the admin port refuses to remove a node', async (t) =
 })
 
 test('nodes warn of each setting that differs, and show no digest', async (t) => {
-  const shared = { auth: 'jwt', jwtSecret: 'j'.repeat(32), token: 't'.repeat(16), secret, limits } as const
+  const shared = { auth: 'jwt', jwtSecret: 'j'.repeat(32), apiKey: 't'.repeat(16), secret, limits } as const
   const first = await startNode(t, { ...shared, name: 'a' })
   const differences: readonly (readonly [TestOptions, string])[] = [
-    [{ auth: 'none', jwtSecret: '', token: '' }, '--auth'],
+    [{ auth: 'none', jwtSecret: '', apiKey: '' }, '--auth'],
     [{ jwtSecret: 'k'.repeat(32) }, 'the keys that verify tokens'],
-    [{ token: 'u'.repeat(16) }, 'the API keys'],
+    [{ apiKey: 'u'.repeat(16) }, 'the API keys'],
     [{ retentionSeconds: 60, corsOrigin: ['https://a.example'] }, '--cors-origin, --retention-seconds'],
     [{ minMembers: 2 }, '--min-members'],
   ]
@@ -40,7 +40,7 @@ test('nodes warn of each setting that differs, and show no digest', async (t) =>
     await other.close()
     await until('the warning ends', () => warningsOf(first) === '')
   }
-  const headers = { authorization: `Bearer ${shared.token}` }
+  const headers = { authorization: `Bearer ${shared.apiKey}` }
   t.notMatch(await (await fetch(`${first.url}/cluster`, { headers })).text(), /"settings"/)
 })
 

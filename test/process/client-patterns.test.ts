@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
-import type { Event, History } from '../../src/client/index.js'
+import type { BusEvent, History } from '../../src/client/index.js'
 import { clientAt, startWays, type Way } from '../support/kinds-of-nodes.js'
 import { until } from '../support/until.js'
 
@@ -43,7 +43,7 @@ everywhere('a pattern gives the past, one mark, and then future channels', async
 })
 
 everywhere('without a past, the mark comes at once', async (t, { bus, at }) => {
-  for (const from of ['now', 'earliest', 'last', (await bus.publish(at('other'), {})).message_id]) {
+  for (const from of ['now', 'earliest', 'last', (await bus.publish(at('other'), {})).id]) {
     const handler = (): void => void t.fail('there is no event')
     const mark = new Promise<void>((onCaughtUp) => bus.subscribe(at('a'), handler, { from, onCaughtUp }))
     await t.resolves(mark)
@@ -55,7 +55,7 @@ everywhere('history ends at the present, and tells what is gone', async (t, { bu
   const all = await bus.history(at('a'))
   t.strictSame(numbersIn(all), numbers(kept, 50))
   t.equal(all.gap?.reason, 'evicted')
-  const rest = await bus.history({ patterns: at('*') }, { from: ids.at(-3)?.message_id })
+  const rest = await bus.history({ patterns: at('*') }, { from: ids.at(-3)?.id })
   t.strictSame(numbersIn(rest), numbers(2, kept + 48))
   t.equal(rest.gap, undefined)
   await bus.publish(at('a'), { n: -1 })
@@ -79,9 +79,9 @@ everywhere('last starts with the newest of each channel', async (t, { bus, at })
 })
 
 everywhere('a message on several channels comes once', async (t, { bus, at }) => {
-  const events: Event[] = []
+  const events: BusEvent[] = []
   await bus.subscribe({ channels: at('b'), patterns: at('*c') }, (event) => events.push(event)).ready
-  const { message_id: id } = await bus.publish([at('c'), at('a'), at('b')], { n: 0 })
+  const { id } = await bus.publish([at('c'), at('a'), at('b')], { n: 0 })
   await bus.publish(at('b'), { n: 1 })
   await until('both', () => events.length >= 2)
   t.match(events, [{ id, channel: at('b'), channels: [at('b'), at('c')] }, { channels: undefined }])

@@ -30,7 +30,7 @@ feedLimits.steadyMs = 0
 const sendState = (url: string, member: string, more: object): Promise<number> =>
   until('the state is accepted', async () => {
     const { status, text } = await ask(url, 'POST', '/main/bus/publish', { channel: 'presence:room', member, ...more })
-    return status !== 503 && Number(JSON.parse(text).message_id)
+    return status !== 503 && JSON.parse(text).version
   })
 
 /** Records joins as `+id`, leaves as `-id`, and updates as `id=status`. */

@@ -40,7 +40,7 @@ test('SIGHUP: other tokens and origins apply, and clients of old tokens are disc
     'peer-listen': '127.0.0.1:0',
     auth: 'jwt',
     'jwt-secret-file': `${folder}/key`,
-    'token-file': `${folder}/tokens`,
+    'api-key-file': `${folder}/tokens`,
     'log-format': 'json',
   }
   const configure = (more: object): void => writeFileSync(file, JSON.stringify({ ...options, ...more }))

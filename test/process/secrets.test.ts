@@ -141,7 +141,7 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
   const ports = await Promise.all(Array.from({ length: 8 }, freePort))
   const at = (i: number): string => `${host}:${ports[i]}`
   const listen = (i: number, name: string): string[] => ['--listen', at(i), '--peer-listen', at(i + 1), '--name', name]
-  const own = ['--auth', 'jwt', '--secret-file', join(folder, 'peer'), '--token-file', join(folder, 'tokens')]
+  const own = ['--auth', 'jwt', '--secret-file', join(folder, 'peer'), '--api-key-file', join(folder, 'tokens')]
   const one = await start(t, [...listen(0, 'json'), ...own, '--jwt-secret-file', join(folder, 'jwt')], {})
   const two = await start(t, [...listen(2, 'text'), '--join', at(1), '--log-format', 'text', '--auth', 'jwt'], {
     CARILLON_SECRET: secrets.peer,

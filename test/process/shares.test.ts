@@ -13,7 +13,7 @@ const range = (count: number): number[] => Array.from({ length: count }, (_, i) 
 const tokenOf = (sub?: string, more?: Claims) => mint({ sub, subscribe: '*', publish: '*', patterns: true, ...more })
 
 const start = async (t: Test, options: TestOptions = {}) => {
-  const node = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, token: apiKey, ...options })
+  const node = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, apiKey, ...options })
   const open = async (): Promise<RawConnection> => {
     const connection = await RawConnection.open(node.port)
     t.teardown(() => connection.close())

@@ -10,7 +10,7 @@ import { until } from '../support/until.js'
 
 const limits = { monitor: { checkMs: 20, reloadGraceMs: 0 } }
 const token = 'the-key-of-the-backend'
-const shared = { auth: 'jwt', jwtSecret, token, secret, limits } as const
+const shared = { auth: 'jwt', jwtSecret, apiKey: token, secret, limits } as const
 const otherSecret = 'k'.repeat(32)
 
 const statusAt = async ({ http }: NodeRuntime, path = '/readyz?balance'): Promise<number> =>
@@ -30,7 +30,7 @@ const startPair = async (t: Test, options: TestOptions) => {
 
 test('a node that lacks a key refers clients to the others from its first moment', async (t) => {
   const revokedTokens = `${t.testdir({ revoked: 'sub eve\n' })}/revoked`
-  const { older, newer } = await startPair(t, { token: '', revokedTokens, limits: { monitor: { checkMs: 600_000 } } })
+  const { older, newer } = await startPair(t, { apiKey: '', revokedTokens, limits: { monitor: { checkMs: 600_000 } } })
   const refusal = await publishAt(newer, token)
   t.equal(refusal.status, 503)
   t.equal(refusal.headers.get('connection'), 'close')
@@ -48,11 +48,11 @@ test('a node that lacks a key refers clients to the others from its first moment
 })
 
 const differences: readonly TestOptions[] = [
-  { auth: 'none', jwtSecret: '', token: '' },
+  { auth: 'none', jwtSecret: '', apiKey: '' },
   { jwtSecret: otherSecret },
   { jwtIssuer: 'a' },
   { jwtAudience: 'a' },
-  { token: '' },
+  { apiKey: '' },
   { corsOrigin: ['https://a.example'] },
 ]
 for (const options of differences)
@@ -91,20 +91,20 @@ test('during a rolling rotation every node serves, and proxies use the majority'
 })
 
 test('a node that has just reloaded waits for the others, unless it was outvoted before', async (t) => {
-  const { newer } = await startPair(t, { token: '', limits: { monitor: { reloadGraceMs: 600_000 } } })
+  const { newer } = await startPair(t, { apiKey: '', limits: { monitor: { reloadGraceMs: 600_000 } } })
   const statusAfter = async (options: TestOptions): Promise<number> => {
     await reload(newer, { ...shared, ...options })
     newer.monitor.announce()
     return statusAt(newer)
   }
-  t.equal(await statusAfter({ token: '' }), 503)
+  t.equal(await statusAfter({ apiKey: '' }), 503)
   t.equal(await statusAfter({}), 200)
-  t.equal(await statusAfter({ token: '' }), 200)
+  t.equal(await statusAfter({ apiKey: '' }), 200)
 })
 
 test('if all nodes differ, each serves those it knows, and the oldest stays with the proxy', async (t) => {
-  const { older, newer } = await startPair(t, { token: `${token}-1` })
-  const third = await startNode(t, { ...shared, token: `${token}-2`, join: [older.address] })
+  const { older, newer } = await startPair(t, { apiKey: `${token}-1` })
+  const third = await startNode(t, { ...shared, apiKey: `${token}-2`, join: [older.address] })
   await agreed([older, newer, third])
   for (const [i, node] of [newer, third].entries()) t.equal((await publishAt(node, `${token}-${i + 1}`)).status, 200)
   older.monitor.announce()

@@ -36,7 +36,7 @@ const readResidentBytes = async (node: TestProcess): Promise<number> =>
 test('a steady load neither fills the memory nor loses a message', { timeout }, async (t) => {
   const [secret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(24).toString('hex')]
   const heap = `--max-old-space-size=512 ${heapOption}`
-  const env = { NODE_OPTIONS: heap, CARILLON_JWT_SECRET: secret, CARILLON_TOKEN: apiKey }
+  const env = { NODE_OPTIONS: heap, CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey }
   const flags = ['--auth', 'jwt', '--retention-seconds', `${retentionMs / 1000}`]
   const cluster = await TestProcesses.launch(3, flags, [], env)
   t.teardown(() => cluster.stop())

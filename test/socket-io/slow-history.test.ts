@@ -1,6 +1,6 @@
 // A new server that is still reading the history serves live events, and recovers clients only afterwards.
 import { type Test, test } from 'tap'
-import type { Bus, Event } from '../../src/index.js'
+import type { Bus, BusEvent } from '../../src/index.js'
 import { timeouts } from '../../src/socket-io/adapter.js'
 import { logLimits } from '../../src/socket-io/log.js'
 import { embed } from '../support/embedded.js'
@@ -11,7 +11,7 @@ import { reconnectionAt, startServer, Visitor } from './servers.js'
  * Starts an old server with a client, and a new server that gets no history until `release` is called. `alter` may
  * replace the events of the new server's shortcut, or drop them.
  */
-const withSlowHistory = async (t: Test, alter = (event: Event): object | undefined => event) => {
+const withSlowHistory = async (t: Test, alter = (event: BusEvent): object | undefined => event) => {
   t.intercept(logLimits, 'historyMs', { value: 100 })
   const node = await embed(t)
   const old = await startServer(t, node)
@@ -23,8 +23,8 @@ const withSlowHistory = async (t: Test, alter = (event: Event): object | undefin
   const slow = {
     publish: node.publish.bind(node),
     subscribe(channel: string, handler: (event: object) => void, options: { from: string }) {
-      const readHistory = (event: Event) => released.then(() => handler(event))
-      const readLive = (event: Event): void => {
+      const readHistory = (event: BusEvent) => released.then(() => handler(event))
+      const readLive = (event: BusEvent): void => {
         const altered = alter(event)
         if (altered) handler(altered)
       }
@@ -96,7 +96,7 @@ test('the history does not bring back a server that has closed since', async (t)
 
 const faults = {
   'a gap': () => ({ type: 'gap', reason: 'evicted' }),
-  'a batch without its first part': (event: Event) => (event.message?.['index'] === 0 ? undefined : event),
+  'a batch without its first part': (event: BusEvent) => (event.message?.['index'] === 0 ? undefined : event),
 }
 
 for (const [fault, spoil] of Object.entries(faults))

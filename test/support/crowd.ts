@@ -121,7 +121,7 @@ export class Crowd {
 
   /** Opens clients of these kinds in turn. */
   async open(url: string, count: number, kinds = Object.values(crowdKinds)): Promise<void> {
-    const { message_id: start } = await this.#bus.publish('start', {})
+    const { id: start } = await this.#bus.publish('start', {})
     this.#bus.subscribe({ patterns: ['presence:crowd:*'] }, ({ message }) =>
       this.left.push(...(message?.['left'] ?? [])),
     )

@@ -18,7 +18,7 @@ const publishAll = (bus: Bus, channel: string, items: readonly (readonly [string
   Promise.all(
     items.map(([text, key]) =>
       bus.publish(channel, { text }, key ? { key: `${channel} ${key}` } : {}).then(
-        ({ message_id: id, duplicate }) => (duplicate ? 'duplicate' : id),
+        ({ id, duplicate }) => (duplicate ? 'duplicate' : id),
         ({ name, code }) => `${name} ${code}`,
       ),
     ),

@@ -17,7 +17,7 @@ export const rollProcesses = async (t: Test, count: number, rounds: number): Pro
   for (let first = 0; first < count; first += 1000)
     await Promise.all(numbers.slice(first, first + 1000).map((n) => bus.publish(`sensor:${n}`, { n })))
   const seen = { message: 0, gap: 0 }
-  const { message_id: from } = await bus.publish('other', {})
+  const { id: from } = await bus.publish('other', {})
   await bus.subscribe(sensors, ({ type }) => void seen[type]++, { from }).ready
   for (let round = 0; round < rounds; round++) {
     const old = await Promise.all(cluster.nodes.map(async (node) => (await node.status())?.id ?? ''))
@@ -28,7 +28,7 @@ export const rollProcesses = async (t: Test, count: number, rounds: number): Pro
     }
     const areForgotten = async (): Promise<boolean> => {
       await sleep(200)
-      const { message_id: id } = await bus.publish('other', {})
+      const { id } = await bus.publish('other', {})
       return !old.some((origin) => id.includes(origin))
     }
     await until('the old origins are forgotten', areForgotten, 180_000)

@@ -1,10 +1,10 @@
 import type { Test } from 'tap'
 import type { TransportName } from '../../src/client/core/options.js'
 import {
+  type BusEvent,
   type Client,
   type ConnectOptions,
   connect,
-  type Event,
   type SubscriptionStatus,
 } from '../../src/client/index.js'
 import { compare } from './compare.js'
@@ -80,7 +80,7 @@ class Source {
   }
 }
 
-const take = (subscriber: Subscriber, event: Event): void => {
+const take = (subscriber: Subscriber, event: BusEvent): void => {
   if (event.type === 'gap') subscriber.gaps++
   else subscriber.seen.push(String(event.message['n']))
 }

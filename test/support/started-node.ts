@@ -1,5 +1,5 @@
 import { request } from 'node:http'
-import type { Status } from '../../src/index.js'
+import type { Status } from '../../src/core/status.js'
 import { Cli } from './cli.js'
 import { freePort, host } from './free-port.js'
 import type { Reply } from './request.js'

@@ -1,6 +1,7 @@
 import type { LimitOverrides } from '../../src/config/limits.js'
 import { resolveOptions } from '../../src/config/validate.js'
-import type { Options, Status } from '../../src/index.js'
+import type { Status } from '../../src/core/status.js'
+import type { Options } from '../../src/index.js'
 import { startNode as start } from '../../src/node/create-node.js'
 import type { NodeRuntime } from '../../src/node/node.js'
 import { ask, type Reply } from './request.js'

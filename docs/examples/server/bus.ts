@@ -8,7 +8,7 @@ const expiresIn = Number(process.env.TOKEN_SECONDS ?? 600)
 
 export const servers = (process.env.CARILLON_SERVER ?? 'http://127.0.0.1:7400').split(',')
 
-export const bus = connect({ servers, token: process.env.CARILLON_TOKEN })
+export const bus = connect({ servers, token: process.env.CARILLON_API_KEY })
 
 export function tokenFor({ id, name }: User) {
   const publish = ['typing', 'presence:chat', `presence:user:${id}`]

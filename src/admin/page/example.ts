@@ -1,7 +1,7 @@
 // The script of the example page at `/example`: a chat between Ann and Ben, who use the client library at different
 // nodes. In a trial cluster, buttons stop nodes, and the page shows that no message is lost or duplicated.
 import { type Client, connect } from '../../client/browser.js'
-import type { Event, Presence, SubscriptionStatus } from '../../client/public.js'
+import type { BusEvent, Presence, SubscriptionStatus } from '../../client/public.js'
 import { browserPorts, el, elementById, Keyed, setMessage, setText, setTone } from './dom.js'
 import { describeTally, duration, phases } from './format.js'
 import { createModel, type NodeModel } from './model.js'
@@ -137,7 +137,7 @@ class Person {
   /** Publishes a chat message. The client retries at other nodes until one of them acknowledges the message. */
   async say(text: string): Promise<void> {
     try {
-      const { message_id: id } = await this.#client.publish(channel, { name: this.#name, text })
+      const { id } = await this.#client.publish(channel, { name: this.#name, text })
       this.sent.push(id)
       showTally()
     } catch (error) {
@@ -145,7 +145,7 @@ class Person {
     }
   }
 
-  #receive(event: Event): void {
+  #receive(event: BusEvent): void {
     if (event.type === 'gap') {
       this.#note(`Messages are missing here: ${event.reason}`)
       return

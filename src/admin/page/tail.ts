@@ -1,6 +1,6 @@
 // The part of the status page that shows the messages of a channel as they arrive.
 import { type Client, connect, RefusedError } from '../../client/browser.js'
-import type { Event, SubscriptionStatus } from '../../client/public.js'
+import type { BusEvent, SubscriptionStatus } from '../../client/public.js'
 import { el, elementById, setMessage, setText } from './dom.js'
 import { bytes, visible } from './format.js'
 import type { Poller } from './poller.js'
@@ -32,7 +32,7 @@ const formatContent = (text: string, id: string): string =>
     .replace(/^\{\s*,/, '{')
     .replace(/,\s*\}$/, '}')
 
-const renderLine = (event: Event, withChannel: boolean): HTMLElement => {
+const renderLine = (event: BusEvent, withChannel: boolean): HTMLElement => {
   if (event.type === 'gap') return el('li', { class: 'warn' }, `Messages are missing here (${event.reason}).`)
   const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
   const text = visible(cut(`${names}${formatContent(event.text ?? '', event.id)}`))
@@ -46,7 +46,7 @@ export class Tail {
   readonly #list = elementById('tail')
   readonly #news = elementById('follow-news')
   #client: Client | undefined
-  #waiting: Event[] = []
+  #waiting: BusEvent[] = []
 
   constructor(
     private readonly poller: Poller,
@@ -87,7 +87,7 @@ export class Tail {
     this.#card.hidden = true
   }
 
-  #add(event: Event, withChannel: boolean): void {
+  #add(event: BusEvent, withChannel: boolean): void {
     if (this.#waiting.length === 0) setTimeout(() => this.#show(withChannel), showMs)
     if (this.#waiting.push(event) > linesMax) this.#waiting.shift()
   }

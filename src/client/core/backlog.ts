@@ -1,8 +1,8 @@
 // Holds the events that a subscription has received and the program has not processed yet.
-import type { Event } from './event.js'
+import type { BusEvent } from './event.js'
 
 interface BacklogEntry {
-  readonly event: Event
+  readonly event: BusEvent
   readonly size: number
   /** The cursor from which a subscription continues once this event has been processed. */
   cursor: string
@@ -47,7 +47,7 @@ export class Backlog {
   }
 
   /** The oldest event that is not processed. */
-  get next(): Event | undefined {
+  get next(): BusEvent | undefined {
     return this.#entries[this.#first]?.event
   }
 
@@ -77,7 +77,7 @@ export class Backlog {
     if (!this.hasReachedPresent) this.#behind = this.#entries.length - this.#first
   }
 
-  add(event: Event, cursor: string, size: number): void {
+  add(event: BusEvent, cursor: string, size: number): void {
     this.#entries.push({ event, cursor, size })
     this.end = cursor
     this.#size += size

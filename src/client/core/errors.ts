@@ -1,10 +1,18 @@
 // The errors that the client library reports to programs.
 
-/** Base class of all errors of the client. Programs can rely on `code`; `message` is for people. */
+type InvalidCode = 'bad_request' | 'bad_channel' | 'bad_cursor' | 'bad_key' | 'bad_message' | 'bad_option' | 'too_large'
+type DeniedCode = 'unauthorized' | 'forbidden' | 'not_found' | 'key_conflict'
+type UnfinishedCode = 'unreachable' | 'too_few_copies' | 'outcome_unknown' | 'queue_full' | 'closed' | 'node_failed'
+type CallbackCode = 'token_failed' | 'handler_failed' | 'store_failed'
+
+/** The usual codes, which an editor offers. A node may send others, and later releases may add some. */
+export type ErrorCode = InvalidCode | DeniedCode | UnfinishedCode | CallbackCode | (string & {})
+
+/** Base class of all errors of a client or an embedded node. Programs can rely on `code`; `message` is for people. */
 export class CarillonError extends Error {
   override readonly name: string = 'CarillonError'
   constructor(
-    readonly code: string,
+    readonly code: ErrorCode,
     message: string,
     options?: ErrorOptions,
   ) {
@@ -19,7 +27,7 @@ export class CarillonError extends Error {
 export class RefusedError extends CarillonError {
   override readonly name = 'RefusedError'
   constructor(
-    code: string,
+    code: ErrorCode,
     message: string,
     /** The HTTP status of the refusal, or 0 if the client library refused the call without sending it. */
     readonly status: number,

@@ -40,7 +40,7 @@ export interface Gap {
    * Why messages are missing. `evicted`: they are no longer retained. `unknown_origin`: the subscription's cursor
    * refers to nodes that this cluster does not know. `other_log`: the cursor comes from another cluster or stream.
    */
-  readonly reason: string
+  readonly reason: 'evicted' | 'unknown_origin' | 'other_log' | (string & {})
   /** The id of the oldest message that is still retained. */
   readonly oldest?: string
   // A gap has no `channel`, `message` or `id`. They are declared so that a handler can destructure any event in
@@ -51,7 +51,7 @@ export interface Gap {
 }
 
 /** An event of a subscription. */
-export type Event<Body = Content> = Message<Body> | Gap
+export type BusEvent<Body = Content> = Message<Body> | Gap
 
 /** A frame that a node sends on any transport. Which of these fields it has depends on its `type`. */
 export interface Frame
@@ -87,7 +87,7 @@ export const parseFrame = (text: string): Frame | undefined => {
  * Converts a frame to a message or gap event, or returns undefined for other frames. If the frame's raw `text` is
  * given, the event also gets the message's original JSON text.
  */
-export const createEvent = (frame: Frame, text: string | undefined): Event | undefined => {
+export const createEvent = (frame: Frame, text: string | undefined): BusEvent | undefined => {
   const { type, channel = '', channels, message, late = false, traceparent, sender, reason = '', oldest } = frame
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
   if (type !== 'message' || !message) return undefined

@@ -39,15 +39,19 @@ export interface PublishOptions {
 }
 
 export interface Published {
-  readonly message_id: string
+  /** The id with which subscribers receive the message. It is also a cursor. */
+  readonly id: string
   /** Number of nodes that hold the message. */
   readonly copies: number
   /**
-   * True if the idempotency key was used before, so nothing new was stored. `message_id` is then the id of the original
+   * True if the idempotency key was used before, so nothing new was stored. `id` is then the id of the original
    * message.
    */
   readonly duplicate?: true
 }
+
+/** The result of any publish. A member's state or leave has a `version`, and its `id` is empty. */
+export type Receipt = Published & { readonly version?: number | undefined }
 
 export interface PublishCall {
   readonly channel: string | readonly string[]
@@ -66,7 +70,7 @@ export interface PublishCall {
       }
     | undefined
   readonly options: PublishOptions
-  resolve(published: Published): void
+  resolve(receipt: Receipt): void
   reject(error: unknown): void
 }
 
@@ -117,7 +121,9 @@ export const outboxLimits = {
 }
 
 interface PublishResponse {
-  readonly message_ids: readonly string[]
+  readonly message_ids?: readonly string[]
+  /** Replaces `message_ids` in the response to states and leaves. */
+  readonly versions?: readonly number[]
   readonly copies: number
   /** Indexes of the duplicates in the batch. */
   readonly duplicates?: readonly number[]
@@ -273,7 +279,8 @@ export class Outbox {
       const response = parseJson(reply.text) as PublishResponse | undefined
       network.measureUpload(exchange, network.now.ms - sentMs)
       // Check the response's shape, because a proxy may answer 200 with a page of its own.
-      if (typeof response?.message_ids?.[batch.length - 1] === 'string') this.#resolve(request, response)
+      const last = (response?.versions ?? response?.message_ids)?.[batch.length - 1]
+      if (response && typeof last === (response.versions ? 'number' : 'string')) this.#resolve(request, response)
       else failed(parseErrorReply(path, reply))
     }
     const exchange = network.fetch(attempt, { path, body }, network.options.attemptMs, { answered, failed })
@@ -372,7 +379,7 @@ export class Outbox {
   /** Resolves the messages of a request, except for `faults`, which the node has not stored. */
   #resolve(request: PublishRequest, response: PublishResponse, faults: readonly BatchFault[] = []): void {
     const { attempt, batch } = request
-    const { message_ids: ids, copies, duplicates } = response
+    const { message_ids: ids, versions, copies, duplicates } = response
     const repeated = new Set(duplicates)
     this.#requests = this.#requests.filter((each) => each !== request)
     this.#failover.worked(attempt.server)
@@ -388,7 +395,7 @@ export class Outbox {
     this.#refuseNamed(batch, faults, attempt.server)
     this.network.notify(() =>
       batch.forEach(({ publish }, i) => {
-        const published = { message_id: ids[i] ?? '', copies }
+        const published = versions ? { id: '', version: versions[i], copies } : { id: ids?.[i] ?? '', copies }
         // Report a duplicate only if the application gave an idempotency key. Any other duplicate comes from the
         // client's own retry.
         const isDuplicate = publish.options.key !== undefined && repeated.has(i)

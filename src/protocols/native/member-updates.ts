@@ -63,8 +63,7 @@ export const withVersions =
   (format: PublishFormat): PublishFormat =>
   (outcome) => {
     const cursors = outcome.ids.map((id) => parseCursor(id, Number.POSITIVE_INFINITY))
-    return format({
-      ...outcome,
-      ids: cursors.map((cursor) => `${computeVersion(cursor?.origins[0], cursor?.time ?? 0)}`),
-    })
+    const versions = cursors.map((cursor) => computeVersion(cursor?.origins[0], cursor?.time ?? 0))
+    const { message_id: _, message_ids: batch, ...rest } = JSON.parse(format(outcome))
+    return JSON.stringify(batch ? { versions, ...rest } : { version: versions[0], ...rest })
   }

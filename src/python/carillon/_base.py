@@ -65,8 +65,8 @@ class BaseClient:
             return None
         self._servers.rotate()
         idle = self._producers.setdefault((identify_process(), bool(member)), [])
-        return PublishCall(items, omit_none(min_copies=min_copies, traceparent=traceparent), idle,
-                           self._servers, self._tokens, self._path + '/publish', b'', ['message_ids', 'copies'], timeout)
+        return PublishCall(items, omit_none(min_copies=min_copies, traceparent=traceparent), idle, self._servers, self._tokens,
+                           self._path + '/publish', b'', ['versions' if member else 'message_ids', 'copies'], timeout)
 
     def _prepare_poll(self, interest: JsonObject, cursor: str, timeout: float, wait: float = 0, **terms: Any) -> Call:
         # Rotate to the next server only for a long poll. An immediate read stays at the server that was used last, which is

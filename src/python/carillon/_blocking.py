@@ -231,7 +231,7 @@ class Presence(RoomReader, _Iterator[Change]):
 
     def _send(self, field: bytes, value: object, timeout: float, version: int | None = None) -> int:
         call = self._client._prepare_presence(self._interest, field, value, timeout, version)
-        return int(call.read_results(self._client._run(call))[0].message_id)
+        return int(self._client._run(call)['versions'][0])
 
     def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
         with contextlib.suppress(CarillonError):

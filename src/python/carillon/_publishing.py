@@ -43,17 +43,19 @@ class PublishCall(Call):
             self._is_reused = False
             self._number(Producer())
             return None
-        return super().finish(status, headers, data)
+        response = super().finish(status, headers, data)
+        # Release the producer id for reuse only after a success. The id of a failed call is never reused, so the cluster
+        # keeps its sequence numbers and can deduplicate a later retry.
+        if response and 'error' not in response:
+            self._producer.wall_time, self._producer.cpu_time = time.time(), time.process_time()
+            self._idle.append(self._producer)
+        return response
 
     def read_results(self, response: JsonObject) -> list[Published]:
         if error := response.get('error'):
             refused = {fault['index'] for fault in error['faults']}
             ids = [None if i in refused else each for i, each in enumerate(response['message_ids'])]
             raise PartialBatchError(error['message'], error['code'], 409, self._keys, error['faults'], ids)
-        # Release the producer id for reuse only now, after a success. The id of a failed call is never reused, so the
-        # cluster keeps its sequence numbers and can deduplicate a later retry.
-        self._producer.wall_time, self._producer.cpu_time = time.time(), time.process_time()
-        self._idle.append(self._producer)
         # Report a duplicate only if the application gave an idempotency key. Any other comes from a retry.
         duplicates = {i for i in response.get('duplicates', ()) if self._items[i][1] is not None}
         return [Published(each, response['copies'], i in duplicates) for i, each in enumerate(response['message_ids'])]

@@ -8,7 +8,7 @@ from typing import Any, Sequence
 @dataclass(frozen=True)
 class Published:
     """The result of a publish. `copies` nodes hold the message. `duplicate` is true if your `key` was used before."""
-    message_id: str
+    id: str
     copies: int
     duplicate: bool
 
@@ -74,11 +74,11 @@ class CarillonError(Exception):
     """
 
     def __init__(self, text: str, code: str = '', status: int = 0, keys: Sequence[str] = (),
-                 faults: Sequence[dict[str, Any]] = (), message_ids: Sequence[str | None] = ()) -> None:
+                 faults: Sequence[dict[str, Any]] = (), ids: Sequence[str | None] = ()) -> None:
         # Pass all fields to Exception, because task queues such as Celery rebuild an error in another process from `args`
         # alone.
-        super().__init__(text, code, status, keys, faults, message_ids)
-        self.faults, self.message_ids = faults, message_ids
+        super().__init__(text, code, status, keys, faults, ids)
+        self.faults, self.ids = faults, ids
         self.code, self.status, self.keys, self.key = code, status, keys, keys[0] if keys else None
 
     def __str__(self) -> str:
@@ -92,7 +92,7 @@ class RefusedError(CarillonError):
 class PartialBatchError(CarillonError):
     """A batch is stored except for its `faults`, whose keys a concurrent request has taken for other messages.
 
-    `message_ids` has the id of each stored message, and None for the others. Do not publish the stored ones again.
+    `ids` has the id of each stored message, and None for the others. Do not publish the stored ones again.
     """
 
 

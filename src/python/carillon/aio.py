@@ -1,4 +1,4 @@
-"""The client for asyncio. It needs aiohttp, which the extra `carillon[asyncio]` installs."""
+"""The client for asyncio. It needs aiohttp, which the extra `asyncio` of this package installs."""
 from __future__ import annotations
 
 import asyncio
@@ -253,7 +253,7 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
         """
         call = self._client._prepare_presence(self._interest, b'state', state, timeout, None)
         response = await (await self._client._get_loop_state()).run(call)
-        self._state = int(call.read_results(response)[0].message_id), self._client._to_plain(state)
+        self._state = response['versions'][0], self._client._to_plain(state)
 
     def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
         if loop_state := self._loop_state:

@@ -28,7 +28,7 @@ const openSession = async (t: Test): Promise<pg.Client> => {
 }
 
 const prepare = async (t: Test, options: TestOptions = {}) => {
-  const node = await startNode(t, { auth: 'jwt', jwtSecret: 'k'.repeat(32), token, ...options })
+  const node = await startNode(t, { auth: 'jwt', jwtSecret: 'k'.repeat(32), apiKey: token, ...options })
   const db = await openSession(t)
   await db.query(`DROP TABLE IF EXISTS outbox; ${printed('CREATE TABLE')}`)
   const folder = projectWith(t, { 'relay.mjs': printed('import pg').replace('http://127.0.0.1:7400', node.url) })

@@ -25,7 +25,7 @@ test('a cluster on JetStream, from the command line', async (t) => {
     const bus = connect({ servers: [cluster.urls[0] ?? ''], database: 'main' })
     t.teardown(() => bus.close())
     const got: unknown[] = []
-    const { message_id: first } = await bus.publish('b', { n: 0 })
+    const { id: first } = await bus.publish('b', { n: 0 })
     for (let n = 1; n < 20; n++) await bus.publish('b', { n })
     for await (const event of bus.subscribe(['b'], { from: first })) {
       if (event.type === 'message') got.push(event.message['n'])

@@ -1,7 +1,7 @@
 // What applications see of databases that are opened on demand, on a real NATS server.
 import tap, { type Test, test } from 'tap'
 import { pageLimits } from '../../../src/backend/jetstream/pages.js'
-import { connect, type Event } from '../../../src/client/index.js'
+import { type BusEvent, connect } from '../../../src/client/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { startServer, Visitor } from '../../socket-io/servers.js'
 import { poll, startNode, type TestOptions } from '../../support/test-nodes.js'
@@ -31,7 +31,7 @@ const openAt = (node: NodeRuntime): string[] => {
   return log.kind === 'jetstream' ? log.streams.map(({ database }) => database) : []
 }
 
-const numbersOf = (events: readonly Event[]): unknown[] => events.map((event) => event.message?.['n'] ?? 'gap')
+const numbersOf = (events: readonly BusEvent[]): unknown[] => events.map((event) => event.message?.['n'] ?? 'gap')
 
 test('behind nginx, each database is open at one node, nobody is moved, and any node takes over', async (t) => {
   const servers = await startNats(t)
@@ -45,7 +45,7 @@ test('behind nginx, each database is open at one node, nobody is moved, and any 
   }
   const databases = range(70).map((n) => `tenant-${n}`)
   const clients = databases.map((database) => clientOf(t, proxy, database))
-  const events: Event[] = []
+  const events: BusEvent[] = []
   // One large tenant makes the load uneven.
   const subscribers = [...clients, ...range(40).map(() => clientOf(t, proxy, 'tenant-0'))]
   await Promise.all(subscribers.map((client) => client.subscribe('a', (event) => void events.push(event)).ready))
@@ -91,7 +91,7 @@ test('a new node reads old messages by subject, by scans and by time', async (t)
 test('a connected subscriber gets a burst that is larger than its ring', async (t) => {
   const node = await start(t, await startNats(t), { retentionCount: 10 })
   const bus = clientOf(t, node)
-  const events: Event[] = []
+  const events: BusEvent[] = []
   await bus.subscribe('a', (event) => void events.push(event)).ready
   await Promise.all(range(3000).map((n) => bus.publish('a', { n })))
   await until('all have arrived', () => events.length >= 3000)

@@ -150,7 +150,7 @@ const withSecrets = (folder: string, options: Options): Options => {
     ...options,
     secretFile: own(options.secretFile),
     jwtSecretFile: own(options.jwtSecretFile),
-    tokenFile: own(options.tokenFile),
+    apiKeyFile: own(options.apiKeyFile),
   }
 }
 
@@ -171,12 +171,12 @@ test('compose.yaml: three nodes with valid options that find each other and need
     )
     t.strictSame(secrets, Object.keys(compose.secrets))
     t.strictSame(
-      [options.secretFile, options.jwtSecretFile, options.tokenFile],
+      [options.secretFile, options.jwtSecretFile, options.apiKeyFile],
       secrets.map((each) => `/run/secrets/${each}`),
     )
     compare(t, Number.parseInt(stop_grace_period, 10), '>', options.drainTimeout)
     compare(t, ulimits.nofile, '>', options.maxConnections + peerDefaults.linksMax)
-    const { CARILLON_AUTH: _, CARILLON_JWT_SECRET_FILE: __, CARILLON_TOKEN_FILE: ___, ...open } = environment
+    const { CARILLON_AUTH: _, CARILLON_JWT_SECRET_FILE: __, CARILLON_API_KEY_FILE: ___, ...open } = environment
     t.throws(() => optionsOf(command, open), /open to other machines/, 'without auth it refuses to start')
   }
   const ignored = textOf('.gitignore').split('\n')
@@ -275,7 +275,7 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
     container.ports.map(({ containerPort }) => containerPort),
     [options.listen, options.peerListen].map((address) => Number(address.split(':')[1])),
   )
-  t.equal(options.tokenFile, '/etc/carillon/api-keys', 'keys for backends and Prometheus')
+  t.equal(options.apiKeyFile, '/etc/carillon/api-keys', 'keys for backends and Prometheus')
   t.ok(options.trustProxy.includes('10.0.0.0/8'), 'clients behind the Ingress have their own addresses')
   const policy = objects.find(({ kind }) => kind === 'NetworkPolicy')
   const labels = { podSelector: { matchLabels: set.spec.template.metadata.labels } }

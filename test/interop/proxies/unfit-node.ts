@@ -12,7 +12,7 @@ import { Site } from '../tryton/site.js'
 import { type ProxyName, startProxy } from './proxy.js'
 
 const apiKey = 'the-key-of-the-backend'
-const shared = { auth: 'jwt', jwtSecret, token: apiKey, suspectTimeout: 30 } as const
+const shared = { auth: 'jwt', jwtSecret, apiKey, suspectTimeout: 30 } as const
 const patienceMs = 90_000
 
 export const faults = {

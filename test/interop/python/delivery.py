@@ -25,7 +25,7 @@ def publish():
     """Publishes the numbers of each line, alternating between two channels."""
     for line in sys.stdin:
         for n in json.loads(line):
-            say(client.publish('ab'[n % 2], {'n': n}).message_id)
+            say(client.publish('ab'[n % 2], {'n': n}).id)
 
 
 def subscribe(start, count='0'):

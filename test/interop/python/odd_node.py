@@ -17,7 +17,7 @@ class OddNode(unittest.TestCase):
             publisher = Client(servers, token=token)
             with Client(servers, token=token).subscribe('odd') as subscription:
                 for _ in range(9):
-                    self.assertEqual(publisher.publish('odd', {}).message_id, subscription.get(60).id)
+                    self.assertEqual(publisher.publish('odd', {}).id, subscription.get(60).id)
 
     def test_a_token_that_is_wrong_everywhere_is_refused(self):
         for servers in ROUTES:

@@ -28,7 +28,7 @@ subscriber.history('started')
 def wsgi(environ, start_response):
     start_response('200 OK', [])
     if environ['PATH_INFO'] != '/events':
-        yield publisher.publish('web', {'n': environ['PATH_INFO']}).message_id.encode()
+        yield publisher.publish('web', {'n': environ['PATH_INFO']}).id.encode()
         return
     with subscriber.subscribe('web') as subscription:
         yield b'subscribed\n'
@@ -43,7 +43,7 @@ async def asgi(scope, receive, send):
     await send({'type': 'http.response.start', 'status': 200})
     if scope['path'] != '/events':
         published = await bus.publish('web', {'n': scope['path']})
-        await send({'type': 'http.response.body', 'body': published.message_id.encode()})
+        await send({'type': 'http.response.body', 'body': published.id.encode()})
         return
     async with bus.subscribe('web') as subscription:
         await send({'type': 'http.response.body', 'body': b'subscribed\n', 'more_body': True})

@@ -230,7 +230,7 @@ class Denials(unittest.TestCase):
             handler.wfile.write(f'HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}'.encode())
 
         balancer = Server(respond)
-        self.assertEqual(connect(balancer).publish('a', {}).message_id, '1')
+        self.assertEqual(connect(balancer).publish('a', {}).id, '1')
 
 
 class Lines(unittest.TestCase):
@@ -372,7 +372,7 @@ class Signals(unittest.TestCase):
             signal.raise_signal(signal.SIGALRM)
         except ZeroDivisionError:
             published = connect(Server(cut, STORED)).publish('a', {})
-        self.assertEqual(published.message_id, '1')
+        self.assertEqual(published.id, '1')
 
 
 class Arguments(unittest.TestCase):

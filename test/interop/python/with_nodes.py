@@ -54,10 +54,10 @@ class Publish(unittest.TestCase):
         first = client.publish('keys', {'text': 'é\ud800'}, key='k', min_copies=3)
         self.assertEqual((first.copies, first.duplicate), (3, False))
         again, other = client.publish_batch([('keys', {'text': 'é\ud800'}, 'k'), ('keys', {})])
-        self.assertEqual((again.message_id, again.duplicate, other.duplicate), (first.message_id, True, False))
-        content = {'message_id': first.message_id, 'text': 'é\ud800'}
+        self.assertEqual((again.id, again.duplicate, other.duplicate), (first.id, True, False))
+        content = {'message_id': first.id, 'text': 'é\ud800'}
         event = next(client.subscribe('keys', 'earliest'))
-        self.assertEqual(event, carillon.Message('keys', content, first.message_id, False))
+        self.assertEqual(event, carillon.Message('keys', content, first.id, False))
 
     def test_a_batch_with_one_key_twice_stores_nothing(self):
         with self.assertRaises(carillon.RefusedError) as caught:
@@ -84,8 +84,8 @@ class Publish(unittest.TestCase):
         self.assertIsInstance(error, carillon.PartialBatchError)
         self.assertEqual([each['index'] for each in error.faults], [1])
         self.assertEqual(len(ids), 3)
-        self.assertIn(error.message_ids[0], ids)
-        self.assertIsNone(error.message_ids[1])
+        self.assertIn(error.ids[0], ids)
+        self.assertIsNone(error.ids[1])
 
     def test_a_refusal_has_the_code_and_text_of_the_node(self):
         client.publish('refused', {'n': 1}, key='used')
@@ -139,7 +139,7 @@ class Publish(unittest.TestCase):
         tokens = []
         shared = Client(SERVERS, token=lambda: tokens.append(sign()) or tokens[-1])
         with ThreadPoolExecutor(8) as pool:
-            ids = set(pool.map(lambda n: shared.publish('threads', {'n': n}).message_id, range(80)))
+            ids = set(pool.map(lambda n: shared.publish('threads', {'n': n}).id, range(80)))
         self.assertEqual((len(ids), len(tokens)), (80, 1))
 
     @only('blocking')
@@ -277,7 +277,7 @@ class Patterns(unittest.TestCase):
         time.sleep(0.05)
         history = client.history(['shared.a', 'shared.b'])
         self.assertEqual([(each.id, each.channels) for each in history.messages],
-                         [(published.message_id, ('shared.a', 'shared.b'))])
+                         [(published.id, ('shared.a', 'shared.b'))])
         self.assertIsNone(history.gap)
 
 

@@ -28,7 +28,7 @@ test('the web client of Tryton 8, with its cookie', async (t) => {
   const cluster = await TestProcesses.launch(3, [
     '--auth',
     `trytond=${trytond.url}`,
-    '--token-file',
+    '--api-key-file',
     site.write('token', token),
   ])
   t.teardown(async () => {

@@ -23,7 +23,7 @@ const server = async (t: Test): Promise<Stage> => {
   const site = await Site.found(t)
   const trytond = await site.trytond('trytond', {})
   const flags = ['--auth', `trytond=${trytond.url}`, '--tryton-listen', `${site.databaseUrl}/${database}`]
-  const cluster = await TestProcesses.launch(3, [...flags, '--token-file', site.write('token', token)])
+  const cluster = await TestProcesses.launch(3, [...flags, '--api-key-file', site.write('token', token)])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

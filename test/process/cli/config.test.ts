@@ -77,9 +77,9 @@ test('flags before variables before the file before defaults, and each value kno
   const config = fileWith(
     t,
     'a.toml',
-    'retention-count = 1\nmax-streams = 2\npublish-rate = 3\nsecret-file = "f"\ntoken-file = "g"',
+    'retention-count = 1\nmax-streams = 2\npublish-rate = 3\nsecret-file = "f"\napi-key-file = "g"',
   )
-  const flags = { config, retentionCount: 10, tokenFile: 'h' }
+  const flags = { config, retentionCount: 10, apiKeyFile: 'h' }
   const environment = {
     CARILLON_RETENTION_COUNT: '20',
     CARILLON_MAX_STREAMS: '30',
@@ -90,7 +90,7 @@ test('flags before variables before the file before defaults, and each value kno
     maxStreams: 30,
     publishRate: 3,
     secret: '0123456789abcdef0123456789abcdef',
-    tokenFile: 'h',
+    apiKeyFile: 'h',
   }
   t.strictSame(givenOptions(flags, environment), given)
   t.strictSame(givenOptions({}, { CARILLON_CONFIG: config }).publishRate, 3, 'a variable may name the file')
@@ -100,7 +100,7 @@ test('flags before variables before the file before defaults, and each value kno
     maxStreams: 'CARILLON_MAX_STREAMS',
     publishRate: config,
     secret: 'CARILLON_SECRET',
-    tokenFile: '--token-file',
+    apiKeyFile: '--api-key-file',
   })
   const text = effectiveConfig({ ...defaults, ...given }, sources)
   t.match(text, /^retention-count = 10 # --retention-count$/m)
@@ -153,7 +153,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
     [{ jwksUrl: 'https://login.example/keys' }, '--jwt-audience'],
     [{ auth: 'trytond=http://10.0.0.9:8000' }, 'use https:// in --auth'],
     [{ corsOrigin: ['*'] }, '--cors-origin'],
-    [{ tokenFile: join(folder, 'open') }, 'chmod 640'],
+    [{ apiKeyFile: join(folder, 'open') }, 'chmod 640'],
     [{ jetstreamTokenFile: join(folder, 'open') }, 'chmod 640'],
     [{ jetstreamCredentials: join(folder, 'open') }, 'chmod 640'],
   ]

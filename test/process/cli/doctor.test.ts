@@ -91,7 +91,7 @@ test('a node that is cut off is not called the only one', async (t) => {
 test('the doctor needs an admin token to see more than the node that it asks', async (t) => {
   const key = (name: string): string => `the-key-of-${name}`
   const token = key('admins admin')
-  const options = { auth: 'jwt', jwtSecret, token, adminListen: `127.0.0.1:${await freePort()}` } as const
+  const options = { auth: 'jwt', jwtSecret, apiKey: token, adminListen: `127.0.0.1:${await freePort()}` } as const
   const [first, second] = await startNodes(t, 2, { ...options, adminListen: '' })
   const third = await startNode(t, { ...options, name: 'node-3', secret, join: [first?.address ?? ''] })
   await agreed([first, second, third].filter((node) => node !== undefined))
@@ -146,7 +146,7 @@ test('a token that came by HTTPS is not sent to a member without TLS', async (t)
   const { cert: tlsCert, key: tlsKey } = authority.issue('node')
   const token = 'the-key-of-an-administrator'
   const tls = { tlsCert, tlsKey, peerCa: authority.file }
-  const node = await startNode(t, { ...tls, url: member.url, auth: 'jwt', jwtSecret, token })
+  const node = await startNode(t, { ...tls, url: member.url, auth: 'jwt', jwtSecret, apiKey: token })
   const server = `https://127.0.0.1:${node.http.port}`
   const other = await startNode(t, { ...tls, url: member.url, name: 'other', join: [node.address] })
   await agreed([node, other])

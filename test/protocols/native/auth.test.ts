@@ -15,7 +15,7 @@ const scene = async (t: Test): Promise<{ server: StreamingNode; trytond: FakeTry
   const server = await StreamingNode.set(t, {
     auth: `trytond=${trytond.url}`,
     authCache: 0.1,
-    token,
+    apiKey: token,
     // The fake trytond shares this process, so on a busy machine a check would time out and end a stream too early.
     limits: { auth: { authTimeout: 3600 } },
   })

@@ -134,6 +134,8 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
   const message = { n: 1, deep: [{}] }
   const requests: readonly (readonly [action: string, body: object, status: number])[] = [
     ['/publish', { channel: 'a', message }, 200],
+    ['/publish', { channel: 'presence:a', member: 'ann', state: {} }, 200],
+    ['/publish', { messages: [{ channel: 'presence:a', member: 'ann', visit: 'v', leave: true }] }, 200],
     ['/publish', { channel: 'a', message, key: 'k', ack: 'local', min_copies: 1 }, 200],
     ['/publish', { channel: 'a', message, key: 'k' }, 200],
     ['/publish', { channel: 'b', message, key: 'k' }, 409],

@@ -45,7 +45,7 @@ class Meeting {
   static async at(t: Test, options: TestOptions = {}): Promise<Meeting> {
     const trytond = await FakeTrytond.start(t)
     trytond.sessions.add(`5:${key}`).add(`6:${key}`)
-    const node = await startNode(t, { auth: `trytond=${trytond.url}`, token, longPollTimeout: 10, ...options })
+    const node = await startNode(t, { auth: `trytond=${trytond.url}`, apiKey: token, longPollTimeout: 10, ...options })
     await until('it is ready', () => node.ready)
     const meeting = new Meeting(node)
     t.teardown(() => {
