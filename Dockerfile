@@ -13,7 +13,8 @@ COPY bench bench
 ARG SOURCE_COMMIT
 RUN npm run build
 # The optional packages stay, for --jetstream and --tryton-listen.
-RUN npm pkg delete devDependencies peerDependenciesMeta && npm prune --ignore-scripts
+RUN npm pkg delete devDependencies peerDependenciesMeta \
+  'peerDependencies[socket.io]' 'peerDependencies[@types/node]' && npm prune --ignore-scripts
 
 FROM node:24-bookworm-slim
 # The heap option limits the memory that short-lived garbage takes.

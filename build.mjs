@@ -5,7 +5,16 @@
 //   node build.mjs prepare   for npm: builds, unless `npx` runs a program that is built already
 //   node build.mjs prepack   for npm: names the repository in package.json, and `postpack` removes it again
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -39,7 +48,13 @@ const readVersion = () => {
 const define = { BUILD_VERSION: JSON.stringify(readVersion()) }
 
 const emit = async (options) => {
-  const { outputFiles } = await build({ ...options, define, write: false, logLevel: 'warning' })
+  const { outputFiles } = await build({
+    ...options,
+    absWorkingDir: process.cwd(),
+    define,
+    write: false,
+    logLevel: 'warning',
+  })
   for (const { path, text } of outputFiles) replace(path, text)
   return outputFiles.map(({ path }) => path)
 }
@@ -53,9 +68,9 @@ const removeOthers = (folders, built) => {
 }
 
 /** Strips the types of these folders. `npm run check` checks the types. */
-const compile = async (folders) => {
+const compile = async (folders, sourcemap = 'linked') => {
   const sources = folders.flatMap(filesIn).filter((path) => path.endsWith('.ts') && !path.includes('node_modules'))
-  const options = { outdir: 'dist', outbase: '.', format: 'esm', target: 'node20', sourcemap: 'linked' }
+  const options = { outdir: 'dist', outbase: '.', format: 'esm', target: 'node20', sourcemap }
   removeOthers(folders, await emit({ ...options, entryPoints: sources, sourcesContent: false }))
 }
 
@@ -112,6 +127,16 @@ const declareTypes = () => {
   if (status !== 0) process.exit(status ?? 1)
 }
 
+/** Removes the declarations that no entry point imports. The compiler writes one for each module of the server. */
+const removePrivateTypes = () => {
+  const entries = ['index', 'client/browser', 'socket-io/index']
+  const reached = new Set(entries.map((name) => join('dist/src', `${name}.d.ts`)))
+  for (const path of reached)
+    for (const [, name] of readFileSync(path, 'utf8').matchAll(/(?:from |import\()['"](\.[^'"]+)\.js['"]/g))
+      reached.add(join(dirname(path), `${name}.d.ts`))
+  for (const path of filesIn('dist/src')) if (path.endsWith('.d.ts') && !reached.has(path)) rmSync(path)
+}
+
 /** Copies the help of each option of a node into its type declaration, so that an editor shows it for `createNode`. */
 const documentOptions = async () => {
   const { optionNames, specOf } = await import('./dist/src/config/options.js')
@@ -141,10 +166,12 @@ const packageClient = () => {
 }
 
 const buildAll = async () => {
-  await compile(['src', 'bench'])
+  // These modules keep the names of their sources, so a stack trace is clear without doubling the package's files.
+  await compile(['src', 'bench'], false)
   await bundleExecutable()
   await bundleForBrowsers()
   declareTypes()
+  removePrivateTypes()
   await documentOptions()
   packageClient()
 }
@@ -174,7 +201,7 @@ const linkRepository = (url) => {
   writeFileSync('package.json', `${JSON.stringify(manifest, null, 2)}\n`)
 }
 
-if (import.meta.filename === process.argv[1]) {
+if (import.meta.filename === realpathSync(process.argv[1] ?? '.')) {
   const [part] = process.argv.slice(2)
   if (part === 'tests') await buildForTests()
   else if (part === 'prepack') linkRepository(repositoryUrl())

@@ -3,7 +3,7 @@
 #   openssl rand -base64 32 > peer-secret     # secret between the nodes
 #   openssl rand -base64 48 > jwt-secret      # secret that signs tokens
 #   echo "$(openssl rand -hex 16) name=backend publish=* subscribe=* patterns" > api-keys
-#   echo "$(openssl rand -hex 16) name=operator admin subscribe=*" >> api-keys
+#   echo "$(openssl rand -hex 16) name=operator admin subscribe=* patterns" >> api-keys
 #   export CARILLON_TOKEN=$(head -n 1 api-keys | cut -d ' ' -f 1)
 #   chmod 600 *-secret api-keys; sudo chown 1000 *-secret api-keys   # the nodes run as this user
 #   docker compose up --build --detach --wait
@@ -11,7 +11,7 @@
 # A backend publishes with the first API key, and signs the tokens of its users with jwt-secret. Prometheus uses the
 # second key. The commands take the key from CARILLON_TOKEN:
 #
-#   npx carillon subscribe hello
+#   carillon subscribe hello
 #
 # Pages on this machine may use the nodes. For your site, set PAGE_ORIGIN=https://app.example.org before the start.
 #

@@ -101,7 +101,7 @@ spec:
             matchLabels: { app: carillon }
       containers:
         - name: carillon
-          image: registry.example.org/carillon:0.1.0
+          image: registry.example.org/carillon:1.0.0-rc.1
           env:
             - name: POD_NAME
               valueFrom:

@@ -73,6 +73,8 @@ const copyClaims = (result: unknown): RawClaims => {
 /**
  * Calls the program's `authenticate` function for each request, and again every `authCache` seconds for each open
  * stream.
+ *
+ * @internal
  */
 export class SessionAuthenticator implements Authenticator {
   readonly validMs: number

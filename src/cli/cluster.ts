@@ -27,19 +27,20 @@ const checkMs = 250
  */
 const stoppedMs = 8000
 
+/** Under npm, `carillon` may not be in the user's PATH. `--no-install` keeps npx from fetching a stranger's package. */
+const program = process.env['npm_command'] ? 'npx --no-install carillon' : 'carillon'
+
 /** Returns example commands with the options for this cluster. */
 const hints = (urls: readonly string[], { auth, apiKey: key }: Partial<Options>, joining: string): string => {
   const isDefault = urls.every((url, i) => url === localServers[i])
   const server = isDefault ? '' : ` --server ${urls.join(',')}`
-  const token =
-    auth === undefined || auth === 'none'
-      ? ''
-      : `\nThey need a token: ${key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key of --api-key-file'}`
+  const advice = key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key of --api-key-file'
+  const token = auth === undefined || auth === 'none' ? '' : `\nThey need a token: ${advice}`
   return [
     `See it work in a browser: ${urls[0]}/example`,
     'Or try it in two other terminals, in the same folder:',
-    `  npx carillon subscribe hello${server}`,
-    `  npx carillon publish hello hi${server}${token}`,
+    `  ${program} subscribe hello${server}`,
+    `  ${program} publish hello hi${server}${token}`,
     'Add a node:',
     `  ${joining}`,
   ].join('\n')
@@ -61,7 +62,7 @@ const prepareJoining = (options: Partial<Options>, name: string): string => {
     if (!specOf(option as OptionName).secret) return [[kebab(option), value]]
     return value === '' ? [] : [[`${kebab(option)}-file`, save(option, String(value))]]
   })
-  return `npx carillon start --name ${name} --config ${save('join.json', JSON.stringify(Object.fromEntries(entries)))}`
+  return `${program} start --name ${name} --config ${save('join.json', JSON.stringify(Object.fromEntries(entries)))}`
 }
 
 /**

@@ -6,7 +6,6 @@ import type { Command } from 'commander'
 import { headersFor } from '../client/ask-node.js'
 import { parseJson } from '../client/core/failure.js'
 import { CarillonError, UnreachableError } from '../client/index.js'
-import type { Status } from '../core/status.js'
 import type { NodeStatus } from '../node/node.js'
 import { check, type DoctorFinding, examine, NoAnswerError, ok } from '../protocols/tryton/doctor.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
@@ -79,7 +78,7 @@ const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<
   }
 }
 
-type ReportedNode = Pick<Status['members'][number], 'id' | 'name' | 'url' | 'address' | 'state' | 'ready'>
+type ReportedNode = Pick<NodeStatus['members'][number], 'id' | 'name' | 'url' | 'address' | 'state' | 'ready'>
 
 type ClusterAnswer = DoctorReport | CarillonError
 
@@ -162,7 +161,7 @@ const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport):
 }
 
 /** Checks the connections between nodes, as the answering node knows them. */
-const checkLinks = ({ members }: Status): readonly DoctorFinding[] => {
+const checkLinks = ({ members }: NodeStatus): readonly DoctorFinding[] => {
   const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id
   return members.flatMap(({ name, unheard }) =>
     unheard.map((id) => wrong(`${name} hears nothing from ${nameOf(id)}. Check the network and the peer ports.`)),

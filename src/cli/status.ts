@@ -4,7 +4,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { duration } from '../admin/page/format.js'
 import type { NodeInfo } from '../core/peer-messages.js'
-import type { Status } from '../core/status.js'
 import type { NodeStatus } from '../node/node.js'
 import { adminAdvice, adminAdviceFor, askCluster, awaitOutcome } from './client.js'
 import { addServerFlags, createCommand, type ServerFlags, secondsFrom } from './flags.js'
@@ -18,7 +17,7 @@ const titled = (head: readonly string[], rows: readonly Cells[]): readonly strin
 const count = (number: number, noun: string): string => `${number} ${noun}${number === 1 ? '' : 's'}`
 
 const describeState = (
-  { state, ready, inView, self, heardMs }: Status['members'][number],
+  { state, ready, inView, self, heardMs }: NodeStatus['members'][number],
   isObserver: boolean,
 ): string => {
   if (state === 'apart') return ready ? 'separated' : 'joining'
@@ -42,7 +41,7 @@ const formatFigures = (node: Figures): Cells => {
   return [version, duration(Math.max(1, uptimeSeconds) * 1000), whole(subscribers), ...rates, url]
 }
 
-const membersTable = ({ members, observer }: Status): readonly string[] => {
+const membersTable = ({ members, observer }: NodeStatus): readonly string[] => {
   const rows = members.map((member) => [
     `${member.name}${member.self ? ' *' : ''}`,
     describeState(member, observer !== undefined),
@@ -51,7 +50,7 @@ const membersTable = ({ members, observer }: Status): readonly string[] => {
   return titled(['NAME', 'STATE', ...figureTitles], rows)
 }
 
-const observersTable = ({ observers = [], name: self }: Status): readonly string[] =>
+const observersTable = ({ observers = [], name: self }: NodeStatus): readonly string[] =>
   titled(
     ['OBSERVER', 'STATE', ...figureTitles],
     observers
@@ -60,7 +59,7 @@ const observersTable = ({ observers = [], name: self }: Status): readonly string
   )
 
 /** Returns the table of the worker processes that serve this node's clients. */
-const workersTable = ({ workers = [] }: Status): readonly string[] =>
+const workersTable = ({ workers = [] }: NodeStatus): readonly string[] =>
   titled(
     ['WORKER', 'STATE', 'PID', 'CONNECTIONS', 'DELIVERED'],
     workers.map(({ name, ready, pid, connections, delivered }) => {
@@ -69,7 +68,7 @@ const workersTable = ({ workers = [] }: Status): readonly string[] =>
   )
 
 /** Returns the table of the Tryton databases whose notifications this node receives. */
-const feedsTable = ({ feeds = [] }: Status): readonly string[] => {
+const feedsTable = ({ feeds = [] }: NodeStatus): readonly string[] => {
   const rows = feeds.map(({ database, state, heard, waiting, dropped, losses, lastLoss }) => {
     return [database, state, heard, waiting, dropped, `${losses}${lastLoss === undefined ? '' : ` (${lastLoss})`}`]
   })
@@ -77,7 +76,7 @@ const feedsTable = ({ feeds = [] }: Status): readonly string[] => {
 }
 
 /** Returns the table of the JetStream streams that this node reads. */
-const streamsTable = ({ log }: Status): readonly string[] => {
+const streamsTable = ({ log }: NodeStatus): readonly string[] => {
   if (log?.kind !== 'jetstream') return []
   const rows = log.streams.map(({ database, stream, state, committed, lag, messages, replicas }) => {
     return [database, stream, state, committed, lag, messages, replicas]
@@ -86,7 +85,7 @@ const streamsTable = ({ log }: Status): readonly string[] => {
   return [`log: JetStream, ${log.state}${log.reason ? `: ${log.reason}` : ''}`, '', ...titled(head, rows)]
 }
 
-const clockLines = ({ clockAheadSeconds: ahead }: Status): readonly string[] =>
+const clockLines = ({ clockAheadSeconds: ahead }: NodeStatus): readonly string[] =>
   ahead === undefined
     ? []
     : [`its clock is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead of' : 'behind'} most other nodes: set all clocks by NTP`]
@@ -98,12 +97,12 @@ export const majorityLines = ({ minMembers = 1, view: { members } }: NodeStatus)
     : []
 
 /** Says how far each other node is behind that is still copying messages. */
-const catchUpLines = ({ members, observers = [], id: self }: Status): readonly string[] =>
+const catchUpLines = ({ members, observers = [], id: self }: NodeStatus): readonly string[] =>
   [...members.filter(({ state }) => state === 'alive' || state === 'apart'), ...observers].flatMap(
     ({ id, name, ready, catchUp }) => (catchUp && !ready && id !== self ? `${name} is ${catchUp}` : []),
   )
 
-const describePlace = ({ view, observer }: Status): string => {
+const describePlace = ({ view, observer }: NodeStatus): string => {
   if (!observer) return count(view.members.length, 'node')
   return observer.source === '' ? 'an observer without a node to follow' : `an observer that follows ${observer.source}`
 }

@@ -120,6 +120,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   /**
    * Use `connect` to create a client. Throws TypeError for invalid options. `firstServer` is the one of `servers` that
    * the client starts with; by default it picks one at random.
+   *
+   * @internal
    */
   constructor(given: ConnectOptions, open: Open, firstServer?: string) {
     const options = withDefaults(given)

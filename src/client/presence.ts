@@ -111,7 +111,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   #isClosed = false
   #hasGrace = false
 
-  /** Use `Client.presence` to create a `Presence`. */
+  /** Use `Client.presence` to create a `Presence`. @internal */
   constructor(owner: Owner, subscribe: SubscribeFunction, options: PresenceOptions<Info>, visit?: Visit) {
     const { signal, connectMs, onStatus, onError } = options
     this.#owner = owner

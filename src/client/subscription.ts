@@ -98,7 +98,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   #closing: Promise<void> | undefined
   readonly #abort = (): void => void this.close()
 
-  /** Use `Client.subscribe` to create a subscription. */
+  /** Use `Client.subscribe` to create a subscription. @internal */
   constructor(owner: Owner, interest: SubscriptionInterest, options: SubscribeOptions, handler?: Handler<Events>) {
     this.#owner = owner
     this.#options = options

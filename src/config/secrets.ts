@@ -166,10 +166,9 @@ export const readSecrets = async (options: Options, readFile: ReadFile = readTex
     return text
   }
   const secrets = await readLines('secret', secret, secretFile, read)
-  const apiKeys = await readLines('apiKey', apiKey, apiKeyFile, read)
   return {
     secrets: secrets.map((each) => Buffer.from(each)),
-    apiKeys,
+    apiKeys: await readLines('apiKey', apiKey, apiKeyFile, read),
     jwt: await readJwt(options, read),
     revoked: revokedTokens === '' ? undefined : readRevokedTokens(await read(revokedTokens), revokedTokens),
     tls: await readTls(options, read),

@@ -107,6 +107,8 @@ const passOn = (line: string, logger: ProgramLogger): void => {
 /**
  * Creates the node's logger. If the embedding program has its own logger, entries are passed to it asynchronously, so
  * that the program's code never runs in the middle of a call to the engine.
+ *
+ * @internal
  */
 export const createLogger = ({ logLevel, logFormat }: LoggerOptions, own?: ProgramLogger): Logger => {
   const output = new LogOutput()
@@ -118,7 +120,7 @@ export const createLogger = ({ logLevel, logFormat }: LoggerOptions, own?: Progr
   return pino({ level: logLevel, base: null, redact: [...redaction] }, { write })
 }
 
-/** Logs an event. Replaces node ids by the names that `nameOf` returns. */
+/** Logs an event. Replaces node ids by the names that `nameOf` returns. @internal */
 export const logReport = (logger: Logger, { event, detail = {} }: Report, nameOf: (id: string) => string): void => {
   const level = reportLevels[event]
   if (!logger.isLevelEnabled(level)) return

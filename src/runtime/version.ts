@@ -1,4 +1,4 @@
-// The version of this build, such as `0.1.0+6dfb614`. The commit after the plus sign tells apart the builds between two
+// The version of this build, such as `1.0.0-rc.1+6dfb614`. The commit after the plus sign tells apart the builds between two
 // releases. It is missing if the sources were built outside a git checkout.
 
 /** `build.mjs` replaces this name by a string. */

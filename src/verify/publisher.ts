@@ -177,9 +177,8 @@ const byHttp = async (context: RunContext, { url }: VerifiedNode, body: string):
 }
 
 const parseOutcome = (reply: SocketReply): AttemptOutcome => {
-  const { message_id: id, copies = 0, duplicate, error, outcome } = reply
-  if (reply.type === 'published' && id !== undefined)
-    return acknowledged({ message_id: id, copies, ...(duplicate ? { duplicate } : {}) })
+  const { message_id: id, copies = 0, error, outcome } = reply
+  if (reply.type === 'published' && id !== undefined) return acknowledged({ ...reply, message_id: id, copies })
   return { outcome: outcome === 'unknown' ? 'unknown' : 'refused', why: error?.message ?? reply.type }
 }
 

@@ -16,7 +16,7 @@ const flagsOf = ({ options, commands }: Command): readonly string[] => [
 const others = {
   carillon: '--help CARILLON_SERVER CARILLON_DATABASE CARILLON_CONFIG CARILLON_TOKEN',
   node: '--jitless --permission --max-old-space-size --max-semi-space-size --incremental-marking-soft-trigger',
-  npm: '--global --ignore-scripts --omit',
+  npm: '--global --ignore-scripts --omit --no-install',
   pip: '--no-build-isolation',
   curl: '--max-time --http2',
   useradd: '--system --user-group --no-create-home --shell',

@@ -17,7 +17,18 @@ tap.setTimeout(120_000)
 test('a value logged under the name of a secret is removed', (t) => {
   const lines: string[] = []
   const log = pino({ redact: [...redaction] }, { write: (line: string) => void lines.push(line) })
-  const names = ['secret', 'secrets', 'token', 'tokens', 'ticket', 'authorization', 'cookie', 'password', 'jwtSecret']
+  const names = [
+    'secret',
+    'secrets',
+    'token',
+    'tokens',
+    'ticket',
+    'authorization',
+    'cookie',
+    'password',
+    'jwtSecret',
+    'apiKey',
+  ]
   for (const name of names) {
     log.info({ [name]: 'canary' })
     log.info({ options: { [name]: 'canary' } })

@@ -18,7 +18,7 @@ export class TestCluster {
       cli.process.kill('SIGTERM')
       return cli.ended
     })
-    await cli.shows(/npx carillon publish hello .*\n/)
+    await cli.shows(/carillon publish hello .*\n/)
     return new TestCluster(cli)
   }
 

@@ -32,11 +32,8 @@ export const loadNats = async (
     const [transport, jetstream] = await Promise.all(packages.map(load))
     return { transport, jetstream } as Nats
   } catch (error) {
-    throw new BusError(
-      'bad_option',
-      `--jetstream needs packages that are not installed: npm install ${packages.join(' ')}`,
-      { cause: error },
-    )
+    const advice = `run "npm install ${packages.join(' ')}", with --global if Carillon is installed globally`
+    throw new BusError('bad_option', `--jetstream needs packages that are not installed: ${advice}`, { cause: error })
   }
 }
 

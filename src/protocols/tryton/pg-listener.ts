@@ -14,8 +14,8 @@ export const loadPg = async (
   try {
     return (await load()).default
   } catch (error) {
-    const message = '--tryton-listen needs a package that is not installed: npm install pg'
-    throw new BusError('bad_option', message, { cause: error })
+    const advice = 'run "npm install pg", with --global if Carillon is installed globally'
+    throw new BusError('bad_option', `--tryton-listen needs a missing package: ${advice}`, { cause: error })
   }
 }
 

@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
 import { compare } from '../../support/compare.js'
@@ -30,5 +30,17 @@ test('the page about the command line names every command', (t) => {
     t.ok(text.includes(`| \`carillon ${command.name()}`), command.name())
     for (const alias of command.aliases()) t.ok(text.includes(`\`${alias}\``), alias)
   }
+  t.end()
+})
+
+test('no document fetches Carillon by a name that the project does not own', (t) => {
+  const byName = /(npx|npm (i|install|exec)|pip3? install|docker pull)( -(?!-no-install)\S+)* '?carillon/
+  for (const document of [...documents, 'compose.yaml']) t.notMatch(read(document), byName, document)
+  t.end()
+})
+
+test('the index of the findings lists every script', (t) => {
+  const scripts = readdirSync(join(root, 'findings')).filter((name) => name !== 'README.md')
+  t.strictSame(linksOf(read('findings/README.md')).toSorted(), scripts.sort())
   t.end()
 })

@@ -23,7 +23,7 @@ const evensOut = async (t: Test, { urls, nodes }: TestProcesses): Promise<void> 
   const isEven = (count = 0): boolean => count >= 24 && count <= 36
   const check = async () => (await nodes[0]?.status())?.members.every(({ subscribers }) => isEven(subscribers))
   await until('the load is even', check, 180_000)
-  const { stdout } = await run(argumentsOf(guide, 'npx carillon status', { '--server': urls.join() }))
+  const { stdout } = await run(argumentsOf(guide, 'carillon status', { '--server': urls.join() }))
   t.equal(stdout.match(/ready .* [23]\d +0 +0 +http/g)?.length, 3, stdout)
 }
 

@@ -15,7 +15,7 @@ const namespaces = ['--net', '--pid', '--fork', '--kill-child']
 
 /** Readers end a server with Ctrl-C, and use a second terminal while the next one runs. So its variables end with it. */
 const commandOf = ({ code, line }: CodeBlock): string =>
-  /^(npm start|npx carillon start)/.test(code)
+  /^(npm start|carillon start)/.test(code)
     ? `echo "== line ${line}"
 [ -z "\${server:-}" ] || { kill "$server"; wait "$server" || true; }
 ${code.trimEnd()} &
@@ -29,7 +29,7 @@ test('the commands for tokens, other origins and TLS work as they stand', (t) =>
   const program = (name: string, text: string): void =>
     writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
   const carillon = `exec "${process.execPath}" "${built}"`
-  program('npx', `shift\n${carillon} "$@"`)
+  program('carillon', `${carillon} "$@"`)
   program('npm', `shift 2\n${carillon} cluster --nodes 3 "$@"`)
   const blocks = codeBlocks(read('docs/security.md')).filter(({ language }) => language === 'sh')
   writeFileSync(join(folder, 'guide.sh'), `ip link set lo up\n${blocks.map(commandOf).join('')}`)

@@ -46,7 +46,6 @@ interface Result {
 const commandsIn = (folder: string): void => {
   const program = `exec "${process.execPath}" "${built}" "$@"`
   writeFileSync(join(folder, 'carillon'), `#!/bin/sh\n${program}\n`, { mode: 0o755 })
-  writeFileSync(join(folder, 'npx'), `#!/bin/sh\nshift\n${program}\n`, { mode: 0o755 })
 }
 
 /** The package, as snippets import it. */
@@ -62,8 +61,7 @@ const withPorts = (code: string, urls: readonly string[]): string =>
   code.replace(/http:\/\/127\.0\.0\.1:740([012])/g, (all, digit) => urls[Number(digit)] ?? all)
 
 /** A reader in a terminal never ends. The test ends it after its first message. */
-const withEnd = (code: string): string =>
-  code.replace(/^(npx carillon subscribe \w+)$/gm, '$1 --from earliest --count 1')
+const withEnd = (code: string): string => code.replace(/^(carillon subscribe \w+)$/gm, '$1 --from earliest --count 1')
 
 /** The recipes use the `bus` that the first block of their document connects. */
 const withBus = (document: string, { language, code }: CodeBlock): string => {

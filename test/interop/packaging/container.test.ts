@@ -120,7 +120,16 @@ test('Dockerfile: the image has the packages for JetStream and Tryton, and none 
   })
   t.equal(status, 0, stderr)
   const { packages } = JSON.parse(readFileSync(join(cwd, 'package-lock.json'), 'utf8'))
-  const names = ['pg', '@nats-io/jetstream', '@nats-io/transport-node', 'ws', 'tap', 'typescript']
+  const names = [
+    'pg',
+    '@nats-io/jetstream',
+    '@nats-io/transport-node',
+    'ws',
+    'tap',
+    'typescript',
+    'socket.io',
+    '@types/node',
+  ]
   t.strictSame(
     names.filter((name) => `node_modules/${name}` in packages),
     names.slice(0, 4),

@@ -1,23 +1,25 @@
-import { spawnSync } from 'node:child_process'
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
+import { buildSync } from 'esbuild'
 import tap, { test } from 'tap'
 import ts from 'typescript'
 import { optionNames } from '../../../src/config/options.js'
 import { Cli, run } from '../../support/cli.js'
+import { compare } from '../../support/compare.js'
 import { TestCluster } from '../../support/test-cluster.js'
 import { linksOf } from '../docs/markdown.js'
-import { install, pack } from './installed.js'
-import { root } from './repository.js'
+import { emptyFolder, install, pack } from './installed.js'
+import { manifest, root } from './repository.js'
 
-// Builds the package, and runs processes of it, on a machine that may be busy: 20 s on a quiet one.
-tap.setTimeout(180_000)
+// Builds the package, and runs processes of it, on a machine that may be busy: a minute on a quiet one.
+tap.setTimeout(300_000)
 
 const allowed = [
   /^dist\/(src|bin)\/[\w/-]+\.js$/,
   /^dist\/bench\/[\w-]+\.js$/,
-  /^dist\/(src|bin|bench)\/[\w/-]+\.js\.map$/,
+  /^dist\/bin\/[\w/-]+\.js\.map$/,
   /^dist\/src\/[\w/-]+\.d\.ts$/,
   /^dist\/client\/carillon\.js$/,
   /^dist\/page\/(page|example)\.(js|css|html)$/,
@@ -36,10 +38,21 @@ const allowed = [
   /^(LICENSE|package\.json)$/,
 ]
 
-const sourcesIn = (folder: string): readonly string[] =>
-  readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })
-    .filter((path) => path.endsWith('.ts'))
-    .map((path) => `${folder}/${path.replace(/\.ts$/, '')}`)
+/** Returns the modules that the entry points and the benchmark's load generator import. */
+const findNeededModules = (checkout: string): readonly string[] => {
+  const entries = ['src/index', 'src/socket-io/index', 'bench/generator']
+  const { metafile } = buildSync({
+    absWorkingDir: checkout,
+    entryPoints: entries.map((name) => `dist/${name}.js`),
+    bundle: true,
+    packages: 'external',
+    format: 'esm',
+    outdir: 'unused',
+    write: false,
+    metafile: true,
+  })
+  return Object.keys(metafile.inputs)
+}
 
 const program = `
 import { createNode, defaults } from 'carillon'
@@ -65,9 +78,8 @@ export const wrong = createNode({ listen: 1 })
 
 test('the package, as it would be published', async (t) => {
   const { checkout, tarball, files } = pack(t)
-  const sources = [...sourcesIn('src'), ...sourcesIn('bin')].sort()
 
-  await t.test('the package has exactly the needed files', (t) => {
+  await t.test('the package has the needed files, and few others', (t) => {
     t.strictSame(
       files.filter((file) => !allowed.some((pattern) => pattern.test(file))),
       [],
@@ -77,8 +89,11 @@ test('the package, as it would be published', async (t) => {
         files.some((file) => pattern.test(file)),
         String(pattern),
       )
-    const modules = files.filter((file) => /^dist\/(src|bin(?!\/parts))\/.*\.js$/.test(file))
-    t.strictSame(modules, sources.map((source) => `dist/${source}.js`).sort())
+    t.strictSame(
+      findNeededModules(checkout).filter((file) => !files.includes(file)),
+      [],
+    )
+    compare(t, files.length, '<=', 650)
     t.end()
   })
 
@@ -115,7 +130,7 @@ test('the package, as it would be published', async (t) => {
     const { name, dependencies } = JSON.parse(readFileSync(join(cwd, 'package.json'), 'utf8'))
     t.equal(name, 'carillon-client')
     t.equal(dependencies, undefined)
-    t.match(spawnSync('npm', ['pack', '--silent'], { cwd, encoding: 'utf8' }).stdout, /^carillon-client-[\d.]+\.tgz$/m)
+    t.match(spawnSync('npm', ['pack', '--silent'], { cwd, encoding: 'utf8' }).stdout, /^carillon-client-\d\S+\.tgz$/m)
     t.end()
   })
 
@@ -168,9 +183,34 @@ test('the package, as it would be published', async (t) => {
     t.match(await run(['health', '--server', last], '', {}, carillon), { code: 0 })
     t.match(await (await fetch(one)).text(), /<script>.+<\/script>/s, 'the status page is there')
     t.match(await (await fetch(`${one}/openapi.yaml`)).text(), /^openapi: 3/m)
-    t.match(await run(['bench', '--help'], '', {}, carillon), { code: 0 })
+    const brief = ['--rate', '10', '--subscribers', '2', '--duration', '1', '--warmup', '1']
+    t.match(await run(['bench', '--server', one, ...brief], '', {}, carillon), { code: 0 })
     cluster.cli.interrupt()
     t.equal((await cluster.ended()).code, 130)
+  })
+
+  await t.test('is installed globally, and its advice brings the optional packages', async (t) => {
+    const prefix = emptyFolder(t)
+    const flags = ['--global', '--prefix', prefix, '--prefer-offline', '--no-audit', '--no-fund']
+    const global = join(prefix, 'bin/carillon')
+    execFileSync('npm', ['install', ...flags, tarball])
+    t.equal((await run(['--version'], '', {}, global)).stdout, `${manifest.version}\n`)
+    for (const option of ['--jetstream=nats://127.0.0.1:2', '--tryton-listen=postgresql://127.0.0.1:2/site']) {
+      const args = ['start', '--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', option]
+      const { stderr } = await run(args, '', {}, global)
+      const names = /"npm install (.+?)", with --global/.exec(stderr)?.[1]
+      if (!names) throw new Error(`no advice: ${stderr}`)
+      execFileSync('npm', ['install', ...flags, ...names.split(' ')])
+      const node = new Cli(args, {}, undefined, global)
+      t.teardown(() => node.kill())
+      await t.resolves(node.shows(/refused/i, 'stderr'), `${option} tries to connect`)
+    }
+  })
+
+  await t.test('is built from any folder', (t) => {
+    const { status, stderr } = spawnSync(process.execPath, [join(checkout, 'build.mjs'), 'tests'], { cwd: folder })
+    t.equal(status, 0, String(stderr))
+    t.end()
   })
 
   await t.test('is imported, as a library and as a client', (t) => {
@@ -180,11 +220,12 @@ test('the package, as it would be published', async (t) => {
     t.end()
   })
 
-  await t.test('has types, whichever way a project looks for them', (t) => {
+  await t.test('has types that compile without optional packages, whichever way a project looks for them', (t) => {
+    for (const name of ['@nats-io', 'pg', 'socket.io']) t.notOk(existsSync(join(folder, 'node_modules', name)), name)
     writeFileSync(join(folder, 'main.ts'), typed)
     const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc')
     for (const module of ['nodenext', 'preserve']) {
-      const args = [tsc, '--noEmit', '--strict', '--skipLibCheck', '--target', 'es2022', '--module', module, 'main.ts']
+      const args = [tsc, '--noEmit', '--strict', '--target', 'es2022', '--module', module, 'main.ts']
       const { status, stdout } = spawnSync(process.execPath, args, { cwd: folder, encoding: 'utf8' })
       t.match({ status, stdout }, { status: 0, stdout: '' }, module)
     }

@@ -14,6 +14,7 @@ export const textOf = (path: string): string => readFileSync(join(root, path), '
 
 export const manifest: {
   readonly name: string
+  readonly version: string
   readonly bin: { readonly carillon: string }
   readonly engines: { readonly node: string }
 } = JSON.parse(textOf('package.json'))

@@ -3,8 +3,9 @@ import { test } from 'tap'
 import { root } from '../../support/paths.js'
 import { requireConda } from '../debian.js'
 
-test('actionlint accepts the workflow for GitHub', (t) => {
-  const { status, stdout } = spawnSync(requireConda('actionlint'), ['.github/workflows/ci.yml'], {
+test('actionlint accepts the workflows for GitHub', (t) => {
+  const files = ['.github/workflows/ci.yml', '.github/workflows/release.yml']
+  const { status, stdout } = spawnSync(requireConda('actionlint'), files, {
     cwd: root,
     encoding: 'utf8',
   })

@@ -45,14 +45,14 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
     cpSync(source, join(folder, 'src/python'), { recursive: true })
     const command = readFileSync(join(folder, 'install.sh'), 'utf8').trim()
     await run('/bin/sh', ['-c', `${command} --no-build-isolation --no-index --no-deps --target installed`], options)
-    const { version } = JSON.parse(readText('package.json'))
+    const version = JSON.parse(readText('package.json')).version.replace('-rc.', 'rc')
     t.strictSame(
       readdirSync(installed).sort(),
-      ['carillon', `carillon-${version}.dist-info`],
+      ['carillon', `carillon_client-${version}.dist-info`],
       'with the version of the nodes',
     )
     t.ok(readdirSync(join(installed, 'carillon')).includes('py.typed'))
-    const metadata = readFileSync(join(installed, `carillon-${version}.dist-info/METADATA`), 'utf8')
+    const metadata = readFileSync(join(installed, `carillon_client-${version}.dist-info/METADATA`), 'utf8')
     t.match(metadata, /^Requires-Dist: urllib3.*\n(.*\n)*Requires-Dist: aiohttp.*extra == .asyncio/m)
     const imports = 'import carillon, sys; print("aiohttp" in sys.modules)'
     t.match(await run(requirePackage('python3'), ['-c', imports], options), { stdout: 'False' }, 'aiohttp is optional')

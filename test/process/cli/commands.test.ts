@@ -101,7 +101,7 @@ test('the process prints the same text, without colours outside of a terminal', 
   const [help, version, wrong, loose] = await Promise.all(args.map((each) => run(each)))
   t.match(help, { code: 0, stdout: /^Examples:\n {2}\$ carillon publish/, stderr: '' })
   t.notMatch(help?.stdout, '\u001b')
-  t.match(version, { code: 0, stdout: /^\d+\.\d+\.\d+(\+[0-9a-f]{7,}(-dirty)?)?\n$/ })
+  t.match(version, { code: 0, stdout: /^\d+\.\d+\.\d+(-rc\.\d+)?(\+[0-9a-f]{7,}(-dirty)?)?\n$/ })
   t.match(wrong, { code: 2, stdout: '', stderr: /channel/ })
   t.match(loose, { code: 2, stdout: '', stderr: /IPC/ })
 })

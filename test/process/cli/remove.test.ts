@@ -34,7 +34,7 @@ test('after two crashes, status names the command with which the cluster goes on
 
 test('a node joins the trial cluster by the command that the cluster prints', async (t) => {
   const { cli, urls } = await TestCluster.start(t, 2, undefined, ['--retention-count', '7'])
-  const [, words = ''] = await cli.shows(/npx carillon (start .*)\n/)
+  const [, words = ''] = await cli.shows(/carillon (start .*)\n/)
   const node = new Cli(words.split(' '))
   t.teardown(() => node.kill())
   await cli.shows(/^ready: node-1, node-2, node-3$/m)

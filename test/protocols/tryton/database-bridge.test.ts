@@ -43,7 +43,7 @@ const scene = async (t: Test, options: DatabaseBridgeOptions = fastPath): Promis
 
 test('without the package pg, the error says what to install', async (t) => {
   const missing = (): Promise<never> => Promise.reject(new Error('Cannot find package'))
-  await t.rejects(loadPg(missing), { code: 'bad_option', message: /npm install pg$/ })
+  await t.rejects(loadPg(missing), { code: 'bad_option', message: /npm install pg", with --global if/ })
 })
 
 const keysOf = ({ bus }: Scene): readonly unknown[] =>

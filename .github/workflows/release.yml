@@ -1,0 +1,49 @@
+# Builds the files of a release from a tag. It publishes nothing: see "Make a release" in CONTRIBUTING.md.
+name: Release
+
+on:
+  push:
+    tags: ['v*']
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - uses: actions/setup-python@v5
+        with:
+          python-version: '3.13'
+      - name: Check that the tag names the version
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          test "$(node -p 'require("./package.json").version')" = "$version"
+          grep -Fx "version = \"${version/-rc./rc}\"" src/python/pyproject.toml
+      - name: Build the npm packages and the bill of materials
+        run: |
+          mkdir artifacts
+          npm ci
+          npm pack --pack-destination artifacts
+          npm pack ./dist/client --pack-destination artifacts
+          npm sbom --omit dev --sbom-format cyclonedx > artifacts/sbom.json
+      - name: Build the wheel
+        run: |
+          cp LICENSE src/python/
+          python -m pip wheel --no-deps --wheel-dir artifacts ./src/python
+      - name: Build the image
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          docker build --tag "carillon:$version" --build-arg "SOURCE_COMMIT=$GITHUB_SHA" .
+          docker run --rm "carillon:$version" --version
+          docker save --output "artifacts/carillon-image-$version.tar" "carillon:$version"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: carillon-${{ github.ref_name }}
+          path: artifacts
+          if-no-files-found: error
