@@ -198,7 +198,7 @@ export const hasFeatures = (ground: Ground): void => {
       const shown = (list as { state_version?: number }[]).flatMap(({ state_version }) => state_version ?? [])
       return shown.length === 2 && shown
     })
-    t.strictSame(JSON.parse(text).message_ids.map(Number), versions)
+    t.strictSame(JSON.parse(text).versions, versions)
   })
 
   test('a token with the claim sender names its subject on every transport, and nobody else can', async (t) => {
