@@ -25,13 +25,21 @@ jobs:
           version=${GITHUB_REF_NAME#v}
           test "$(node -p 'require("./package.json").version')" = "$version"
           grep -Fx "version = \"${version/-rc./rc}\"" src/python/pyproject.toml
-      - name: Build the npm packages and the bill of materials
+      - name: Build the npm packages
         run: |
           mkdir artifacts
           npm ci
           npm pack --pack-destination artifacts
           npm pack ./dist/client --pack-destination artifacts
-          npm sbom --omit dev --sbom-format cyclonedx > artifacts/sbom.json
+      # `npm sbom --omit dev` would leave out packages that the development tools use, too, such as ws.
+      - name: Write the bill of materials
+        run: |
+          mkdir "$RUNNER_TEMP/carillon"
+          cp package.json package-lock.json "$RUNNER_TEMP/carillon"
+          cd "$RUNNER_TEMP/carillon"
+          npm pkg delete devDependencies
+          npm install --ignore-scripts
+          npm sbom --sbom-format cyclonedx > "$GITHUB_WORKSPACE/artifacts/sbom.json"
       - name: Build the wheel
         run: |
           cp LICENSE src/python/
