@@ -90,7 +90,8 @@ export const tabulateNodes = (result: BenchResult): Table => {
   const nodes = findHeadline(result)?.nodes ?? []
   const rows = nodes.map(({ url, version, subscribers, published, delivered, cores, memoryMiB }) => [
     new URL(url).host,
-    version,
+    // With `-dirty`, the row would not fit a terminal of 80 columns. The JSON report has the whole version.
+    version.replace(/-dirty$/, ''),
     ...[subscribers, published, delivered, cores * 100, memoryMiB].map((value) => formatFigure(Math.round(value))),
   ])
   const titles = ['node', 'version', 'subscribers', 'in/s', 'out/s', 'CPU %', 'MiB']
