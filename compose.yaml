@@ -3,7 +3,7 @@
 #   openssl rand -base64 32 > peer-secret     # secret between the nodes
 #   openssl rand -base64 48 > jwt-secret      # secret that signs tokens
 #   echo "$(openssl rand -hex 16) name=backend publish=* subscribe=* patterns" > api-keys
-#   echo "$(openssl rand -hex 16) name=operator admin subscribe=*" >> api-keys
+#   echo "$(openssl rand -hex 16) name=operator admin subscribe=* patterns" >> api-keys
 #   export CARILLON_TOKEN=$(head -n 1 api-keys | cut -d ' ' -f 1)
 #   chmod 600 *-secret api-keys; sudo chown 1000 *-secret api-keys   # the nodes run as this user
 #   docker compose up --build --detach --wait
@@ -11,7 +11,7 @@
 # A backend publishes with the first API key, and signs the tokens of its users with jwt-secret. Prometheus uses the
 # second key. The commands take the key from CARILLON_TOKEN:
 #
-#   npx carillon subscribe hello
+#   carillon subscribe hello
 #
 # Pages on this machine may use the nodes. For your site, set PAGE_ORIGIN=https://app.example.org before the start.
 #
@@ -40,7 +40,7 @@ x-environment: &environment
   CARILLON_SECRET_FILE: /run/secrets/peer-secret
   CARILLON_AUTH: jwt
   CARILLON_JWT_SECRET_FILE: /run/secrets/jwt-secret
-  CARILLON_TOKEN_FILE: /run/secrets/api-keys
+  CARILLON_API_KEY_FILE: /run/secrets/api-keys
   CARILLON_CORS_ORIGIN: ${PAGE_ORIGIN:-http://localhost:*,http://127.0.0.1:*,http://[::1]:*}
   # A proxy on this machine, or in this file, comes from one of Docker's networks.
   CARILLON_TRUST_PROXY: 172.16.0.0/12,192.168.0.0/16
