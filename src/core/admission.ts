@@ -160,7 +160,7 @@ export class PendingPublishes {
 /** The log to which accepted publishes are appended: the node's own log in a mesh, or a stream on JetStream. */
 export interface PublishLog {
   readonly pending: PendingPublishes
-  /** Appends the messages of a publish that are no duplicates. Their payloads are valid only during this call. */
+  /** Appends the messages of a publish that are not duplicates. Their payloads are valid only during this call. */
   append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack']): void
 }
 
@@ -387,7 +387,7 @@ class RequestQueue {
   }
 
   addPublish(publish: Publish, sinceMs: number): void {
-    // A block of several messages has been given memory of its own when they were joined or forwarded.
+    // A block of several messages needs no copy: it got a buffer of its own when it was joined or forwarded.
     const request = { ...publish, messages: publish.messages.map((each) => (each.columns ? each : detachBlock(each))) }
     const bytes = sizeOfAll(request.messages)
     this.#requests.set(request, { request, sinceMs, bytes })

@@ -16,7 +16,7 @@ export type Publisher = object
 export interface Publish {
   readonly type: 'publish'
   readonly publisher: Publisher
-  /** Messages of one database, which the engine joins into blocks. The core accepts all or none. */
+  /** Messages of one database. The engine takes blocks of one, and joins them. The core accepts all or none. */
   readonly messages: readonly Block[]
   readonly ack: 'all' | 'local'
   readonly minCopies: number

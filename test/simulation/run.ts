@@ -158,7 +158,8 @@ export class Run {
   /** A member takes what an observer passes on. */
   #forwarded(life: Life, message: PeerMessage): void {
     if (message.type !== 'forward' || life.host.isObserver) return
-    for (const newMessage of message.messages) if (isChecked(newMessage)) this.truth.of(newMessage).by = life.id
+    for (const newMessage of splitAll(message.messages))
+      if (isChecked(newMessage)) this.truth.of(newMessage).by = life.id
   }
 
   /** What a member tells observers is held by all members of its view (promise 4). */

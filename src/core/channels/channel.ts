@@ -49,11 +49,14 @@ export class Ring {
     this.#cells.push(entry.cell)
   }
 
-  /** Removes a record, which must be in this ring. */
+  /** Removes a record. After an exception it may be gone already, and no other record must go in its place. */
   remove(entry: Entry): void {
     // Eviction nearly always removes the oldest record, which needs no search.
     if (this.#cells.at(0) === entry.cell) this.#cells.shift()
-    else this.#cells.remove(this.find(entry))
+    else {
+      const index = this.find(entry)
+      if (this.#cells.at(index) === entry.cell) this.#cells.remove(index)
+    }
   }
 
   /** Returns the index of the first record that is not ordered before `entry`. */
@@ -112,7 +115,7 @@ export class Channel implements ChannelRef {
   #indexes: number[] = []
   /** The number of the last round of waking subscribers for which this channel has changed. */
   changedIn = 0
-  /** The number of the last pass of `Channels` over a run that has met this channel. */
+  /** The number of the last insertion or eviction of a run that had a message on this channel. */
   metIn = 0
   /**
    * True while the channel counts towards the node's limit on channels: from its first message until it has neither

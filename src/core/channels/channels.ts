@@ -64,7 +64,7 @@ export class Channels extends ChannelMap {
   #dirty: Channel[] = []
   /** Counts the calls of `takeDirty`. See `Channel.changedIn`. */
   #round = 1
-  /** Counts the passes over runs, each of which does the bookkeeping of a channel only once. See `Channel.metIn`. */
+  /** Numbers each insertion or eviction of a run, so that it updates each channel only once. See `Channel.metIn`. */
   #pass = 1
   /** The channels that have lost messages since the last `#finishEviction`, and the messages that no channel holds. */
   #losers: Channel[] = []
@@ -351,8 +351,7 @@ export class Channels extends ChannelMap {
     if (entry.kept) return
     for (const name of namesIn(entry.channel)) {
       const channel = this.find(entry.database, name)
-      const ring = channel?.ring
-      if (ring?.at(ring.find(entry))?.is(entry)) ring.remove(entry)
+      channel?.ring.remove(entry)
       if (channel) this.#accounts.assign(channel, undefined)
     }
     this.claims.release(entry)
@@ -418,14 +417,16 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Evicts all records of a channel with a lasting value, except the one with the latest place. This node's own
-   * retention rule is ignored, so that all nodes keep the same value.
+   * Evicts all records before a channel's latest lasting value, and that value too if a message follows it. This node's
+   * own retention rule is ignored, so that all nodes keep the same value.
    */
   #keepLatest(channel: Channel): void {
     const { ring } = channel
     const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byPlace)
     const latest = entries.pop() as Entry
     channel.hasValue = latest.lasting !== undefined
+    // Ordinary messages replace a value, but not each other.
+    if (!channel.hasValue) entries.splice(entries.findLastIndex(({ lasting }) => lasting) + 1)
     for (const entry of entries) {
       // A subscriber that lacks the original of a copy may skip the copy, so it needs a gap.
       const { origin, seq } = entry
@@ -512,12 +513,11 @@ export class Channels extends ChannelMap {
   #finishEviction(): void {
     if (this.#losers.length === 0) return
     const { losers, evicted } = this.#takeEvicted()
-    for (const channel of losers) this.#changed(channel, true)
+    // The accounts come first, so that after an exception further down no message is evicted a second time.
     this.#charge(evicted, -1)
-    for (const entry of evicted) {
-      entry.kept = false
-      this.#discard(entry)
-    }
+    for (const entry of evicted) entry.kept = false
+    for (const channel of losers) this.#changed(channel, true)
+    for (const entry of evicted) this.#discard(entry)
   }
 
   #takeEvicted(): { losers: Channel[]; evicted: Entry[] } {

@@ -155,7 +155,7 @@ export class Claims {
     if (isNewRequest || !this.#extend(account, claim, entry)) this.#add(account, claim, entry, isNewRequest)
   }
 
-  /** Lets the last record of a run vouch for all of it. The first one must be the latest holder of its producer. */
+  /** Makes the last record of a run the holder for all of it, in place of the first, which `admit` has just taken. */
   holdRun(run: Run): void {
     const { database, claim } = run[0]
     if (!claim || run.length === 1) return

@@ -518,7 +518,7 @@ export class Entry {
       slab.bornMs[index] === other.bornMs[at] &&
       slab.positionSources[index] === other.positionSources[at] &&
       slab.claims[index] === other.claims[at] &&
-      // A committed record with a claim is a holder, which has a range of its own.
+      // A committed record with a claim is a holder, which carries its own `since` and `preceding`.
       !(slab.claims[index] && slab.positionSources[index]) &&
       slab.lasting?.[index] === other.lasting?.[at] &&
       // The payloads must still lie side by side in one region.

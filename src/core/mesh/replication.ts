@@ -245,7 +245,7 @@ export class Replication {
 
   /**
    * Returns the run that is next in the order, if it may be committed. Only its first record needs that check, because a
-   * run lies within one batch.
+   * run lies within one batch, and no record of a batch is committed before all members hold the whole batch.
    */
   #next(): Run | undefined {
     const first = this.#earliest()

@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { joinMessages, sizeOf } from '../../../src/core/log/block.js'
 import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
 import type { StampedBlock } from '../../../src/core/log/record.js'
 import type { Page, PeerMessage, RecordBatch, Sync } from '../../../src/core/peer-messages.js'
@@ -57,6 +58,24 @@ test('a frame that breaks the rules is taken not at all, and costs the link', (t
   t.equal(a.gauge('unacknowledged_bytes'), 0)
   net.pass(50)
   t.strictSame(a.texts(), ['mine'])
+  t.end()
+})
+
+test('a block may repeat records that a member holds, but each new record needs a later time', (t) => {
+  const { net, a, say } = pair()
+  const block = (seqs: readonly number[]): StampedBlock => {
+    const records = seqs.map((seq) => record(net, seq))
+    return joinMessages(records, Number.POSITIVE_INFINITY)[0] as StampedBlock
+  }
+  const early = (seq: number): StampedBlock => ({ ...record(net, seq), time: record(net, seq - 1).time })
+  say(batch(a, [block([1, 2])], [0, 0]))
+  say(batch(a, [block([1, 2, 3, 4])], [0, 0]))
+  t.strictSame(a.hangups, [])
+  say(batch(a, [{ ...block([4, 5]), time: early(4).time }], [0, 0]))
+  t.equal(a.hangups.length, 1, 'as early as a record that is held')
+  say(batch(a, [block([5, 6]), early(7)], [0, 0]))
+  t.equal(a.hangups.length, 2, 'as early as the end of the previous block')
+  t.equal(a.gauge('unacknowledged_bytes'), sizeOf(block([1, 2, 3, 4])))
   t.end()
 })
 
