@@ -96,6 +96,42 @@ test('a node that has joined answers a retry with the ids of the original run', 
   t.end()
 })
 
+test('a node that has joined recognizes each message of a block that came after higher numbers', (t) => {
+  const net = new SimulatedNetwork()
+  const [a = missing()] = net.start(['a'])
+  a.publish(produce(10, 12))
+  a.publish(produce(0, 5))
+  const joiner = join(net, a)
+  joiner.publish(produce(1, 3))
+  net.pass(50)
+  t.strictSame(joiner.texts(), [10, 11, ...range(0, 5)])
+  t.strictSame(joiner.engine.audit(), [])
+  t.end()
+})
+
+test('interleaved batches have the ids that their publishers were told, also at a node that joins', (t) => {
+  const net = new SimulatedNetwork()
+  const [a = missing(), b = missing()] = net.start(['a', 'b'])
+  net.delay = () => 5
+  const publisher = a.publish(batch(0, 9))
+  // The second node learned the cluster's clock a millisecond late, so both batches get the same Lamport times.
+  net.pass(1)
+  b.publish(batch(0, 4, { channel: 'other' }))
+  net.pass(50)
+  for (const node of [a, b, join(net, a)]) {
+    const ids = read(node).messages.map(({ id }) => id)
+    t.strictSame(ids, idsOf(a.outcomes.get(publisher)), node.name)
+  }
+  t.end()
+})
+
+test('the histogram of delivery times counts every message of a run', (t) => {
+  const node = new SingleNode()
+  node.publish(batch(0, 5))
+  t.equal(node.engine.status(node.now).times.delivery.counts[0], 5)
+  t.end()
+})
+
 test('after a split, runs give the same messages and ids as single reads, and late ones are marked', (t) => {
   const net = new SimulatedNetwork()
   const [a = missing(), b = missing()] = net.start(['a', 'b'])
@@ -135,7 +171,7 @@ test('a run stays readable while compaction has moved only a part of it', (t) =>
 
 const bugsOnTheWayIn: { readonly [where: string]: (t: Test) => void } = {
   'when it is stored': (t) => plant(t, Arena.prototype, 'hold'),
-  'half-way into its ring': (t) => plant(t, Ring.prototype, 'insert', 3),
+  'half-way into its ring': (t) => plant(t, Ring.prototype, 'push', 2),
 }
 
 for (const [where, plantBug] of Object.entries(bugsOnTheWayIn))
