@@ -171,7 +171,7 @@ test('a run stays readable while compaction has moved only a part of it', (t) =>
 
 const bugsOnTheWayIn: { readonly [where: string]: (t: Test) => void } = {
   'when it is stored': (t) => plant(t, Arena.prototype, 'hold'),
-  'half-way into its ring': (t) => plant(t, Ring.prototype, 'insert', 3),
+  'half-way into its ring': (t) => plant(t, Ring.prototype, 'push', 2),
 }
 
 for (const [where, plantBug] of Object.entries(bugsOnTheWayIn))
