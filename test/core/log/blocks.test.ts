@@ -82,7 +82,7 @@ const play = ({ requests, odd, retentionCount }: Script, frameBytes: number) => 
     return () => node.outcomes.get(publisher)
   })
   net.pass(100)
-  const joiner = net.add('c', options)
+  const joiner = net.add('c', { ...options, founder: false })
   net.link(nodes[0] ?? missing(), joiner)
   net.until(() => joiner.engine.ready)
   for (const { engine } of [...nodes, joiner]) deepStrictEqual(engine.audit(), [])
@@ -106,7 +106,7 @@ test('only messages that differ in nothing but channel and payload are joined', 
   const counts = (messages: readonly NewMessage[], bytesMax = 2 ** 19) => joinMessages(messages, bytesMax).map(countOf)
   const claim = { subject: '', key: 'p' }
   for (const odd of [...oddities.filter(({ channel }) => !channel), { lasting: { untilMs: 1 } }, { claim, number: 1 }])
-    t.strictSame(counts([...batch(2), message('a', 1, odd), ...batch(3)]), [2, 1, 3], Object.keys(odd)[0])
+    t.strictSame(counts([...batch(2), message('a', 1, odd), ...batch(3)]), [2, 1, 3], Object.keys(odd).join())
   t.strictSame(counts([0, 1, 3, 4].map((number) => message('a', 1, { claim, number }))), [2, 2])
   t.strictSame(counts(batch(2, { claim: { ...claim, digest: 1 } })), [1, 1])
   t.strictSame(counts(batch(2, { tail: 'x'.repeat(joinedBytesMax) })), [2])
@@ -140,7 +140,7 @@ test('a batch is one block on its way from an observer to a member, the others, 
   }
   observer.publish(batch(30))
   net.pass(500)
-  const joiner = net.add('c')
+  const joiner = net.add('c', { founder: false })
   net.link(a, joiner)
   net.until(() => joiner.engine.ready)
   t.strictSame([...seen], ['forward 30', 'batch 30', 'committed 30', 'page 30'])
