@@ -18,7 +18,7 @@ test('the documented nginx holds 10,000 users, also through a restart of a node'
   t.teardown(() => cluster.stop())
   const site = Site.bare(t)
   const limits = /^worker_rlimit_nofile[^`]*/m.exec(readText('docs/proxies.md'))?.[0]
-  const server = readText('test/interop/proxies/nginx.conf')
+  const server = readText('docs/deploy/nginx.conf')
   const url = await site.nginx(cluster.urls, '', server, `worker_processes 2;\n${limits}`)
   const bus = connect({ servers: [url] })
   const clients: PlainClient[] = []

@@ -13,10 +13,8 @@ import { programs, table } from './programs.js'
 // Some 50 programs at a time, on a machine that may be busy.
 tap.setTimeout(600_000)
 
-const read = (path: string): string => readText('test/interop/client-programs', path)
-
 /** A documented configuration without its third node: there are two here. */
-const withTwoNodes = (name: string): string => read(`../proxies/${name}`).replace(/^.*:7402.*\n/gm, '')
+const withTwoNodes = (name: string): string => readText('docs/deploy', name).replace(/^.*:7402.*\n/gm, '')
 
 /** Returns the URL for the clients: of the first node, or of a proxy before all nodes. */
 type Route = (t: Test, nodes: readonly string[]) => Promise<string> | string
@@ -49,10 +47,8 @@ const published = async (node: string, channel: string): Promise<readonly number
   return messages.map(({ message }) => message.n)
 }
 
-test('the documents have the programs and the configuration of Apache as they are tested', (t) => {
+test('the documents have the programs as they are tested', (t) => {
   t.ok(readText('docs/languages.md').includes(table()), table())
-  const apache = read('apache.conf').replace(/^(#.*\n)+\n/, '')
-  t.ok(readText('docs/proxies.md').includes(`\`\`\`apache\n${apache}\`\`\``), apache)
   t.end()
 })
 

@@ -75,7 +75,7 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
   const flags = ['--auth', 'jwt', '--jwt-secret-file', join(folder, 'jwt-secret'), '--jwt-leeway', '0']
   const cluster = await TestProcesses.launch(3, flags)
   t.teardown(() => cluster.stop())
-  const configuration = readText('test/interop/proxies/nginx.conf')
+  const configuration = readText('docs/deploy/nginx.conf')
     .replace('location / {', 'location /push/ {')
     .replaceAll(/location [^@\n]*\{\n/g, (line) => `${line}${blockWith('docs/proxies.md', 'rewrite ^/push')}`)
     // Its workers may not write to the folder of the test.

@@ -6,7 +6,7 @@ import { Site } from '../tryton/site.js'
 
 tap.setTimeout(180_000)
 
-const read = (path: string): string => readText('test/interop/proxies', path)
+const read = (path: string): string => readText('docs/deploy', path)
 
 /** The lines that the documents tell users to add. */
 const [nginxLine = '', haproxyLine = ''] = ['nginx', 'haproxy'].map(

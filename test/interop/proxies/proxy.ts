@@ -25,7 +25,7 @@ export const startProxy = (
   nodes: readonly string[],
   edit: Edit = (text) => text,
 ): Promise<string> => {
-  const read = (file: string): string => edit(readText('test/interop/proxies', file))
+  const read = (file: string): string => edit(readText('docs/deploy', file))
   if (proxy === 'caddy') return site.caddy(nodes, read('Caddyfile'))
   if (proxy === 'traefik') return site.traefik(nodes, read('traefik-routes.yml'), read('traefik.yml'))
   return site[proxy](nodes, nodes[0] ?? '', read(files[proxy]))
@@ -40,7 +40,7 @@ export const startTrytonProxy = (
   proxy: keyof typeof files,
   nodes: readonly string[],
   edit: Edit = (text) => text,
-): Promise<string> => site[proxy](nodes, nodes[0] ?? '', edit(readText('test/interop/tryton/proxies', files[proxy])))
+): Promise<string> => site[proxy](nodes, nodes[0] ?? '', edit(readText(`docs/deploy/tryton-${files[proxy]}`)))
 
 /** Gives the site a certificate. Returns the edit that turns on HTTPS, as the comments of the configurations say. */
 export const httpsFor = (site: Site): Edit => {

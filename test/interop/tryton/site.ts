@@ -13,7 +13,7 @@ import { run, Service, succeeds } from './service.js'
 export const database = 'tryton'
 export const password = 'a password for tests'
 
-const proxyFile = (name: string): string => readText('test/interop/tryton/proxies', name)
+const proxyFile = (name: string): string => readText(`docs/deploy/tryton-${name}`)
 
 /** The `PYTHONPATH` with the bus class and the module that it uses. */
 export const classPath = `${fromRoot('src/protocols/tryton')}:${fromRoot('src/python')}`
