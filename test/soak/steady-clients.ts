@@ -1,4 +1,4 @@
-// The clients of the steady-load test: one publisher and 1,000 subscribers of the client library.
+// The clients of the tests with a steady load: one publisher and many subscribers of the client library.
 //
 // They run in a worker thread, because tap tracks every promise of its own thread with async hooks. That made the
 // clients too slow for the rate, and their growing backlog looked like a delay in the nodes.
@@ -13,6 +13,11 @@ import { until } from '../support/until.js'
 /** The `workerData` of the thread. */
 export interface SteadyPlan {
   readonly servers: readonly string[]
+  readonly subscribers: number
+  /** The publisher's pause, after which it sends all messages that have become due. */
+  readonly tickMs: number
+  /** The shortest life of a token. The longest is a minute more. */
+  readonly tokenSeconds: number
   /** The secret with which each subscriber's tokens are signed, and the API key of the publisher. */
   readonly secret: string
   readonly apiKey: string
@@ -27,6 +32,9 @@ export interface SteadyPlan {
  * fault, and then posts this result.
  */
 export interface SteadyResult {
+  readonly published: number
+  /** The number of tokens that subscribers have asked for. */
+  readonly tokens: number
   /** The first few refusals, gaps, and messages that were out of order. */
   readonly faults: readonly string[]
   readonly missing: number
@@ -35,23 +43,26 @@ export interface SteadyResult {
 }
 
 const messagesPerSecond = 10_000
-const subscribers = 1000
 const text = 'x'.repeat(160)
 
-const { servers, secret, apiKey, backlog, windows } = workerData as SteadyPlan
+const { servers, subscribers, tickMs, tokenSeconds, secret, apiKey, backlog, windows } = workerData as SteadyPlan
 const histograms = windows.map(() => build({ useWebAssembly: false }))
 // With `ws` and `fetch`, 1,000 clients would need more than the one core that a thread can use.
 const network = createNetwork(() => {})
 const faults: string[] = []
 let received = 0
+let tokens = 0
 let startMs = 0
 const elapsedMs = (): number => performance.now() - startMs
 
-// Message number n goes to subscriber n modulo 1,000, and is due at n / 10 ms.
+// Message number n goes to subscriber n modulo their number, and is due at n / 10 ms.
 for (let i = 0; i < subscribers; i++) {
   let expected = i
   // Tokens expire all through the run, at different times.
-  const token = () => signToken({ sub: `${i}`, subscribe: [`user:${i}`] }, secret, { expiresIn: 90 + (i % 60) })
+  const token = () => {
+    tokens++
+    return signToken({ sub: `${i}`, subscribe: [`user:${i}`] }, secret, { expiresIn: tokenSeconds + (i % 60) })
+  }
   await new Client({ servers, token }, network).subscribe(`user:${i}`, (event) => {
     const n = event.type === 'message' ? Number(event.message['n']) : Number.NaN
     if (n !== expected) faults.push(`subscriber ${i} expected ${expected}, and got ${JSON.stringify(event)}`)
@@ -74,7 +85,7 @@ parentPort?.once('message', () => {
 })
 parentPort?.postMessage('started')
 startMs = performance.now()
-for (; !isStopped && faults.length === 0; await sleep(5)) {
+for (; !isStopped && faults.length === 0; await sleep(tickMs)) {
   for (const due = (messagesPerSecond * elapsedMs()) / 1000; published < due; published++)
     publisher.publish(`user:${published % subscribers}`, { n: published, text }).catch(refuse)
   Atomics.store(backlog, 0, published - received)
@@ -82,6 +93,8 @@ for (; !isStopped && faults.length === 0; await sleep(5)) {
 await until('every message has arrived', () => received >= published || faults.length > 0, 60_000).catch(refuse)
 
 parentPort?.postMessage({
+  published,
+  tokens,
   faults: faults.slice(0, 5),
   missing: published - received,
   delays: histograms.map((histogram) => ({
