@@ -32,10 +32,9 @@ const declare = ({ min, max }: Protocols): string => `protocols = { min: ${min},
 /** Returns the command line of a copy of this build that announces other protocols. */
 const buildWith = (range: Protocols): string => buildEdited(declare(protocols), declare(range))
 
-/** The upgrade goes from this build to a later one, or from the last release to this build. See CONTRIBUTING.md. */
-const lastRelease = process.env['CARILLON_LAST_RELEASE']
-const older = lastRelease ?? carillon
-const newer = lastRelease ? carillon : buildWith({ min: protocols.max, max: protocols.max + 1 })
+/** The upgrade goes from this build to a later one. test/soak/upgrade.test.ts starts from a real earlier build. */
+const older = carillon
+const newer = buildWith({ min: protocols.max, max: protocols.max + 1 })
 
 const flags = ['--retention-count', '100000']
 

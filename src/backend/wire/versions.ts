@@ -8,10 +8,10 @@ export interface Protocols {
 }
 
 /**
- * The protocol versions that this node supports. Raise `max` when you first change a frame's format after a release.
+ * The protocol versions that this node supports. Raise `max` whenever you change a frame's format.
  * Keep `min` low enough to include the previous release's version, so that rolling upgrades work.
  */
-export const protocols: Protocols = { min: 1, max: 1 }
+export const protocols: Protocols = { min: 2, max: 2 }
 
 /**
  * The HTTP header in which both nodes announce their protocol versions during the WebSocket upgrade. A header is used

@@ -1,9 +1,11 @@
+// Compares a sample of every frame with its recorded bytes, so that no frame changes without a new protocol number.
+import { writeFileSync } from 'node:fs'
 import { test } from 'tap'
 import { PeerHandshake } from '../../../src/backend/mesh/handshake.js'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { protocols } from '../../../src/backend/wire/versions.js'
 import type { LinkMessage } from '../../../src/core/peer-messages.js'
-import { readText } from '../../support/paths.js'
+import { fromRoot, readText } from '../../support/paths.js'
 import { idOf } from '../mesh/support.js'
 import { toPlain } from './messages.js'
 
@@ -153,9 +155,17 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
 
 const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as LinkMessage)
 
+const fileOf = (protocol: number): string => `test/backend/wire/frames/protocol-${protocol}.txt`
+
+/** Throws if this protocol is already recorded, because changed frames need a new number. */
+const recordFrames = (frames: ReadonlyMap<string, Uint8Array>): void => {
+  const lines = [...frames].map(([name, bytes]) => `${name} ${Buffer.from(bytes).toString('hex')}\n`)
+  writeFileSync(fromRoot(fileOf(protocols.max)), lines.join(''), { flag: 'wx' })
+}
+
 /** Each line of a file has the name of a frame and its bytes in hex. */
 const framesOf = (protocol: number): Record<string, string> => {
-  const lines = readText(`test/backend/wire/frames/protocol-${protocol}.txt`).trim().split('\n')
+  const lines = readText(fileOf(protocol)).trim().split('\n')
   return Object.fromEntries(lines.map((line) => line.split(' ')))
 }
 
@@ -167,7 +177,9 @@ test('frames have the bytes that their protocol has recorded', (t) => {
     ['proof', handshake.proof()],
   ])
   for (const message of messages) frames.set(message.type, encode(message))
+  if (process.env['CARILLON_RECORD_FRAMES']) recordFrames(frames)
   const recorded = framesOf(protocols.max)
+  t.strictSame([...frames.keys()].sort(), Object.keys(recorded).sort(), 'no frame was added or removed')
   for (const [name, bytes] of frames)
     t.equal(
       Buffer.from(bytes).toString('hex'),

@@ -98,8 +98,9 @@ test('invalid protocol ranges and greetings are refused', async (t) => {
   t.equal(await closeOf(nonsense), closeCodes.badFrame)
   const liar = await knock(t, side, { headers: { 'Carillon-Protocol': `${protocols.max + 1}-${protocols.max + 3}` } })
   t.equal(await closeOf(liar), closeCodes.wrongVersion)
-  const newer = await open(t, { id: idOf(2), protocols: { min: 2, max: 2 } })
-  const turncoat = await knock(t, newer, { headers: { 'Carillon-Protocol': '2-2' } })
+  const later = { min: protocols.max + 1, max: protocols.max + 1 }
+  const newer = await open(t, { id: idOf(2), protocols: later })
+  const turncoat = await knock(t, newer, { headers: { 'Carillon-Protocol': announce(later) } })
   turncoat.send(handshakeOf(idOf(3)).hello)
   t.equal(await closeOf(turncoat), closeCodes.wrongVersion)
 })
