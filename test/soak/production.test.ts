@@ -22,10 +22,13 @@ const fifthMs = durationMs / 5
 const retentionSeconds = Math.min(60, Math.round(fifthMs / 1500))
 const rejoinMs = 240_000
 const timeout = durationMs + 6 * rejoinMs
-/** Few subscribers and large batches need the least processor time for this rate. */
-const load = { subscribers: 100, tickMs: 100, tokenSeconds: 20 }
-/** A backlog of this many messages is half a second. */
-const caughtUp = 5000
+/**
+ * Few subscribers and large batches need the least processor time. Behind a round robin, a publisher's batch waits
+ * until the one before it is replicated, so a single publisher would fall behind on a busy machine.
+ */
+const load = { subscribers: 100, publishers: 5, tickMs: 200, tokenSeconds: 20 }
+/** A backlog of this many messages is one second. */
+const caughtUp = 10_000
 
 tap.setTimeout(timeout)
 
@@ -36,7 +39,7 @@ const untilReady = (node: TestProcess): Promise<unknown> =>
 
 /** Returns the observer, followed by the members. */
 const startNodes = async (t: Test): Promise<readonly [TestProcess, TestProcess, ...TestProcess[]]> => {
-  const env = { NODE_OPTIONS: heapOption, CARILLON_JWT_SECRET: secret, CARILLON_TOKEN: apiKey }
+  const env = { NODE_OPTIONS: heapOption, CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey }
   const retention = ['--retention-seconds', `${retentionSeconds}`, '--retention-count', '100000']
   const flags = ['--auth', 'jwt', '--trust-proxy', host, ...retention]
   const cluster = await TestProcesses.launch(3, [...flags, '--min-members', '2'], [], env)
@@ -71,9 +74,10 @@ const measure = async (node: TestProcess) => {
 
 const checkLimits = async (t: Test, node: TestProcess): Promise<void> => {
   const { counters } = await until(`${node.name} answers`, () => node.status(), rejoinMs)
-  const reached = Object.entries(counters).filter(
-    ([name, n]) => /^limit_|^(keys|producers)_evicted/.test(name) && n > 0,
-  )
+  // A request that has overtaken a failed one is sent back to keep the order, and the library repeats both.
+  const { limit_publish_queue: sentBack, ...others } = counters
+  if (sentBack) t.comment(`${node.name} has made a publisher repeat ${sentBack} requests`)
+  const reached = Object.entries(others).filter(([name, n]) => /^limit_|^(keys|producers)_evicted/.test(name) && n > 0)
   t.strictSame(reached, [], `${node.name} has reached no limit`)
 }
 

@@ -1,4 +1,4 @@
-// The clients of the tests with a steady load: one publisher and many subscribers of the client library.
+// The clients of the tests with a steady load: publishers and subscribers of the client library.
 //
 // They run in a worker thread, because tap tracks every promise of its own thread with async hooks. That made the
 // clients too slow for the rate, and their growing backlog looked like a delay in the nodes.
@@ -14,7 +14,9 @@ import { until } from '../support/until.js'
 export interface SteadyPlan {
   readonly servers: readonly string[]
   readonly subscribers: number
-  /** The publisher's pause, after which it sends all messages that have become due. */
+  /** Must divide `subscribers`, so that each subscriber has one publisher, whose order it can check. */
+  readonly publishers: number
+  /** The publishers' pause, after which they send all messages that have become due. */
   readonly tickMs: number
   /** The shortest life of a token. The longest is a minute more. */
   readonly tokenSeconds: number
@@ -45,7 +47,8 @@ export interface SteadyResult {
 const messagesPerSecond = 10_000
 const text = 'x'.repeat(160)
 
-const { servers, subscribers, tickMs, tokenSeconds, secret, apiKey, backlog, windows } = workerData as SteadyPlan
+const { servers, subscribers, publishers, tickMs, tokenSeconds, secret, apiKey, backlog, windows } =
+  workerData as SteadyPlan
 const histograms = windows.map(() => build({ useWebAssembly: false }))
 // With `ws` and `fetch`, 1,000 clients would need more than the one core that a thread can use.
 const network = createNetwork(() => {})
@@ -74,9 +77,9 @@ for (let i = 0; i < subscribers; i++) {
   }).ready
 }
 
-// The publisher keeps to its schedule and never waits for confirmations. If the cluster cannot keep up, the library's
+// Each publisher keeps to its schedule and never waits for confirmations. If the cluster cannot keep up, the library's
 // queue fills, and the refused messages fail the test.
-const publisher = new Client({ servers, token: apiKey }, network)
+const clients = Array.from({ length: publishers }, () => new Client({ servers, token: apiKey }, network))
 const refuse = (error: unknown): void => void faults.push(String(error))
 let published = 0
 let isStopped = false
@@ -87,7 +90,7 @@ parentPort?.postMessage('started')
 startMs = performance.now()
 for (; !isStopped && faults.length === 0; await sleep(tickMs)) {
   for (const due = (messagesPerSecond * elapsedMs()) / 1000; published < due; published++)
-    publisher.publish(`user:${published % subscribers}`, { n: published, text }).catch(refuse)
+    clients[published % publishers]?.publish(`user:${published % subscribers}`, { n: published, text }).catch(refuse)
   Atomics.store(backlog, 0, published - received)
 }
 await until('every message has arrived', () => received >= published || faults.length > 0, 60_000).catch(refuse)

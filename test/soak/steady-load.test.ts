@@ -41,7 +41,7 @@ test('a steady load neither fills the memory nor loses a message', { timeout }, 
   const cluster = await TestProcesses.launch(3, flags, [], env)
   t.teardown(() => cluster.stop())
   const backlog = new Int32Array(new SharedArrayBuffer(4))
-  const load = { subscribers: 1000, tickMs: 5, tokenSeconds: 90 }
+  const load = { subscribers: 1000, publishers: 1, tickMs: 5, tokenSeconds: 90 }
   const workerData: SteadyPlan = { ...load, servers: cluster.urls, secret, apiKey, backlog, windows }
   const clients = new Worker(new URL('./steady-clients.js', import.meta.url), { workerData })
   t.teardown(() => clients.terminate())
