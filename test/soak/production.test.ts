@@ -1,6 +1,6 @@
 // A deployment as the guides advise it: three members with a majority, an observer, nginx, and tokens that expire. It
 // takes 10,000 messages a second from the client library. After four fifths of the run, a member is killed, and all
-// nodes are restarted in turn. `CARILLON_SOAK_MINUTES=60` runs the long form.
+// nodes are restarted in turn. `CARILLON_SOAK_MINUTES=60` runs the long form. The test needs almost one core.
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'

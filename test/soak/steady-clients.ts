@@ -77,9 +77,11 @@ for (let i = 0; i < subscribers; i++) {
   }).ready
 }
 
+// An API key may see the addresses of the nodes, so discovery would lead a publisher past a proxy.
+const discover = servers.length > 1
 // Each publisher keeps to its schedule and never waits for confirmations. If the cluster cannot keep up, the library's
 // queue fills, and the refused messages fail the test.
-const clients = Array.from({ length: publishers }, () => new Client({ servers, token: apiKey }, network))
+const clients = Array.from({ length: publishers }, () => new Client({ servers, token: apiKey, discover }, network))
 const refuse = (error: unknown): void => void faults.push(String(error))
 let published = 0
 let isStopped = false
