@@ -78,8 +78,8 @@ export const formatSteps = (steps: readonly Step[]): readonly string[] => {
 /** Returns the rows of a result. Below the medians of repeated runs is their spread. */
 export const tabulateResult = (result: BenchResult): Table => {
   const rows = selectRows(result).flatMap((steps) => {
-    const spreads = figureNames.map((figure) => collect(steps, figure))
-    const cells = spreads.map((values) => (values.length > 1 ? `±${formatPercent(measureSpread(values))}` : ''))
+    const spreads = figureNames.map((figure) => formatPercent(measureSpread(collect(steps, figure))))
+    const cells = spreads.map((spread) => (spread === '0%' ? '' : `±${spread}`))
     return steps.length > 1 ? [formatSteps(steps), [...cells, `over ${steps.length} runs`]] : [formatSteps(steps)]
   })
   return rows.length > 0 ? [stepTitles, ...rows] : []

@@ -201,7 +201,7 @@ const checkCopies = ({ isAlone, refusals = [], warnings = [] }: DoctorReport): r
     : []
 
 const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: DoctorReport): readonly DoctorFinding[] => {
-  const advice = 'Add a node, or raise the limits: see "Size a node" in docs/operate.md.'
+  const advice = 'Add a node, or raise the limits: see docs/sizing.md.'
   return count > 0
     ? [check(`If ${name} fails, the others have no room for about ${count} of its subscribers. ${advice}`)]
     : []

@@ -7,12 +7,11 @@ import { CommandError, print } from './terminal.js'
 
 /** Runs `carillon notify`, which makes Tryton show a notification to a user, or in one particular client. */
 const notify = async (title: string, flags: ServerFlags & Notification): Promise<void> => {
-  const { timeout, database, server: servers } = flags
   if (!flags.user === !flags.client) throw new CommandError(2, 'give either --user ID or --client ID')
-  const client = clientFor({ servers, database, discover: false })
+  const client = clientFor({ servers: flags.server, database: flags.database, discover: false })
   const ids: string[] = []
   for (const [channel, message] of messagesFor(title, flags))
-    ids.push((await awaitOutcome(client.publish(channel, message, { timeoutMs: timeout * 1000 }))).id)
+    ids.push((await awaitOutcome(client.publish(channel, message, { timeoutMs: flags.timeout * 1000 }))).id)
   await print(ids[0] ?? '')
 }
 
@@ -21,6 +20,7 @@ export const command = (): Command =>
     `carillon notify 'Backup done' --user 1 --database tryton`,
     `carillon notify 'Hello' --body 'How are you?' --priority 2 --client 6f1c5f0e --database tryton`,
   ])
+    .helpGroup('For Tryton:')
     .description('Show a notification in the Tryton clients of a user, or in one client. Prints its id.')
     .argument('<title>')
     .option('--body <text>', 'text below the title')

@@ -15,7 +15,6 @@ export const commands: Commands = {
   publish: () => import('./publish.js'),
   subscribe: () => import('./subscribe.js'),
   presence: () => import('./presence.js'),
-  notify: () => import('./notify.js'),
   status: () => import('./status.js'),
   clients: () => import('./clients.js'),
   top: () => import('./top.js'),
@@ -28,6 +27,7 @@ export const commands: Commands = {
   config: () => import('./config.js'),
   verify: () => import('./verify.js'),
   completion: () => import('./completion.js'),
+  notify: () => import('./notify.js'),
 }
 
 const aliases: { readonly [alias: string]: string } = { pub: 'publish', sub: 'subscribe' }

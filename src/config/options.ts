@@ -198,7 +198,7 @@ const publishing = {
   publishBurst: { kind: 'count', default: http.publishBurst, min: 1, max: 1_000_000_000,
     advanced: true, help: 'Messages that one client may publish in a burst under --publish-rate. A larger batch is accepted if the client has been idle, and its next publish then waits longer.' },
   trytonListen: { kind: 'databases', default: [], masked: true,
-    help: 'PostgreSQL URLs of trytond databases whose notifications this node publishes; repeatable.' },
+    advanced: true, help: 'PostgreSQL URLs of trytond databases whose notifications this node publishes; repeatable.' },
 } as const satisfies Specs
 
 // biome-ignore format: a table with two lines per option
@@ -210,7 +210,7 @@ const subscribing = {
   presenceGrace: { kind: 'seconds', default: core.presenceGraceMs / 1000, min: 0.5, max: 3600,
     advanced: true, help: 'How long a room member stays listed after its last connection has closed.' },
   longPollTimeout: { kind: 'seconds', default: http.longPollTimeoutMs / 1000, min: 0.1, max: 3600,
-    advanced: true, help: 'Longest time that a poll may wait for a message. The polls of Tryton clients wait this long.' },
+    advanced: true, help: 'Longest time that a poll may wait for a message.' },
   maxStreams: { kind: 'count', default: http.streamsMax, min: 1, max: 10 * million,
     help: 'Maximum open event streams and WebSockets.' },
   streamHeartbeat: { kind: 'seconds', default: http.heartbeatMs / 1000, min: 1, max: 3600,
