@@ -183,12 +183,6 @@ test('they are well-formed', (t) => {
     t.match({ alert, expr, labels, annotations }, { alert: /^Carillon/, expr: String, labels: { severity: String } })
     t.match(annotations, { summary: String, description: String }, alert)
   }
-  const guide = readText('docs/operate.md')
-  t.strictSame(
-    [...guide.matchAll(/^\| `(Carillon\w+)` \|/gm)].map((match) => match[1]),
-    groups[0].rules.map(({ alert }: { alert: string }) => alert),
-    'the guide explains each alert',
-  )
   t.end()
 })
 

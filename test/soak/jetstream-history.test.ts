@@ -1,5 +1,4 @@
 // Measures how long the history of a quiet channel takes behind a million messages of other channels.
-// docs/jetstream.md quotes the results.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect as connectNats } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'

@@ -1,5 +1,5 @@
 // Restarts two nodes in turn while their stream has a million recent messages, and measures how long clients of the
-// library are held up. docs/jetstream.md quotes the results.
+// library are held up.
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
 import { type Client, connect } from '../../src/client/index.js'

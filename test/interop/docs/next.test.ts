@@ -14,7 +14,7 @@ import { blockWith } from './markdown.js'
 
 tap.setTimeout(400_000)
 
-const recipe = (text: string): string => blockWith('docs/recipes.md', text)
+const recipe = (text: string): string => blockWith('docs/frameworks.md', text)
 
 const layout = 'export default ({ children }) => <html lang="en"><body>{children}</body></html>'
 

@@ -61,8 +61,8 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
       .replace('600', '3')
       .replace("'news'] }", "'room:*', 'presence:all'], publish: ['from#*', 'presence:all'] }"),
     'bus.js': recipe("['/push']").replace(', token }', ', token, transport: location.hash.slice(1) }'),
-    'hook.tsx': recipe('useChannel'),
-    'online.tsx': recipe('useRoom'),
+    'hook.tsx': blockWith('docs/frameworks.md', 'useChannel'),
+    'online.tsx': blockWith('docs/frameworks.md', 'useRoom'),
     'main.jsx': main,
     'index.html': '<!doctype html><body><script type="module" src="./main.jsx"></script>',
   })
