@@ -29,6 +29,7 @@ const allowed = [
   /^src\/python\/carillon\/\w+\.py$/,
   /^src\/python\/carillon\/py\.typed$/,
   /^docs\/deploy\/(alerts\.yml|carillon\.service|grafana\.json|kubernetes\.yaml)$/,
+  /^docs\/deploy\/((tryton-)?(nginx\.conf|haproxy\.cfg)|Caddyfile|traefik(-routes)?\.yml)$/,
   /^(README|ARCHITECTURE|CONTRIBUTING|CHANGELOG|SECURITY)\.md$/,
   /^docs\/[\w-]+\.(md|yaml)$/,
   /^docs\/examples\/(package\.json|tsconfig\.json|carillon\.toml|start\.js|messages\.ts)$/,
