@@ -9,7 +9,7 @@ import { isLeaseDatabase, isPresenceName } from './channels/names.js'
 import { Headroom, shareLimits } from './channels/quota.js'
 import { revocationDatabase } from './channels/revocations.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
-import { countAll, detachBlock, sizeOfAll, splitAll } from './log/block.js'
+import { countAll, detachBlock, hasOwnBuffer, sizeOfAll, splitAll } from './log/block.js'
 import { formatIds } from './log/cursor.js'
 import { missing } from './log/missing.js'
 import type { Block } from './log/record.js'
@@ -387,8 +387,8 @@ class RequestQueue {
   }
 
   addPublish(publish: Publish, sinceMs: number): void {
-    // A block of several messages needs no copy: it got a buffer of its own when it was joined or forwarded.
-    const request = { ...publish, messages: publish.messages.map((each) => (each.columns ? each : detachBlock(each))) }
+    const messages = publish.messages.map((block) => (hasOwnBuffer(block) ? block : detachBlock(block)))
+    const request = { ...publish, messages }
     const bytes = sizeOfAll(request.messages)
     this.#requests.set(request, { request, sinceMs, bytes })
     this.publishes++

@@ -15,14 +15,15 @@ import { type NodeId, sameIds } from '../../core/log/node-id.js'
 import {
   type Block,
   type Claim,
+  isShared,
   type Lasting,
   type Mutable,
   type Owned,
   Piece,
   type PositionSource,
   type StampedBlock,
+  sharePosition,
 } from '../../core/log/record.js'
-import { isShared, sharePosition } from '../../core/log/record-store.js'
 import { BinaryReader, BinaryWriter } from './binary.js'
 import { array, ascends, bytes, type Field, nodeId, text } from './fields.js'
 import { badFrame } from './peer-error.js'

@@ -128,3 +128,7 @@ export const detachBlock = <Kind extends Block>(block: Kind): Owned<Kind> => {
   const { head, tail } = block
   return { ...block, head: detachBytes(head), tail: typeof tail === 'string' ? detachBytes(tail) : tail.toString() }
 }
+
+/** True if `joinMessages` has given this block a buffer that holds nothing else. A small one lies in a shared pool. */
+export const hasOwnBuffer = ({ columns, tail }: Block): boolean =>
+  columns !== undefined && tail instanceof Piece && tail.length === tail.bytes.buffer.byteLength

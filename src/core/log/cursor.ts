@@ -5,8 +5,8 @@
 
 import { missing } from './missing.js'
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
-import type { Position } from './record.js'
-import { type Entry, isShared, type Run } from './record-store.js'
+import { isShared, type Position } from './record.js'
+import type { Entry, Run } from './record-store.js'
 
 /**
  * A parsed cursor. Its text is `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a

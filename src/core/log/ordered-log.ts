@@ -2,8 +2,8 @@
 // that is, merged into the single order that subscribers see.
 
 import type { NodeId } from './node-id.js'
-import type { LogEnd, Position, PositionSource, SharedPosition } from './record.js'
-import { type Entry, lastOf, OriginLog, RecordStore, type Run, sharePosition } from './record-store.js'
+import { type LogEnd, type Position, type PositionSource, type SharedPosition, sharePosition } from './record.js'
+import { type Entry, lastOf, OriginLog, RecordStore, type Run } from './record-store.js'
 
 /**
  * The logs of all origins (nodes that have accepted messages) known to this node, sorted by id. The set of origins

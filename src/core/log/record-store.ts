@@ -17,12 +17,12 @@ import { PrefixFloors } from './prefix-floors.js'
 import {
   type Block,
   type Claim,
+  isShared,
   type Lasting,
   type Mutable,
   Piece,
   type Position,
   type PositionSource,
-  type SharedPosition,
   type StampedBlock,
 } from './record.js'
 
@@ -193,15 +193,6 @@ export class RecordStore {
     }
   }
 }
-
-/**
- * Packs the ids of all origins and their committed sequence numbers into one flat array, which consecutive records can
- * share. A node may keep a million such arrays, so this uses `concat`: with a spread, V8 would reserve unused slots.
- */
-export const sharePosition = (origins: readonly NodeId[], seqs: readonly number[]): SharedPosition =>
-  ([origins] as unknown[]).concat(seqs) as unknown as SharedPosition
-
-export const isShared = (source: PositionSource | undefined): source is SharedPosition => Array.isArray(source)
 
 export interface ChannelRef {
   readonly database: string

@@ -188,6 +188,15 @@ export type SharedPosition = readonly [origins: readonly NodeId[], ...seqs: numb
 export type PositionSource = Position | SharedPosition
 
 /**
+ * Packs the ids of all origins and their committed sequence numbers into one flat array, which consecutive records can
+ * share. A node may keep a million such arrays, so this uses `concat`: with a spread, V8 would reserve unused slots.
+ */
+export const sharePosition = (origins: readonly NodeId[], seqs: readonly number[]): SharedPosition =>
+  ([origins] as unknown[]).concat(seqs) as unknown as SharedPosition
+
+export const isShared = (source: PositionSource | undefined): source is SharedPosition => Array.isArray(source)
+
+/**
  * Makes the properties of a type writable, for code that adds optional properties one by one because that is faster
  * than a spread.
  */

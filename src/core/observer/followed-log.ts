@@ -5,8 +5,8 @@ import type { ClusterLog } from '../cluster/cluster-log.js'
 import { blocksAfter, lastSeqOf } from '../log/block.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
-import type { LogEnd, PositionSource, StampedBlock } from '../log/record.js'
-import { type Entry, type OriginLog, sharePosition } from '../log/record-store.js'
+import { type LogEnd, type PositionSource, type StampedBlock, sharePosition } from '../log/record.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
 import type { Committed, Following } from '../peer-messages.js'
 
 /**

@@ -30,7 +30,11 @@ const records = [
     number: 3,
     seq: 5,
     time: 101,
+    since: 1,
+    preceding: 2,
   },
+  { ...plain, seq: 6, time: 110, publisher: 'alice', columns: { channels: ['news', 'sport'], lengths: [2, 4] } },
+  { ...plain, seq: 8, time: 120, lasting: { untilMs: 9, original: { seq: 1, time: 2, origin: { id: b } } } },
 ]
 const deadEnds = [{ id: b, seq: 2, after: have }]
 const pulse = { member: a, counter: 9 }

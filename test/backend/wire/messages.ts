@@ -7,8 +7,8 @@ import {
   type Position,
   type PositionSource,
   type StampedBlock,
+  sharePosition,
 } from '../../../src/core/log/record.js'
-import { sharePosition } from '../../../src/core/log/record-store.js'
 import type { Direct, Floor, MemberState, PeerMessage, ViewId } from '../../../src/core/peer-messages.js'
 
 import { observerMessages } from './observer-messages.js'

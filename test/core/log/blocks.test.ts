@@ -5,9 +5,17 @@ import { test } from 'tap'
 import { runShare } from '../../../src/core/channels/accounts.js'
 import { joinNames } from '../../../src/core/channels/names.js'
 import { denseChannelsMin } from '../../../src/core/delivery/unread.js'
-import { blocksAfter, countOf, joinedBytesMax, joinMessages, sizeOf, splitAll } from '../../../src/core/log/block.js'
+import {
+  blocksAfter,
+  countOf,
+  hasOwnBuffer,
+  joinedBytesMax,
+  joinMessages,
+  sizeOf,
+  splitAll,
+} from '../../../src/core/log/block.js'
 import { missing } from '../../../src/core/log/missing.js'
-import type { NewMessage } from '../../../src/core/log/record.js'
+import { type NewMessage, Piece } from '../../../src/core/log/record.js'
 import type { Answer, From } from '../../../src/core/step.js'
 import { toPlain } from '../../backend/wire/messages.js'
 import { compare } from '../../support/compare.js'
@@ -218,5 +226,13 @@ test('a subscriber of many channels gets only its own messages, in pages within 
   t.ok(node.poll({ cursor }, channels, { showsProvenance: true }).answer?.messages.every((each) => each.provenance))
   node.publish(message(joinNames(['other', 'c1']), 'shared'))
   t.equal(node.poll({ cursor }, channels).texts.at(-1), 'shared')
+  t.end()
+})
+
+test('a waiting block is copied unless it has a buffer to itself', (t) => {
+  const joined = (count: number) => joinMessages(batch(count, { tail: 'x'.repeat(1000) }), 2 ** 19)[0] ?? missing()
+  t.ok(hasOwnBuffer(joined(100)))
+  t.notOk(hasOwnBuffer(joined(2)), 'it would keep a whole pool in memory')
+  t.notOk(hasOwnBuffer({ ...message('a', 1), tail: new Piece(Buffer.alloc(9), 0, 9) }), 'a read buffer is reused')
   t.end()
 })
