@@ -311,6 +311,11 @@ export const mutants = {
     edits: [['roster.hasLoss ? time + 1 : 0', '0']],
     caughtBy: 'holderDiesToo',
   },
+  /** R11: the cursors of a dead cluster get a gap, even if a new node brings an incomplete copy of its messages. */
+  gapAfterOrphans: {
+    edits: [['options.minMembers > 1 && proposal.hasOrphans', 'false']],
+    caughtBy: ['majorityrestarts', 9010, 'majority'],
+  },
   /** R11: subscribers that are waiting get that gap, too. */
   gapForWaiting: {
     edits: [['if (before.time < horizon) this.channels.touchAll()', '']],
@@ -632,6 +637,11 @@ export const mutants = {
       ['Math.max(seq - 1, hasGap ?', 'Math.max(0, true ?'],
     ],
     caughtBy: 'pagesAcrossCopies',
+  },
+  /** That excuse ends for an origin that the cursor no longer names, or another node would repeat its values. */
+  lastingExcuseEnds: {
+    edits: [['if (hasValues) reading.dropStaleExcuses()', '']],
+    caughtBy: ['lastingsplits', 9067, 'lasting'],
   },
   /** A cursor that lacks a carried original gets a gap. */
   lastingGap: {

@@ -177,6 +177,18 @@ export class ReadPosition {
     return (this.seqs[slot] ?? seq) < seq && this.#reportedOf(id) < seq
   }
 
+  /**
+   * Removes from `reported` the origins that the next cursor cannot name. A node that still knows such an origin would
+   * deliver its lasting values again from the start, so it must report a gap.
+   */
+  dropStaleExcuses(): void {
+    if (!this.reported) return
+    const { time, origins, seqs } = this.reported
+    const isKept = (id: NodeId): boolean =>
+      this.orderedLog.has(id) || this.unknownOrigins.some((each) => each.id === id)
+    this.reported = { time, origins, seqs: origins.map((id, i) => (isKept(id) ? (seqs[i] ?? missing()) : 0)) }
+  }
+
   #reportedOf(id: NodeId): number {
     return this.reported?.seqs[this.reported.origins.indexOf(id)] ?? 0
   }

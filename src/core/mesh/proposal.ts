@@ -199,6 +199,17 @@ export class Proposal {
   }
 
   /**
+   * True if a node that was never in a view brings copies of a log that is unknown to all members that were. The copies
+   * come from a cluster that has died since, and may lack its last messages, yet its cursors would look valid here.
+   */
+  get hasOrphans(): boolean {
+    const states = [...this.states.values()]
+    const known = states.flatMap(({ view, have, forgotten }) => (view.ballot > 0 ? [...have, ...forgotten] : []))
+    const ids = new Set([...this.members, ...known.map(([id]) => id)])
+    return states.some(({ have }) => have.some(([id]) => !ids.has(id)))
+  }
+
+  /**
    * Returns the logs that are "closed", which means cut off at a fixed sequence number (rule R10, only with
    * `--min-members`). A node that was disconnected may hold records that the majority never received, and these are
    * dropped instead of being delivered late.

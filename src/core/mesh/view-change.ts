@@ -360,7 +360,8 @@ export class ViewChange {
       this.#abandon(holdMs)
       return
     }
-    const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], roster)
+    const hasLoss = roster.hasLoss || (options.minMembers > 1 && proposal.hasOrphans)
+    const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], { ...roster, hasLoss })
     proposal.sentMs = this.#nowMs
     proposal.concludedMs = this.#nowMs
     this.#broadcast(sync, proposal)
