@@ -236,3 +236,23 @@ test('a waiting block is copied unless it has a buffer to itself', (t) => {
   t.notOk(hasOwnBuffer({ ...message('a', 1), tail: new Piece(Buffer.alloc(9), 0, 9) }), 'a read buffer is reused')
   t.end()
 })
+
+test('a publish that was confirmed locally does not disturb the ids of the one after it', (t) => {
+  const net = new SimulatedNetwork()
+  const [a = missing()] = net.start(['a', 'b'])
+  a.publish(batch(3), { ack: 'local' })
+  const publisher = a.publish([message('a', 1), message('a', 2)])
+  net.pass(50)
+  const ids = readAll(a, ['a']).flatMap(({ messages }) => messages.map(({ id }) => id))
+  t.hasStrict(a.outcomes.get(publisher), { ok: true, ids })
+  t.equal(ids.length, 2)
+  t.end()
+})
+
+test('a few large messages are charged to their publisher, although they are among the newest by number', (t) => {
+  const node = new SingleNode({ retentionBytes: 500_000 })
+  node.publish(range(500).map((n) => message('small', n, { publisher: 'ann' })))
+  for (const n of range(20)) node.publish(message('large', `${n}`.padEnd(30_000), { publisher: 'bob' }))
+  t.equal(node.poll('earliest', ['small'], { limit: 1000 }).texts.length, 500)
+  t.end()
+})
