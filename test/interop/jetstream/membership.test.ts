@@ -37,7 +37,7 @@ test('on JetStream, a message that throws when it is read back gives a gap, also
   await until('it is ready', () => node.ready)
   const { hold } = Arena.prototype
   t.capture(Arena.prototype, 'hold', function (this: Arena, ...args: Parameters<typeof hold>) {
-    if (String(args[2]).includes('poison')) throw new Error('planted')
+    if (String(args[1]).includes('poison')) throw new Error('planted')
     hold.apply(this, args)
   })
   const { message_id: cursor } = JSON.parse((await publish(node, 'a', { n: 1 })).text)
