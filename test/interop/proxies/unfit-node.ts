@@ -18,7 +18,7 @@ const patienceMs = 90_000
 export const faults = {
   'is full': { maxStreams: 2 },
   'has another secret': { jwtSecret: 'an old secret that signs no token any more' },
-  'lacks an API key': { token: '' },
+  'lacks an API key': { apiKey: '' },
 }
 
 interface Trial {
