@@ -2,7 +2,7 @@
 // scarce. `Channels` reports every change here, and does the evicting itself.
 
 import { recordOverhead } from '../log/block.js'
-import { precedes } from '../log/lamport-order.js'
+import { earliestOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry } from '../log/record-store.js'
 import { type Channel, SharedChannels } from './channel.js'
@@ -29,9 +29,7 @@ class MessageList {
   #heads: Entry[] = []
 
   get oldest(): Entry | undefined {
-    let oldest: Entry | undefined
-    for (const head of this.#heads) if (!oldest || precedes(head, oldest)) oldest = head
-    return oldest
+    return earliestOf(this.#heads)
   }
 
   get isEmpty(): boolean {
@@ -165,11 +163,7 @@ export class Accounts {
    * evicted. Returns their number.
    */
   chargeOldestRecent(bytesMax = 0): number {
-    let oldest: Entry | undefined
-    for (const origin of this.orderedLog.origins) {
-      const entry = origin.oldestRecent()
-      if (entry && (!oldest || precedes(entry, oldest))) oldest = entry
-    }
+    const oldest = earliestOf(this.orderedLog.origins.map((origin) => origin.oldestRecent()))
     const run = oldest?.runWhile(bytesMax, ({ isRecent }) => isRecent) ?? []
     for (const entry of run) this.#countRecent(entry, -1, -heapOf(entry))
     this.#charge(run, 1)

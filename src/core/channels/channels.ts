@@ -66,8 +66,9 @@ export class Channels extends ChannelMap {
   #round = 1
   /** Numbers each insertion or eviction of a run, so that it updates each channel only once. See `Channel.metIn`. */
   #pass = 1
-  /** The channels that have lost messages since the last `#finishEviction`, and the messages that no channel holds. */
+  /** The channels that have lost messages since the last call of `#finishEviction`. */
   #losers: Channel[] = []
+  /** The messages that have left their last channel since that call, and are waiting to be freed. */
   #evicted: Entry[] = []
   readonly claims: Claims
   readonly lasting: LastingValues
@@ -361,7 +362,8 @@ export class Channels extends ChannelMap {
   #insert(run: Run): void {
     const { origin, seq, bornMs, lasting } = run[0]
     const channels = this.#fillRings(run)
-    // Share the account's string, instead of keeping an equal one for each request.
+    // Each request brings its own copy of the publisher's name. Let the records refer to the equal string that the
+    // channel already holds, or the node would keep one more string for each retained request.
     const shared = channels[0]?.publisher === run[0].publisher ? channels[0].publisher : run[0].publisher
     for (const entry of run) {
       entry.publisher = shared
@@ -386,7 +388,7 @@ export class Channels extends ChannelMap {
     this.usage.eviction.fitMessages()
   }
 
-  /** Puts the records of a run into the rings of their channels, and returns those channels, some of them twice. */
+  /** Puts the records of a run into the rings of their channels, and returns those channels. The list may have repeats. */
   #fillRings(run: Run): Channel[] {
     const channels: Channel[] = []
     const pass = this.#pass++

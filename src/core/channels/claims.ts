@@ -155,7 +155,10 @@ export class Claims {
     if (isNewRequest || !this.#extend(account, claim, entry)) this.#add(account, claim, entry, isNewRequest)
   }
 
-  /** Makes the last record of a run the holder for all of it, in place of the first, which `admit` has just taken. */
+  /**
+   * Lets the last record of a producer's run vouch for the whole run. It replaces the run's first record, which `admit`
+   * must already have made a holder.
+   */
   holdRun(run: Run): void {
     const { database, claim } = run[0]
     if (!claim || run.length === 1) return
@@ -210,7 +213,10 @@ export class Claims {
       this.#entry(cells[i]).since = entry.since
   }
 
-  /** Replaces the producer's last holder, if the record follows it at this distance within one request. */
+  /**
+   * Makes `entry` the producer's last holder in place of the present one, so that a long request needs only one holder.
+   * Returns false, and changes nothing, unless the present holder lies exactly `distance` records before `entry`.
+   */
   #extend({ claims }: ClaimAccount, claim: Claim, entry: Entry, distance = 1): boolean {
     const holders = claims.get(claim.key)
     const previous = this.#entryOrNone(typeof holders === 'number' ? holders : holders?.[holders.length - 1])

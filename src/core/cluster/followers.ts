@@ -2,8 +2,8 @@
 // forward.
 //
 // Both members and observers have a `Followers`, which the message store calls for each commit. An observer first gets
-// the committed records that it lacks from `PageSender`, and then every later commit in order. So it never delivers a message that a node
-// failure could still undo.
+// the committed records that it lacks from `PageSender`, and then every later commit in order. So it never delivers a
+// message that a node failure could still undo.
 import type { CommitListener } from '../delivery/message-store.js'
 import type { Refusal } from '../errors.js'
 import type { Now } from '../log/lamport-order.js'

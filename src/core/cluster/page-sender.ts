@@ -7,7 +7,7 @@
 import { type Channel, Pattern } from '../channels/channel.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import { sizeOf } from '../log/block.js'
-import { type Now, precedes } from '../log/lamport-order.js'
+import { earliestOf, type Now, precedes } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { StampedBlock } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
@@ -121,14 +121,6 @@ interface OpenPart {
   readonly floors: Floor[]
 }
 
-/** Returns the part whose next record comes first in the order, leaving out the part `except`. */
-const findEarliest = (open: readonly OpenPart[], except?: OpenPart): OpenPart | undefined => {
-  let part: OpenPart | undefined
-  for (const each of open)
-    if (each !== except && each.next && (!part?.next || precedes(each.next, part.next))) part = each
-  return part
-}
-
 /** One receiver's position in the logs and among the floors. */
 class OutgoingStream {
   readonly number: number
@@ -238,8 +230,9 @@ class OutgoingStream {
   #addRecords(open: readonly OpenPart[], bytesMax: number): number {
     let bytes = 0
     while (bytes < bytesMax) {
-      const part = findEarliest(open)
-      const entry = part?.next
+      const heads = open.map(({ next }) => next)
+      const entry = earliestOf(heads)
+      const part = open[heads.indexOf(entry)]
       if (!part || !entry) break
       if (bytes > 0 && entry.time > this.#batchEndTime && this.#bytesInBatches + bytes > bytesMax / 2) {
         this.#bytesInBatches = 0
@@ -248,7 +241,7 @@ class OutgoingStream {
       // The records of a batch have consecutive Lamport times.
       this.#batchEndTime = Math.max(this.#batchEndTime, entry.time + entry.batchRemaining)
       const { origin, end } = part
-      const rival = findEarliest(open, part)?.next
+      const rival = earliestOf(heads.filter((head) => head !== entry))
       const run = entry.runWhile(bytesMax - bytes, (next) => next.seq <= end && (!rival || precedes(next, rival)))
       bytes += this.#addRun(part, run)
       part.next = origin.next(lastOf(run).seq, end)

@@ -6,7 +6,7 @@
 
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
 import type { LastingValues } from '../channels/lasting.js'
-import { byPlace, comparePlaces, placeOf, precedes } from '../log/lamport-order.js'
+import { byPlace, comparePlaces, earliestOf, placeOf } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { Place } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
@@ -293,12 +293,6 @@ const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number
 
 /** Returns an origin's first committed record whose sequence number is above `seq`. */
 const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
-
-const earliestOf = (heads: readonly (Entry | undefined)[]): Entry | undefined => {
-  let entry: Entry | undefined
-  for (const head of heads) if (head && (!entry || precedes(head, entry))) entry = head
-  return entry
-}
 
 /**
  * Yields the records after the subscriber's position, each with the place at which it is met. A copy of a lasting value

@@ -155,7 +155,11 @@ export const formatIds = (run: Run): string[] => {
   return ids
 }
 
-/** Repeats the id that ends at the offset `from`, with its digits at `timeAt` and `seqAt` raised by one. */
+/**
+ * Writes the id of the next record into `scratch` at the offset `from`, directly after the previous id. The new id is a
+ * copy of the previous one, with the last digit of the Lamport time and of the sequence number incremented. `timeAt` and
+ * `seqAt` are the offsets of those two digits within an id.
+ */
 const writeNextId = (from: number, length: number, timeAt: number, seqAt: number): void => {
   scratch.copyWithin(from, from - length, from)
   raiseDigit(from + timeAt)

@@ -14,6 +14,13 @@ export interface Now {
 export const precedes = (a: Entry, b: Entry): boolean =>
   a.time < b.time || (a.time === b.time && a.origin.id < b.origin.id)
 
+/** Returns the record that comes first in the total order. Callers pass the next record of each log, if it has one. */
+export const earliestOf = (heads: readonly (Entry | undefined)[]): Entry | undefined => {
+  let earliest: Entry | undefined
+  for (const head of heads) if (head && (!earliest || precedes(head, earliest))) earliest = head
+  return earliest
+}
+
 export const byOrder = (a: Entry, b: Entry): number => (precedes(a, b) ? -1 : a.is(b) ? 0 : 1)
 
 /** Returns where subscribers see a record in the order. A copy of a lasting value stands where its original stood. */

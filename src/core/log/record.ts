@@ -1,4 +1,8 @@
-// The forms that a message takes in the core: as published, in a block, and in a block that has its place in a log.
+// The types that describe a message on its way into the log, and positions in that log.
+//
+// A client's message arrives as a `NewMessage`. The engine joins the messages of one request into a `Block`. A block
+// whose messages have their sequence numbers and Lamport times is a `StampedBlock`, which is what nodes send each other.
+// A stored record is read through an `Entry` (see record-store.ts).
 import type { NodeId } from './node-id.js'
 
 /**

@@ -12,7 +12,7 @@ import { copyValues } from '../channels/lasting.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { blocksAfter, countOf, lastSeqOf, lastTimeOf } from '../log/block.js'
 import { formatPosition } from '../log/cursor.js'
-import { precedes } from '../log/lamport-order.js'
+import { earliestOf, precedes } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Block, LogEnd } from '../log/record.js'
@@ -248,22 +248,12 @@ export class Replication {
    * run lies within one batch, and no record of a batch is committed before all members hold the whole batch.
    */
   #next(): Run | undefined {
-    const first = this.#earliest()
+    const heads = this.#origins.map((origin) => origin.at(origin.committed + 1))
+    const first = earliestOf(heads)
     if (!first || !this.#mayCommit(first)) return undefined
     if (first.seq === first.origin.received) return [first]
-    const rival = this.#earliest(first.origin)
+    const rival = earliestOf(heads.filter((head) => head !== first))
     return this.#mesh.store.runAt(first, rival && ((next) => precedes(next, rival)))
-  }
-
-  /** Returns the earliest uncommitted record, leaving out the log `except`. */
-  #earliest(except?: OriginLog): Entry | undefined {
-    let least: Entry | undefined
-    for (const origin of this.#origins) {
-      if (origin === except || origin.committed >= origin.received) continue
-      const entry = origin.at(origin.committed + 1)
-      if (entry && (least === undefined || precedes(entry, least))) least = entry
-    }
-    return least
   }
 
   /**
