@@ -1,9 +1,10 @@
 // Receives the new messages of one JetStream stream from NATS.
 import type { ConsumerConfig } from '@nats-io/jetstream'
 import type { Msg, Subscription } from '@nats-io/transport-node'
-import type { Delivery, StreamStart } from '../../core/jetstream-messages.js'
+import type { Delivery, LogRequest, StreamStart } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
 import { type NatsAccess, nanosPerMs } from './nats.js'
+import { type DatabaseResult, formatStreamName, streamFrom } from './streams.js'
 
 /** The metadata of a delivered message, which JetStream encodes in the message's reply subject. */
 export interface Delivered extends Omit<Delivery, 'batch'> {
@@ -32,15 +33,10 @@ const heartbeatMs = 1000
 /** The time after which the NATS server deletes a consumer that nobody reads from. */
 const unusedMs = 10_000
 
-interface ConsumerOptions extends NatsAccess {
-  readonly stream: string
-  readonly database: string
-  readonly from: StreamStart
-  readonly on: {
-    arrived(messages: readonly Delivery[]): void
-    idle(delivery: number): void
-    broken(reason: string): void
-  }
+interface ConsumerOptions extends NatsAccess, Extract<LogRequest, { type: 'read' }> {
+  readonly prefix: string
+  /** Passes an event of the stream on to the core. */
+  report(event: DatabaseResult): void
 }
 
 /** Returns the start position in the form that NATS expects. */
@@ -51,26 +47,25 @@ export const createStartConfig = (from: StreamStart): Partial<ConsumerConfig> =>
 
 /**
  * Reads a stream through an ephemeral push consumer, which the NATS server deletes when nobody listens. The server
- * numbers its deliveries, which lets the core detect lost ones. Messages are buffered until `release` is called.
+ * numbers its deliveries, which lets the core detect lost ones. Messages are held back until the core has the result
+ * of `start`.
  */
 export class StreamConsumer {
   readonly #options: ConsumerOptions
+  readonly #stream: string
   readonly #subscription: Subscription
-  readonly #inbox: string
-  #heldBack: Delivery[] | undefined = []
-  #collected: Delivery[] = []
+  /** The messages that the core has not been given yet. */
+  readonly #collected: Delivery[] = []
+  #isReleased = false
   #name = ''
   #closed = false
 
   constructor(options: ConsumerOptions) {
     const { connection, nats } = options
     this.#options = options
-    this.#inbox = nats.transport.createInbox()
-    this.#subscription = connection.subscribe(this.#inbox, {
-      callback: (error, message) => {
-        if (error) this.#fail(error.message)
-        else this.#receive(message)
-      },
+    this.#stream = formatStreamName(options.prefix, options.database)
+    this.#subscription = connection.subscribe(nats.transport.createInbox(), {
+      callback: (error, message) => (error ? this.#fail(error.message) : this.#receive(message)),
     })
   }
 
@@ -78,11 +73,16 @@ export class StreamConsumer {
    * Creates the consumer. Resolves with the sequence number at which it starts, the number of messages waiting for it,
    * and the current time on the NATS server.
    */
-  async start(): Promise<{ readonly from: number; readonly pending: number; readonly serverMs: number }> {
-    const { manager, stream, from } = this.#options
-    const info = await manager.consumers.add(stream, {
+  async start(): Promise<DatabaseResult> {
+    const { manager, epoch, from } = this.#options
+    const {
+      name,
+      created,
+      delivered,
+      num_pending: pending,
+    } = await manager.consumers.add(this.#stream, {
       ...createStartConfig(from),
-      deliver_subject: this.#inbox,
+      deliver_subject: this.#subscription.getSubject(),
       ack_policy: 'none',
       replay_policy: 'instant',
       flow_control: true,
@@ -91,17 +91,20 @@ export class StreamConsumer {
       mem_storage: true,
       num_replicas: 1,
     })
-    this.#name = info.name
+    this.#name = name
     if (this.#closed) this.#delete()
-    const serverMs = Date.parse(info.created)
-    return { from: info.delivered.stream_seq + 1, pending: info.num_pending, serverMs }
+    // Look up the stream's id again, because the stream may have been deleted and recreated since it was opened.
+    const { id: stream } = streamFrom(await manager.streams.info(this.#stream))
+    setImmediate(() => this.#release())
+    return { type: 'reading', epoch, stream, from: delivered.stream_seq + 1, pending, serverMs: Date.parse(created) }
   }
 
-  /** Delivers the messages that were held back since `start`. Later messages are delivered as they arrive. */
-  release(): void {
-    const held = this.#heldBack ?? []
-    this.#heldBack = undefined
-    if (held.length > 0) this.#options.on.arrived(held)
+  /** Gives the core the messages that have been collected, and stops holding further ones back. */
+  #release(): void {
+    const { epoch, report } = this.#options
+    const messages = this.#collected.splice(0)
+    this.#isReleased = true
+    if (messages.length > 0 && !this.#closed) report({ type: 'arrived', epoch, messages })
   }
 
   close(): void {
@@ -113,8 +116,8 @@ export class StreamConsumer {
 
   /** Deletes the consumer on the server now, instead of leaving it until its inactivity timeout. */
   #delete(): void {
-    const { manager, stream, connection } = this.#options
-    if (!connection.isClosed()) manager.consumers.delete(stream, this.#name).catch(() => {})
+    const { manager, connection } = this.#options
+    if (!connection.isClosed()) manager.consumers.delete(this.#stream, this.#name).catch(() => {})
   }
 
   #receive(message: Msg): void {
@@ -126,23 +129,13 @@ export class StreamConsumer {
     }
     const delivered = parseReplySubject(message.reply)
     if (!delivered) return
-    const streamMessage = { ...delivered, batch: decodeBatch(message.data, this.#options.database) }
-    if (this.#heldBack) this.#heldBack.push(streamMessage)
-    else this.#collect(streamMessage)
-  }
-
-  /** Collects the messages of one socket read, so that the core receives them in one step. */
-  #collect(message: Delivery): void {
-    this.#collected.push(message)
-    if (this.#collected.length > 1) return
-    queueMicrotask(() => {
-      const messages = this.#collected
-      this.#collected = []
-      if (!this.#closed) this.#options.on.arrived(messages)
-    })
+    this.#collected.push({ ...delivered, batch: decodeBatch(message.data, this.#options.database) })
+    // Collect the messages of one socket read, so that the core receives them in one step.
+    if (this.#isReleased && this.#collected.length === 1) queueMicrotask(() => this.#release())
   }
 
   #control(message: Msg, code: number): void {
+    const { connection, epoch, report } = this.#options
     const { headers, reply } = message
     if (code !== 100) {
       this.#fail(headers?.description || `status ${code}`)
@@ -150,12 +143,12 @@ export class StreamConsumer {
     }
     const stalled = headers?.get('Nats-Consumer-Stalled')
     if (reply) message.respond()
-    else if (stalled) this.#options.connection.publish(stalled)
+    else if (stalled) connection.publish(stalled)
     const delivery = Number(headers?.get('Nats-Last-Consumer') || Number.NaN)
-    if (!this.#heldBack && Number.isSafeInteger(delivery)) this.#options.on.idle(delivery)
+    if (this.#isReleased && Number.isSafeInteger(delivery)) report({ type: 'idle', epoch, delivery })
   }
 
   #fail(reason: string): void {
-    if (!this.#closed) this.#options.on.broken(reason)
+    if (!this.#closed) this.#options.report({ type: 'broken', epoch: this.#options.epoch, reason })
   }
 }

@@ -2,7 +2,6 @@
 // announce) with the NATS client, and passes each result back to the core as an event. It makes no decisions, and
 // retries only the connection itself. `create-node.ts` loads it if `--jetstream` is given.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { JetStreamManager } from '@nats-io/jetstream'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { Engine } from '../../core/engine.js'
 import { JetStreamLog } from '../../core/jetstream/jetstream-log.js'
@@ -28,21 +27,15 @@ import {
   requestMs,
 } from './nats.js'
 import { fetchPage } from './pages.js'
-import {
-  type DatabaseResult,
-  formatAnnouncementSubject,
-  formatStreamName,
-  formatSurveySubject,
-  type NatsStoreRequest,
-  openStream,
-  store,
-  streamFrom,
-} from './streams.js'
+import { type DatabaseResult, formatAnnouncementSubject, formatSurveySubject, openStream, store } from './streams.js'
 
 /** Pause before the next attempt if the first connection fails. */
 const retryMs = 1000
 /** How long a stopping node waits for the NATS server to receive the announcement that the node is leaving. */
 const flushMs = 300
+
+/** A request that the core expects a result for. */
+type Question = Exclude<LogRequest, { type: 'announce' | 'close' }>
 
 interface JetStreamDependencies extends BackendOptions {
   readonly nats: Nats
@@ -61,8 +54,8 @@ class JetStreamBackend implements Backend {
   readonly #consumers = new Map<string, StreamConsumer>()
   #secrets: NatsSecrets
   #connection: NatsConnection | undefined
-  #manager: JetStreamManager | undefined
-  #isConnected = false
+  /** Undefined while there is no working connection. */
+  #access: NatsAccess | undefined
   #closed = false
   #timer: NodeJS.Timeout | undefined
 
@@ -88,7 +81,12 @@ class JetStreamBackend implements Backend {
   }
 
   carryOut(effect: Effect): void {
-    if (effect.type === 'log') this.#ask(effect.request)
+    if (effect.type !== 'log') return
+    const { request } = effect
+    if (request.type === 'announce')
+      this.#publish(formatAnnouncementSubject(this.#prefix), encodeAnnouncement(request.announcement))
+    else if (request.type === 'close') this.#closeConsumer(request.database)
+    else void this.#answer(request)
   }
 
   /** Passes on no question of another node, because NATS has already delivered it to all. */
@@ -98,9 +96,9 @@ class JetStreamBackend implements Backend {
   }
 
   #publish(subject: string, bytes: Uint8Array): void {
-    // Check `isClosed()` as well as our own flag, because the NATS client may have closed the connection without
+    // Check `isClosed()` as well as our own state, because the NATS client may have closed the connection without
     // having reported that yet.
-    if (this.#isConnected && !this.#connection?.isClosed()) this.#connection?.publish(subject, bytes)
+    if (this.#access && !this.#access.connection.isClosed()) this.#access.connection.publish(subject, bytes)
   }
 
   #heard(event: LogEvent): void {
@@ -115,16 +113,20 @@ class JetStreamBackend implements Backend {
       if (this.#closed) await connection.close()
       else await this.#start(connection)
     } catch (error) {
-      if (this.#closed) return
-      this.#disconnected(messageOf(error))
-      this.#timer = setTimeout(() => void this.#connect(), retryMs)
+      this.#connectLater(messageOf(error))
     }
+  }
+
+  #connectLater(reason: string): void {
+    if (this.#closed) return
+    this.#disconnected(reason)
+    this.#timer = setTimeout(() => void this.#connect(), retryMs)
   }
 
   async #start(connection: NatsConnection): Promise<void> {
     const { nats } = this.#dependencies
     this.#connection = connection
-    this.#manager = await nats.jetstream.jetstreamManager(connection, { checkAPI: false, timeout: requestMs })
+    const manager = await nats.jetstream.jetstreamManager(connection, { checkAPI: false, timeout: requestMs })
     connection.subscribe(formatAnnouncementSubject(this.#prefix), {
       callback: (error, message) => {
         const announcement = error ? undefined : decodeAnnouncement(message.data)
@@ -139,34 +141,32 @@ class JetStreamBackend implements Backend {
             this.#dependencies.surveyed?.(survey.asker, survey)
         },
       })
-    void this.#watch(connection)
-    this.#connected()
+    const access = { nats, connection, manager }
+    void this.#watch(access)
+    this.#connected(access)
   }
 
-  async #watch(connection: NatsConnection): Promise<void> {
-    for await (const status of connection.status()) {
+  async #watch(access: NatsAccess): Promise<void> {
+    for await (const status of access.connection.status()) {
       if (this.#closed) return
       if (status.type === 'disconnect') this.#disconnected(`the connection to ${status.server} is lost`)
-      if (status.type === 'reconnect') this.#connected()
+      if (status.type === 'reconnect') this.#connected(access)
     }
-    if (this.#closed) return
-    this.#disconnected('the connection is closed')
-    this.#timer = setTimeout(() => void this.#connect(), retryMs)
+    this.#connectLater('the connection is closed')
   }
 
-  #connected(): void {
-    this.#isConnected = true
-    const server = this.#connection?.info?.server_name ?? ''
+  #connected(access: NatsAccess): void {
+    this.#access = access
+    const server = access.connection.info?.server_name ?? ''
     this.#dependencies.report({ event: 'log_connected', detail: { server } })
     this.#heard({ type: 'connected' })
   }
 
   #disconnected(reason: string): void {
-    if (this.#isConnected || !this.#connection)
+    if (this.#access || !this.#connection)
       this.#dependencies.report({ event: 'jetstream_disconnected', detail: { why: reason } })
-    this.#isConnected = false
-    for (const consumer of this.#consumers.values()) consumer.close()
-    this.#consumers.clear()
+    this.#access = undefined
+    for (const database of this.#consumers.keys()) this.#closeConsumer(database)
     // Give the core a generic reason. Clients see it in error responses, so it must not reveal the addresses of the
     // NATS servers.
     this.#heard({ type: 'away', reason: 'there is no connection; see jetstream_disconnected in the log of the node' })
@@ -174,125 +174,68 @@ class JetStreamBackend implements Backend {
 
   async close(): Promise<void> {
     this.#closed = true
-    this.#isConnected = false
+    this.#access = undefined
     clearTimeout(this.#timer)
     for (const consumer of this.#consumers.values()) consumer.close()
     await Promise.race([this.#connection?.flush().catch(() => {}), sleep(flushMs)])
     await this.#connection?.close().catch(() => {})
   }
 
-  #ask(request: LogRequest): void {
-    switch (request.type) {
-      case 'open':
-        void this.#open(request)
-        break
-      case 'close':
-        this.#consumers.get(request.database)?.close()
-        this.#consumers.delete(request.database)
-        break
-      case 'read':
-        void this.#read(request)
-        break
-      case 'store':
-        void this.#store(request)
-        break
-      case 'fetch':
-        void this.#fetch(request)
-        break
-      case 'announce':
-        this.#publish(formatAnnouncementSubject(this.#prefix), encodeAnnouncement(request.announcement))
-        break
-      default:
-        request satisfies never
-    }
+  #closeConsumer(database: string): void {
+    this.#consumers.get(database)?.close()
+    this.#consumers.delete(database)
   }
 
   /** Runs a request and reports its result or failure to the core. */
-  async #try(
-    database: string,
-    act: () => Promise<DatabaseResult>,
-    failed: (reason: string) => DatabaseResult,
-  ): Promise<void> {
+  async #answer(request: Question): Promise<void> {
+    const report = (result: DatabaseResult): void => {
+      if (!this.#closed) this.#heard({ database: request.database, ...result })
+    }
     let result: DatabaseResult
     try {
-      if (!this.#isConnected) throw new Error('there is no connection to NATS')
-      result = await act()
+      if (!this.#access) throw new Error('there is no connection to NATS')
+      result = await this.#run(this.#access, request, report)
     } catch (error) {
-      result = failed(messageOf(error))
+      result = createFailure(request, messageOf(error))
     }
-    if (!this.#closed) this.#heard({ database, ...result } as LogEvent)
+    report(result)
+  }
+
+  /** Resolves with the result of a request. A read goes on afterwards, and passes its further events to `report`. */
+  async #run(access: NatsAccess, request: Question, report: (event: DatabaseResult) => void): Promise<DatabaseResult> {
+    const { options } = this.#dependencies
+    const prefix = this.#prefix
+    switch (request.type) {
+      case 'open':
+        return { type: 'opened', stream: await openStream(access, options, request) }
+      case 'read': {
+        this.#closeConsumer(request.database)
+        const consumer = new StreamConsumer({ ...access, ...request, prefix, report })
+        this.#consumers.set(request.database, consumer)
+        return await consumer.start()
+      }
+      case 'store':
+        return await store(access, prefix, request)
+      case 'fetch': {
+        const bytes = Math.min(options.pageBytes, request.bytes ?? options.pageBytes)
+        const page = await fetchPage({ ...access, ...request, prefix, bytes })
+        return { type: 'fetched', fetch: request.fetch, page }
+      }
+    }
   }
 
   get #prefix(): string {
     return this.#dependencies.options.jetstreamPrefix
   }
+}
 
-  async #open(request: Extract<LogRequest, { type: 'open' }>): Promise<void> {
-    const { options } = this.#dependencies
-    await this.#try(
-      request.database,
-      async () => ({ type: 'opened', stream: await openStream(this.#access, options, request) }),
-      (reason) => ({ type: 'open_failed', reason }),
-    )
-  }
-
-  async #read({ database, epoch, from }: Extract<LogRequest, { type: 'read' }>): Promise<void> {
-    this.#consumers.get(database)?.close()
-    const broken = (reason: string): DatabaseResult => ({ type: 'broken', epoch, reason })
-    await this.#try(
-      database,
-      async () => {
-        const stream = formatStreamName(this.#prefix, database)
-        const emit = (result: DatabaseResult) => this.#heard({ database, ...result } as LogEvent)
-        const consumer = new StreamConsumer({
-          ...this.#access,
-          stream,
-          database,
-          from,
-          on: {
-            arrived: (messages) => emit({ type: 'arrived', epoch, messages }),
-            idle: (delivery) => emit({ type: 'idle', epoch, delivery }),
-            broken: (reason) => emit(broken(reason)),
-          },
-        })
-        this.#consumers.set(database, consumer)
-        const start = await consumer.start()
-        // Look up the stream's id again, because the stream may have been deleted and recreated since it was opened.
-        const { id } = streamFrom(await this.#access.manager.streams.info(stream))
-        setImmediate(() => consumer.release())
-        return { type: 'reading', epoch, stream: id, ...start }
-      },
-      broken,
-    )
-  }
-
-  get #access(): NatsAccess {
-    const { nats } = this.#dependencies
-    if (!this.#connection || !this.#manager) throw new Error('there is no connection to NATS')
-    return { nats, connection: this.#connection, manager: this.#manager }
-  }
-
-  async #store(request: NatsStoreRequest): Promise<void> {
-    const { database, ticket } = request
-    await this.#try(
-      database,
-      () => store(this.#access, this.#prefix, request),
-      // Report the failure as definite (`sure`). This callback runs only if the request was never sent, so NATS cannot
-      // have stored the message.
-      (reason) => ({ type: 'store_failed', ticket, reason, sure: true }),
-    )
-  }
-
-  async #fetch(request: Extract<LogRequest, { type: 'fetch' }>): Promise<void> {
-    const { database, fetch } = request
-    const { pageBytes, jetstreamPrefix: prefix } = this.#dependencies.options
-    const bytes = Math.min(pageBytes, request.bytes ?? pageBytes)
-    await this.#try(
-      database,
-      async () => ({ type: 'fetched', fetch, page: await fetchPage({ ...this.#access, ...request, prefix, bytes }) }),
-      (reason) => ({ type: 'fetch_failed', fetch, reason }),
-    )
-  }
+const createFailure = (request: Question, reason: string): DatabaseResult => {
+  if (request.type === 'open') return { type: 'open_failed', reason }
+  if (request.type === 'read') return { type: 'broken', epoch: request.epoch, reason }
+  if (request.type === 'fetch') return { type: 'fetch_failed', fetch: request.fetch, reason }
+  // The failure is definite (`sure`), because `store` rejects only if the request was never sent, so NATS cannot have
+  // stored the message.
+  return { type: 'store_failed', ticket: request.ticket, reason, sure: true }
 }
 
 /** Loads the optional NATS packages, and returns the factory of the JetStream backend. */

@@ -158,8 +158,6 @@ export const streamFrom = ({ config, created, state }: StreamInfo): StreamDescri
 type WithoutDatabase<Event> = Event extends unknown ? Omit<Event, 'database'> : never
 export type DatabaseResult = WithoutDatabase<DatabaseEvent>
 
-export type NatsStoreRequest = Extract<LogRequest, { type: 'store' }>
-
 /**
  * How long the node waits for JetStream to acknowledge a stored message. After that, the core sends the message again.
  */
@@ -178,9 +176,8 @@ interface Confirmation {
 export const store = async (
   { nats, connection }: NatsAccess,
   prefix: string,
-  request: NatsStoreRequest,
+  { database, ticket, id, batch }: Extract<LogRequest, { type: 'store' }>,
 ): Promise<DatabaseResult> => {
-  const { database, ticket, id, batch } = request
   const subject = formatSubject(prefix, database, channelOf(batch))
   const refused = (reason: string): DatabaseResult => ({
     type: 'store_failed',
