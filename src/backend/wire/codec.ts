@@ -381,8 +381,7 @@ const unpackr = new Unpackr({ useRecords: false })
  * anything else.
  */
 export const unpack = (bytes: Uint8Array): unknown => {
-  const wrong = scan(bytes)
-  if (wrong) throw badFrame(wrong)
+  scan(bytes)
   return unpackr.unpack(bytes)
 }
 

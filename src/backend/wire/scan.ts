@@ -1,6 +1,7 @@
 // Validates the structure of a MessagePack frame before the decoder sees it, so that no frame can exhaust a node's
 // memory.
 import { isUtf8 } from 'node:buffer'
+import { badFrame } from './peer-error.js'
 
 /** The deepest nesting of arrays allowed in a frame. The deepest valid message, a relayed heartbeat, has six levels. */
 const depthMax = 8
@@ -15,7 +16,6 @@ const marker = {
   no: 0xc2,
   yes: 0xc3,
   bin8: 0xc4,
-  bin16: 0xc5,
   bin32: 0xc6,
   float64: 0xcb,
   uint8: 0xcc,
@@ -23,7 +23,6 @@ const marker = {
   int8: 0xd0,
   int32: 0xd2,
   str8: 0xd9,
-  str16: 0xda,
   str32: 0xdb,
   array16: 0xdc,
   array32: 0xdd,
@@ -43,51 +42,32 @@ class Scan {
     this.#bytes = bytes
   }
 
-  run(): string | undefined {
-    return this.#value(1) ?? (this.#at === this.#bytes.length ? undefined : 'bytes after the end')
+  run(): void {
+    this.#value(1)
+    if (this.#at < this.#bytes.length) throw badFrame('bytes after the end')
   }
 
-  #value(depth: number): string | undefined {
+  #value(depth: number): void {
     const byte = this.#bytes[this.#at++]
-    if (byte === undefined) return 'cut off'
-    if (++this.#items > itemsMax) return 'too many values'
-    if (byte < 0x80 || byte >= marker.negative) return undefined
-    if (byte < marker.fixarray) return 'a map'
-    if (byte < marker.fixstr) return this.#array(byte - marker.fixarray, depth)
-    if (byte < marker.nil) return this.#text(byte - marker.fixstr)
-    return this.#marked(byte, depth)
+    if (byte === undefined) throw badFrame('cut off')
+    if (++this.#items > itemsMax) throw badFrame('too many values')
+    if (byte < 0x80 || byte >= marker.negative) return
+    if (byte < marker.fixarray) throw badFrame('a map')
+    if (byte < marker.fixstr) this.#array(byte - marker.fixarray, depth)
+    else if (byte < marker.nil) this.#text(byte - marker.fixstr)
+    else if (byte !== marker.nil && byte !== marker.no && byte !== marker.yes) this.#marked(byte, depth)
   }
 
-  #marked(byte: number, depth: number): string | undefined {
-    switch (byte) {
-      case marker.nil:
-      case marker.no:
-      case marker.yes:
-        return undefined
-      case marker.bin8:
-      case marker.bin16:
-      case marker.bin32:
-        return this.#skip(this.#length(2 ** (byte - marker.bin8)))
-      case marker.float64:
-        return this.#skip(8)
-      case marker.uint8:
-      case marker.uint8 + 1:
-      case marker.uint32:
-        return this.#skip(2 ** (byte - marker.uint8))
-      case marker.int8:
-      case marker.int8 + 1:
-      case marker.int32:
-        return this.#skip(2 ** (byte - marker.int8))
-      case marker.str8:
-      case marker.str16:
-      case marker.str32:
-        return this.#text(this.#length(2 ** (byte - marker.str8)))
-      case marker.array16:
-      case marker.array32:
-        return this.#array(this.#length(2 ** (byte - marker.array16 + 1)), depth)
-      default:
-        return `type 0x${byte.toString(16)}`
-    }
+  /** Checks a value that follows its marker. The markers of one type are consecutive, and each doubles the width. */
+  #marked(byte: number, depth: number): void {
+    if (byte === marker.float64) this.#skip(8)
+    else if (byte >= marker.uint8 && byte <= marker.uint32) this.#skip(2 ** (byte - marker.uint8))
+    else if (byte >= marker.int8 && byte <= marker.int32) this.#skip(2 ** (byte - marker.int8))
+    else if (byte >= marker.bin8 && byte <= marker.bin32) this.#skip(this.#length(2 ** (byte - marker.bin8)))
+    else if (byte >= marker.str8 && byte <= marker.str32) this.#text(this.#length(2 ** (byte - marker.str8)))
+    else if (byte === marker.array16) this.#array(this.#length(2), depth)
+    else if (byte === marker.array32) this.#array(this.#length(4), depth)
+    else throw badFrame(`type 0x${byte.toString(16)}`)
   }
 
   /**
@@ -99,33 +79,25 @@ class Scan {
     return length
   }
 
-  #array(count: number, depth: number): string | undefined {
-    if (depth > depthMax) return 'too deep'
-    if (count > this.#bytes.length - this.#at) return 'cut off'
-    for (let i = 0; i < count; i++) {
-      const wrong = this.#value(depth + 1)
-      if (wrong) return wrong
-    }
-    return undefined
+  #array(count: number, depth: number): void {
+    if (depth > depthMax) throw badFrame('too deep')
+    if (count > this.#bytes.length - this.#at) throw badFrame('cut off')
+    for (let i = 0; i < count; i++) this.#value(depth + 1)
   }
 
-  #skip(length: number): string | undefined {
+  #skip(length: number): void {
     this.#at += length
-    return this.#at > this.#bytes.length ? 'cut off' : undefined
+    if (this.#at > this.#bytes.length) throw badFrame('cut off')
   }
 
-  #text(length: number): string | undefined {
-    const from = this.#at
-    const wrong = this.#skip(length)
-    if (wrong) return wrong
-    for (let i = from; i < this.#at; i++) {
-      const byte = this.#bytes[i]
-      if (byte === undefined || byte < 0x80) continue
-      return isUtf8(this.#bytes.subarray(i, this.#at)) ? undefined : 'text that is not UTF-8'
-    }
-    return undefined
+  #text(length: number): void {
+    let from = this.#at
+    this.#skip(length)
+    // Most strings are ASCII, which needs no further check.
+    while (from < this.#at && (this.#bytes[from] ?? 0) < 0x80) from++
+    if (from < this.#at && !isUtf8(this.#bytes.subarray(from, this.#at))) throw badFrame('text that is not UTF-8')
   }
 }
 
-/** Returns what is wrong with the MessagePack structure of these bytes, or undefined if it is valid. */
-export const scan = (bytes: Uint8Array): string | undefined => new Scan(bytes).run()
+/** Throws `PeerError` unless these bytes have a valid MessagePack structure. */
+export const scan = (bytes: Uint8Array): void => new Scan(bytes).run()
