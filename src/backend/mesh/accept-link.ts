@@ -9,11 +9,8 @@ import { type DialFailure, dial } from './dial.js'
 import type { DialOutcome } from './dialer.js'
 import { HandshakeExchange, type Hello, nonceBytes, PeerHandshake, type Role } from './handshake.js'
 import type { PeerOptions } from './limits.js'
-import type { Link, LinkSockets, PeerInfo } from './link.js'
+import type { Link, PeerConnection } from './link.js'
 import type { UnauthenticatedPeer } from './listener.js'
-
-/** How a link came about: which side dialled, and on which protocol version the nodes agreed. */
-export type LinkOrigin = Pick<PeerInfo, 'dialled' | 'protocol'>
 
 export interface LinkAcceptorDependencies extends Pick<BackendOptions, 'self' | 'secrets' | 'tls'> {
   readonly cluster: string
@@ -27,7 +24,7 @@ export interface LinkAcceptorDependencies extends Pick<BackendOptions, 'self' | 
    * Called when both nodes are authenticated and have decided to keep this link. `sinceMs` is the time when the
    * connection was opened.
    */
-  met(hello: Hello, wire: LinkSockets, how: LinkOrigin, sinceMs: number): void
+  met(connection: PeerConnection, sinceMs: number): void
   refused(from: string, reason: string, code: number | string): void
 }
 
@@ -63,8 +60,7 @@ export class LinkAcceptor {
   accept({ socket, raw, from, announced, sinceMs, release }: UnauthenticatedPeer): (refusal: PeerError) => void {
     const { options, protocols, met, refused } = this.#dependencies
     const agreed = agree(protocols, announced)
-    const protocol = agreed instanceof PeerError ? protocols.max : agreed
-    const handshake = this.#handshake('accept', protocol)
+    const handshake = this.#handshake('accept', agreed instanceof PeerError ? protocols.max : agreed)
     const greeting = new HandshakeExchange({
       socket,
       raw,
@@ -73,9 +69,9 @@ export class LinkAcceptor {
       on: {
         met: (hello) => this.#reasonToRefuse(hello.id),
         admit: (hello, decide) => this.#admit(hello.id, decide),
-        greeted: (hello) => {
+        greeted: (connection) => {
           release()
-          met(hello, { socket, raw }, { dialled: false, protocol }, sinceMs)
+          met(connection, sinceMs)
         },
         refused: ({ code, reason }) => {
           if (!unreported.has(code)) refused(from, reason, code)
@@ -108,7 +104,7 @@ export class LinkAcceptor {
         if (greeting && old?.isOutdated) old.abort(closeCodes.doubled)
         return refusal
       },
-      greeted: (hello, wire, protocol) => this.#accepted(hello, wire, protocol, sinceMs),
+      greeted: (connection) => this.#accepted(connection, sinceMs),
     })
     if (greeting && reached) this.#inProgress.delete(reached.id)
     return this.#outcome(address, reached, failure)
@@ -150,11 +146,11 @@ export class LinkAcceptor {
    * Decides whether to keep a link that this node has dialled. If both nodes have dialled each other at once, the link
    * dialled by the node with the lower id is kept.
    */
-  #accepted(hello: Hello, wire: LinkSockets, protocol: number, sinceMs: number): void {
+  #accepted(connection: PeerConnection, sinceMs: number): void {
     const { links, self, met } = this.#dependencies
-    const old = links.get(hello.id)
-    if (old?.open && !old.isQuiet && hello.id < self.id) wire.socket.close(closeCodes.doubled)
-    else met(hello, wire, { dialled: true, protocol }, sinceMs)
+    const old = links.get(connection.peer.id)
+    if (old?.open && !old.isQuiet && connection.peer.id < self.id) connection.socket.close(closeCodes.doubled)
+    else met(connection, sinceMs)
   }
 
   #outcome(address: string, reached: Hello | undefined, failure: DialFailure | undefined): DialOutcome {

@@ -3,7 +3,8 @@
 // `LinkAcceptor` calls `dial` for each attempt that the dialer asks for. `dial` always resolves within the time limit
 // of the handshake. It recognizes common configuration mistakes, such as dialling a client port or forgetting TLS.
 import { once } from 'node:events'
-import { isIP, type LookupFunction, type Socket } from 'node:net'
+import type { IncomingMessage } from 'node:http'
+import { isIP, type LookupFunction } from 'node:net'
 import { connect } from 'node:tls'
 import { WebSocket } from 'ws'
 import { parseAddress } from '../../runtime/address.js'
@@ -11,11 +12,10 @@ import { formatDay, peerDial } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
 import { isAnswer, PeerError, tooSlow } from '../wire/peer-error.js'
 import { agree, announce, type Protocols, protocolHeader } from '../wire/versions.js'
-import { HandshakeExchange, type Hello, type PeerHandshake } from './handshake.js'
+import { type HandshakeEvents, HandshakeExchange, type PeerHandshake } from './handshake.js'
 import { type PeerOptions, socketOptions } from './limits.js'
-import type { LinkSockets } from './link.js'
 
-interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'> {
+interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'>, Pick<HandshakeEvents, 'met' | 'greeted'> {
   readonly protocols: Protocols
   readonly options: PeerOptions
   readonly signal: AbortSignal
@@ -23,8 +23,6 @@ interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'> {
   /** The IP address to connect to, if `address` has a host name that may resolve to several. */
   readonly ip: string | undefined
   handshake(protocol: number): PeerHandshake
-  met(hello: Hello): PeerError | undefined
-  greeted(hello: Hello, wire: LinkSockets, protocol: number): void
 }
 
 /** Why an attempt has produced no link: the close code of the WebSocket, or an error code of the operating system. */
@@ -58,17 +56,16 @@ const answering =
 class Dial {
   readonly #dependencies: DialDependencies
   readonly #socket: WebSocket
-  #raw: Socket | undefined
-  #announced: unknown
   #greeting: HandshakeExchange | undefined
+  /** Why the attempt has failed. Only the first failure is kept, because later ones are its consequences. */
   #failure: DialFailure | undefined
   /**
    * True once our side of the TLS handshake is done. With TLS 1.3 the peer checks our certificate only afterwards, so a
    * reset from then on suggests that it has refused the certificate.
    */
   #isSecure = false
-  #isConnected = false
-  #isExpired = false
+  /** True from when the address accepts the connection until it agrees to the upgrade, or the time limit passes. */
+  #awaitsUpgrade = false
 
   constructor(dependencies: DialDependencies) {
     this.#dependencies = dependencies
@@ -83,7 +80,7 @@ class Dial {
       finishRequest: (request) => {
         request.on('socket', (raw) => {
           raw.once('connect', () => {
-            this.#isConnected = true
+            this.#awaitsUpgrade = true
           })
           raw.once('secureConnect', () => {
             this.#isSecure = true
@@ -109,14 +106,13 @@ class Dial {
         resolve(failure)
       }
       signal.addEventListener('abort', abort)
-      socket.on('upgrade', ({ socket: raw, headers }) => {
-        this.#raw = raw.setNoDelay(true)
-        this.#announced = headers[protocolHeader.toLowerCase()]
+      socket.on('upgrade', (response) => {
+        this.#awaitsUpgrade = false
+        socket.once('open', () => this.#greet(response, settle))
       })
-      socket.on('open', () => this.#greet(settle))
       socket.on('error', (error) => {
         const code = codeOf(error)
-        this.#fail({ code: this.#isSecure && !isAnswer(code) ? 'CERTIFICATE_REFUSED' : code })
+        this.#failure ??= { code: this.#isSecure && !isAnswer(code) ? 'CERTIFICATE_REFUSED' : code }
       })
       socket.on('close', (code) => settle(this.#failure ?? { code }))
     })
@@ -126,53 +122,38 @@ class Dial {
    * True if the address accepted a plain connection and then closed it without a response, as a server with TLS would.
    */
   get isCutOff(): boolean {
-    return (
-      this.#isConnected &&
-      !this.#isExpired &&
-      !this.#dependencies.tls &&
-      !this.#raw &&
-      !this.#dependencies.signal.aborted
-    )
-  }
-
-  /** Records why the attempt has failed. Only the first failure is kept, because later ones are its consequences. */
-  #fail(failure: DialFailure): void {
-    this.#failure ??= failure
+    return this.#awaitsUpgrade && !this.#dependencies.tls && !this.#dependencies.signal.aborted
   }
 
   #expire(): void {
-    this.#isExpired = true
-    if (this.#greeting) {
-      this.#fail(tooSlow)
-      this.#greeting.refuse(tooSlow)
-      return
-    }
-    this.#fail({ code: 'ETIMEDOUT' })
-    this.#socket.terminate()
+    this.#awaitsUpgrade = false
+    this.#failure ??= this.#greeting ? tooSlow : { code: 'ETIMEDOUT' }
+    if (this.#greeting) this.#greeting.refuse(tooSlow)
+    else this.#socket.terminate()
   }
 
-  #greet(done: () => void): void {
+  #greet({ socket: raw, headers }: IncomingMessage, done: () => void): void {
     const { protocols, handshake, options, met, greeted } = this.#dependencies
-    const raw = this.#raw
-    if (!raw) return
-    const protocol = agree(protocols, this.#announced)
+    const protocol = agree(protocols, headers[protocolHeader.toLowerCase()])
     if (protocol instanceof PeerError) {
-      this.#fail(protocol)
+      this.#failure ??= protocol
       this.#socket.close(protocol.code)
       return
     }
     this.#greeting = new HandshakeExchange({
       socket: this.#socket,
-      raw,
+      raw: raw.setNoDelay(true),
       handshake: handshake(protocol),
       options,
       on: {
         met,
-        greeted: (hello) => {
-          greeted(hello, { socket: this.#socket, raw }, protocol)
+        greeted: (connection) => {
+          greeted(connection)
           done()
         },
-        refused: (refusal) => this.#fail(refusal),
+        refused: (refusal) => {
+          this.#failure ??= refusal
+        },
       },
     })
   }

@@ -109,16 +109,13 @@ export class Dialer {
    */
   seeds(addresses: readonly string[]): void {
     const names = addresses.filter(isNamed)
-    const lookUpAll = (): void => {
-      for (const name of names) void this.#lookUp(name)
-    }
-    for (const name of names) this.#unresolved.add(name)
     const explore = (): void => {
-      lookUpAll()
+      for (const name of names) void this.#lookUp(name)
       this.#dialShared()
     }
+    for (const name of names) this.#unresolved.add(name)
     if (addresses.length > 0) this.#resolveTimer ??= setInterval(explore, this.#dependencies.options.resolveMs)
-    lookUpAll()
+    explore()
     for (const address of addresses) if (!isNamed(address)) this.#add(address, true)
     this.#report()
   }

@@ -6,12 +6,11 @@
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { Socket } from 'node:net'
 import type { RawData, WebSocket } from 'ws'
-import type { NodeId } from '../../core/log/node-id.js'
 import { attempt, packValue, unpack } from '../wire/codec.js'
 import { array, bytes, count, flag, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, closeCodes, PeerError, secretsDiffer } from '../wire/peer-error.js'
 import type { PeerOptions } from './limits.js'
-import { readFrame } from './link.js'
+import { type PeerConnection, type PeerInfo, readFrame } from './link.js'
 
 export const nonceBytes = 32
 
@@ -24,15 +23,9 @@ export type Role = 'dial' | 'accept'
  * The first frame of the handshake, in which a node describes itself. The HMAC that the node sends afterwards covers
  * all of these fields.
  */
-export interface Hello {
+export interface Hello extends Pick<PeerInfo, 'id' | 'name' | 'address' | 'observes'> {
   readonly cluster: string
-  readonly id: NodeId
-  readonly name: string
-  /** The `host:port` at which this node can be dialled. */
-  readonly address: string
   readonly nonce: Uint8Array
-  /** True if the node is an observer, and not a member. */
-  readonly observes: boolean
 }
 
 const hello = struct<Hello>({
@@ -126,7 +119,7 @@ export interface HandshakeEvents {
    */
   admit?(hello: Hello, decide: (refusal: PeerError | undefined) => void): void
   /** Called when both nodes are authenticated. From now on, the socket carries cluster messages. */
-  greeted(hello: Hello): void
+  greeted(connection: PeerConnection): void
   /** Called when this side has refused the peer and closed the socket. */
   refused(refusal: PeerError): void
 }
@@ -226,12 +219,14 @@ export class HandshakeExchange {
     return undefined
   }
 
-  #finish(hello: Hello): void {
+  #finish({ id, name, address, observes }: Hello): void {
+    const { socket, raw, handshake, on } = this.#dependencies
+    const peer = { id, name, address, observes, dialled: handshake.role === 'dial', protocol: handshake.protocol }
     this.#isOver = true
     this.#isVerified = true
-    this.#dependencies.socket.off('message', this.#onFrame)
-    this.#dependencies.raw.off('data', this.#onData)
-    this.#dependencies.on.greeted(hello)
+    socket.off('message', this.#onFrame)
+    raw.off('data', this.#onData)
+    on.greeted({ socket, raw, peer })
   }
 }
 

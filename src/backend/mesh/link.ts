@@ -11,6 +11,7 @@ import type { PeerOptions } from './limits.js'
 export interface PeerInfo {
   readonly id: NodeId
   readonly name: string
+  /** The `host:port` at which the peer can be dialled. */
   readonly address: string
   readonly dialled: boolean
   /** True if the peer is an observer: it copies messages and serves clients, but is not a cluster member. */
@@ -18,16 +19,11 @@ export interface PeerInfo {
   readonly protocol: number
 }
 
-/** A WebSocket, and the connection below it. */
-export interface LinkSockets {
+/** A WebSocket whose handshake has succeeded, the connection below it, and its peer. */
+export interface PeerConnection {
   readonly socket: WebSocket
   readonly raw: Duplex
-}
-
-interface LinkDependencies extends LinkSockets {
   readonly peer: PeerInfo
-  readonly options: PeerOptions
-  readonly on: LinkEvents
 }
 
 export interface LinkEvents {
@@ -106,7 +102,7 @@ export class Link {
    */
   endMs = Number.POSITIVE_INFINITY
 
-  constructor({ socket, raw, peer, options, on }: LinkDependencies) {
+  constructor({ socket, raw, peer }: PeerConnection, options: PeerOptions, on: LinkEvents) {
     this.#socket = socket
     this.#raw = raw
     this.peer = peer

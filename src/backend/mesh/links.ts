@@ -12,11 +12,10 @@ import type { BackendOptions } from '../backend.js'
 import { encode } from '../wire/codec.js'
 import { closeCodes } from '../wire/peer-error.js'
 import { protocols as ours, type Protocols } from '../wire/versions.js'
-import { LinkAcceptor, type LinkOrigin } from './accept-link.js'
+import { LinkAcceptor } from './accept-link.js'
 import { Dialer, type Resolve, resolveHost } from './dialer.js'
-import type { Hello } from './handshake.js'
 import type { PeerOptions } from './limits.js'
-import { checksUntilSilent, Link, type LinkEvents, type LinkSockets } from './link.js'
+import { checksUntilSilent, Link, type LinkEvents, type PeerConnection } from './link.js'
 import { PeerListener } from './listener.js'
 
 export interface LinksOptions extends BackendOptions {
@@ -53,7 +52,7 @@ export class Links {
   readonly #events: LinkEvents
   /** The frames and bytes sent to peers. A frame that goes to two peers counts twice. */
   readonly counters = { peer_frames_sent: 0, peer_bytes_sent: 0 }
-  #trust: Trust
+  #trust: readonly string[]
   #trustRemovedMs = Number.NEGATIVE_INFINITY
   #checkTimer: NodeJS.Timeout | undefined
   #onEmpty = (): void => {}
@@ -61,25 +60,24 @@ export class Links {
   constructor(dependencies: LinksOptions) {
     this.#dependencies = dependencies
     const { options, step, report, tls, protocols = ours, resolve = resolveHost } = dependencies
-    this.#trust = createTrust(dependencies.secrets, tls)
+    this.#trust = listTrusted(dependencies.secrets, tls)
     // Every connection attempt adds a listener to this signal, so turn off the warning about too many listeners.
     setMaxListeners(0, this.#abort.signal)
     this.#refusals = new RefusalLog(options.reportMs, report)
     const refused = (from: string, reason: string, code: number | string): void =>
       this.#refusals.add(from, reason, code)
-    const acceptor = new LinkAcceptor({
+    this.#acceptor = new LinkAcceptor({
       ...dependencies,
       protocols,
       links: this.#links,
       blockedMs: (peer) => this.#blockedMs(peer),
       signal: this.#abort.signal,
-      met: (hello, wire, how, sinceMs) => this.#addLink(hello, wire, how, sinceMs),
+      met: (connection, sinceMs) => this.#addLink(connection, sinceMs),
       refused,
     })
-    this.#acceptor = acceptor
     this.#listener = new PeerListener(
       { options, tls, protocols },
-      { accepted: (peer) => acceptor.accept(peer), refused },
+      { accepted: (peer) => this.#acceptor.accept(peer), refused },
     )
     this.#dialer = new Dialer({
       ...dependencies,
@@ -87,7 +85,7 @@ export class Links {
       linked: (peer) => this.#links.has(peer),
       cannotJoin: (peer) => !dependencies.self.observes && this.#links.get(peer)?.peer.observes === true,
       blockedMs: (peer) => this.#blockedMs(peer),
-      connect: (address, ip) => acceptor.dial(address, ip),
+      connect: (address, ip) => this.#acceptor.dial(address, ip),
     })
     this.#events = {
       message: ({ peer }, message) =>
@@ -119,8 +117,8 @@ export class Links {
       this.#acceptor.tls = { ...this.#acceptor.tls, ...tls }
     }
     const before = this.#trust
-    this.#trust = createTrust(this.#dependencies.secrets, this.#acceptor.tls)
-    if (!isNarrower(before, this.#trust)) return
+    this.#trust = listTrusted(this.#dependencies.secrets, this.#acceptor.tls)
+    if (before.every((proof) => this.#trust.includes(proof))) return
     this.#trustRemovedMs = performance.now()
     this.#dependencies.report({ event: 'peer_trust_removed', detail: { links: this.#links.size } })
     for (const link of this.#open) link.endMs = Math.min(link.endMs, this.#endMsFor(link.peer.observes))
@@ -220,25 +218,19 @@ export class Links {
     return Math.max(0, (this.#blockedUntil.get(peer) ?? 0) - performance.now())
   }
 
-  #addLink(hello: Hello, { socket, raw }: LinkSockets, how: LinkOrigin, sinceMs: number): void {
+  #addLink(connection: PeerConnection, sinceMs: number): void {
     if (this.#abort.signal.aborted) {
-      socket.terminate()
+      connection.socket.terminate()
       return
     }
-    const { id, name, address, observes } = hello
+    const { id, name, address, observes, dialled, protocol } = connection.peer
     const endMs = sinceMs <= this.#trustRemovedMs ? this.#endMsFor(observes) : Number.POSITIVE_INFINITY
     if (endMs <= performance.now()) {
-      socket.close(closeCodes.tryLater)
+      connection.socket.close(closeCodes.tryLater)
       return
     }
     const old = this.#links.get(id)
-    const link = new Link({
-      socket,
-      raw,
-      peer: { id, name, address, observes, ...how },
-      options: this.#dependencies.options,
-      on: this.#events,
-    })
+    const link = new Link(connection, this.#dependencies.options, this.#events)
     link.endMs = endMs
     this.#open.add(link)
     this.#checkTimer ??= setInterval(() => this.#checkLinks(), this.#dependencies.options.silentMs / checksUntilSilent)
@@ -250,7 +242,7 @@ export class Links {
     const isAmongMembers = !observes && !this.#dependencies.self.observes
     if (isAmongMembers) this.dial(id, address)
     this.#dialer.linked(id)
-    this.#dependencies.report({ event: 'linked', detail: { peer: name, id, address, ...how } })
+    this.#dependencies.report({ event: 'linked', detail: { peer: name, id, address, dialled, protocol } })
     if (isAmongMembers || this.#isToFollow(link)) this.#dependencies.step({ type: 'linked', peer: id })
   }
 
@@ -327,27 +319,12 @@ export class RefusalLog {
   }
 }
 
-/** What a node accepts from a peer as proof that it belongs to the cluster. */
-export interface Trust {
-  readonly secrets: readonly Uint8Array[]
-  /** The certificates of `--peer-ca`, each as PEM. */
-  readonly authorities: readonly string[]
-}
-
 /**
- * Takes a snapshot of the secrets and CAs that this node trusts. The secrets are copied, because a reload changes their
- * array in place.
+ * Lists what a node accepts from a peer as proof that it belongs to the cluster: its secrets, and the certificates of
+ * `--peer-ca`. If an item disappears, a peer that was accepted before could now be refused. A node without secrets
+ * accepts everyone, so adding the first secret removes an item, too.
  */
-const createTrust = (secrets: readonly Uint8Array[], tls: Tls | undefined): Trust => ({
-  secrets: [...secrets],
-  authorities: tls?.peerCa?.match(/-----BEGIN .*?-----END /gs) ?? [],
-})
-
-/**
- * True if a peer that was accepted with the old secrets and CAs could be refused with the new ones. That is so if any
- * were removed, or if the first secret was added, because a node without secrets accepts everyone.
- */
-const isNarrower = (before: Trust, after: Trust): boolean =>
-  (before.secrets.length === 0 && after.secrets.length > 0) ||
-  before.secrets.some((old) => !after.secrets.some((secret) => Buffer.compare(old, secret) === 0)) ||
-  before.authorities.some((old) => !after.authorities.includes(old))
+const listTrusted = (secrets: readonly Uint8Array[], tls: Tls | undefined): readonly string[] => [
+  ...(secrets.length === 0 ? ['everyone'] : secrets.map((secret) => Buffer.from(secret).toString('hex'))),
+  ...(tls?.peerCa?.match(/-----BEGIN .*?-----END /gs) ?? []),
+]

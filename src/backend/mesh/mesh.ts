@@ -7,8 +7,7 @@ import { ObserverLog } from '../../core/observer/observer-log.js'
 import type { CoreOptions } from '../../core/options.js'
 import type { Survey } from '../../core/peer-messages.js'
 import type { Effect } from '../../core/step.js'
-import type { Address } from '../../runtime/address.js'
-import { parseAddress } from '../../runtime/address.js'
+import { type Address, parseAddress } from '../../runtime/address.js'
 import { clock, random } from '../../runtime/clock.js'
 import { resolveAddresses } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
@@ -40,12 +39,11 @@ export class Mesh implements Backend {
   readonly #unknownNames = new Set<string>()
 
   constructor(options: MeshOptions, dependencies: BackendOptions) {
-    const isObserver = options.observe.length > 0
     this.#options = options
     this.#dependencies = dependencies
     this.#links = new Links({
       ...dependencies,
-      self: isObserver ? Object.assign(dependencies.self, { observes: true }) : dependencies.self,
+      self: this.#observes ? Object.assign(dependencies.self, { observes: true }) : dependencies.self,
       cluster: options.cluster,
       options: options.limits,
       random,
@@ -143,7 +141,7 @@ export class Mesh implements Backend {
 
   #warningFor(name: string): string {
     const isKnown = (address: string): boolean => !this.#unknownNames.has(parseAddress(address)?.host ?? '')
-    const isAlone = this.#links.status().links.length === 0 && !this.#joinAddresses.some(isKnown)
+    const isAlone = this.#links.peers.length === 0 && !this.#joinAddresses.some(isKnown)
     const option = this.#observes ? '--observe' : '--join'
     return `${name} does not resolve${isAlone ? '; this node runs alone' : ''}: check ${option} and DNS`
   }
