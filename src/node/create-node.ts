@@ -7,7 +7,7 @@ import { type LimitOverrides, type Limits, limitsFor } from '../config/limits.js
 import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
 import { resolveOptions } from '../config/validate.js'
-import { loadPg } from '../protocols/tryton/pg-listener.js'
+import { loadPg } from '../protocols/tryton/database-bridge.js'
 import { parseAddress } from '../runtime/address.js'
 import type { NodeParts, ProcessRole } from './node.js'
 import { NodeRuntime } from './node.js'

@@ -79,7 +79,7 @@ export class TrytondAuthenticator implements Authenticator {
     const known = this.#verdicts.get(key)
     if (known) return this.#identityFor(known, credentials, caller)
     const check = this.#running.get(key) ?? this.#check(key, question)
-    return this.#awaitVerdict(check, question, caller)
+    return this.#awaitVerdict(check, credentials, caller)
   }
 
   counters(): { readonly [name: string]: number } {
@@ -108,22 +108,15 @@ export class TrytondAuthenticator implements Authenticator {
     return check.finally(() => this.#running.delete(key))
   }
 
-  async #awaitVerdict(
-    check: Promise<SessionVerdict>,
-    { database, credentials }: SessionQuestion,
-    caller: AuthRequest,
-  ): Promise<Identity> {
-    let verdict: SessionVerdict
-    try {
-      verdict = await check
-    } catch (error) {
+  async #awaitVerdict(check: Promise<SessionVerdict>, session: Credentials, caller: AuthRequest): Promise<Identity> {
+    const verdict = await check.catch((error) => {
       if (error instanceof BusError) throw error
-      this.#outage.failed(database, error)
+      this.#outage.failed(caller.database, error)
       throw new BusError('auth_unavailable', 'trytond cannot be asked about this session')
-    }
-    this.#outage.answered(database)
+    })
+    this.#outage.answered(caller.database)
     if (verdict === 'invalid') this.#adviseOnProxy(caller)
-    return this.#identityFor(verdict, credentials, caller)
+    return this.#identityFor(verdict, session, caller)
   }
 
   /**
@@ -177,20 +170,14 @@ const createIdentity = (database: string, user: number): Identity => {
 class OutageReporter {
   failures = 0
   /** During an outage, the database whose check failed first, and the time of the latest failure. */
-  #since: { readonly database: string; lastMs: number } | undefined
+  #since: { readonly database: string; readonly lastMs: number } | undefined
 
   constructor(private readonly report: (report: Report) => void) {}
 
   failed(database: string, error: unknown): void {
     this.failures++
-    const lastMs = performance.now()
-    if (this.#since) {
-      this.#since.lastMs = lastMs
-      return
-    }
-    this.#since = { database, lastMs }
-    const why = messageOf(error)
-    this.report({ event: 'trytond_unavailable', detail: { why, database } })
+    if (!this.#since) this.report({ event: 'trytond_unavailable', detail: { why: messageOf(error), database } })
+    this.#since = { database: this.#since?.database ?? database, lastMs: performance.now() }
   }
 
   /**

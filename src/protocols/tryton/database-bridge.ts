@@ -1,31 +1,57 @@
 // Publishes the bus messages that trytond sends through PostgreSQL's `NOTIFY` (`--tryton-listen`).
+import { Socket } from 'node:net'
+import type pg from 'pg'
 import { BusError } from '../../core/errors.js'
 import { detachBlock } from '../../core/log/block.js'
 import type { NewMessage } from '../../core/log/record.js'
-import type { Report } from '../../core/report.js'
 import type { FeedStatus } from '../../core/status.js'
-import type { NodeHandle } from '../../http/bus.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { JsonReader } from '../../json/reader.js'
+import { messageOf } from '../../runtime/error-message.js'
 import { itemFields, toNewMessage } from '../publishing.js'
-import { PgListener, pgListenerDefaults } from './pg-listener.js'
-import { PublishQueue, publishQueueDefaults } from './publish-queue.js'
+import { PublishQueue, type PublishQueueDependencies, publishQueueDefaults } from './publish-queue.js'
 
 export const databaseBridgeDefaults = {
-  listener: pgListenerDefaults,
+  connectMs: 10_000,
+  /** Interval between queries that check the connection. */
+  checkMs: 10_000,
+  /** How long the database may take to answer the query that checks the connection. */
+  answerMs: 10_000,
+  /**
+   * If the last successful connection check is older than this, for example after the process was suspended, the
+   * connection is dropped on purpose. Other nodes have already published the notifications that wait in its socket, and
+   * their idempotency keys may have expired, so publishing them now could create duplicates.
+   */
+  staleMs: 150_000,
   queue: publishQueueDefaults,
   reconnectMs: { first: 100, max: 10_000 },
 }
 
 export type DatabaseBridgeOptions = typeof databaseBridgeDefaults
 
-export interface DatabaseBridgeDependencies {
-  readonly bus: Pick<NodeHandle, 'step' | 'draining'>
-  readonly report: (report: Report) => void
+export interface DatabaseBridgeDependencies extends Pick<PublishQueueDependencies, 'bus' | 'report'> {
   readonly http: HttpOptions
   readonly random: () => number
   readonly options: DatabaseBridgeOptions
 }
+
+/**
+ * Loads the package `pg`. It is optional and needed only with `--tryton-listen`, so bundlers must not follow the import.
+ * Tests pass their own `load`.
+ */
+export const loadPg = async (
+  load = (): Promise<{ default: typeof pg }> => import(/* webpackIgnore: true */ 'pg'),
+): Promise<typeof pg> => {
+  try {
+    return (await load()).default
+  } catch (error) {
+    const advice = 'run "npm install pg", with --global if Carillon is installed globally'
+    throw new BusError('bad_option', `--tryton-listen needs a missing package: ${advice}`, { cause: error })
+  }
+}
+
+/** The PostgreSQL channel on which trytond sends its bus messages with NOTIFY. */
+const channel = 'bus'
 
 /** Returns the database name from the URL. Clients use the same name in their path. */
 const parseDatabase = (url: string): string => decodeURIComponent(new URL(url).pathname.slice(1))
@@ -47,15 +73,18 @@ export class DatabaseBridge {
   readonly #url: string
   readonly #dependencies: DatabaseBridgeDependencies
   readonly #queue: PublishQueue
-  #listener: PgListener | undefined
+  /** The socket of the current connection. Each connection has its own, and its events count until it is hung up. */
+  #socket: Socket | undefined
+  /** When the database last answered a query, or the connection began. */
+  #aliveMs = 0
   #state: FeedStatus['state'] = 'connecting'
   #failures = 0
   #losses = 0
   #received = 0
   #refused = 0
   #lastLoss: string | undefined
+  /** The timer of the connection's checks, or of the next attempt to connect. */
   #timer: NodeJS.Timeout | undefined
-  #closed = false
 
   constructor(url: string, dependencies: DatabaseBridgeDependencies) {
     const { bus, report, options } = dependencies
@@ -70,10 +99,8 @@ export class DatabaseBridge {
   }
 
   close(): void {
-    this.#closed = true
-    clearTimeout(this.#timer)
     this.#queue.close()
-    this.#listener?.close()
+    this.#hangUp()
   }
 
   get status(): FeedStatus {
@@ -84,16 +111,57 @@ export class DatabaseBridge {
   }
 
   async #connect(): Promise<void> {
+    const socket = new Socket()
+    this.#socket = socket
     this.#state = 'connecting'
-    const listener = {
-      received: (payload: string) => this.#receive(payload),
-      lost: (why: string) => this.#reconnect(why),
+    this.#aliveMs = performance.now()
+    try {
+      const client = await this.#createClient(socket)
+      if (socket !== this.#socket) return
+      await client.connect()
+      await this.#query(client, `LISTEN "${channel}"`)
+      if (socket !== this.#socket) return
+      const check = () => this.#query(client, 'SELECT 1').catch((error) => this.#reconnect(socket, messageOf(error)))
+      this.#timer = setInterval(check, this.#dependencies.options.checkMs)
+      this.#state = 'listening'
+      this.#failures = 0
+      this.#dependencies.report({ event: 'tryton_listening', detail: { database: this.database } })
+    } catch (error) {
+      this.#reconnect(socket, messageOf(error))
     }
-    this.#listener = new PgListener(listener, this.#dependencies.options.listener)
-    if (!(await this.#listener.open(this.#url))) return
-    this.#state = 'listening'
-    this.#failures = 0
-    this.#dependencies.report({ event: 'tryton_listening', detail: { database: this.database } })
+  }
+
+  async #createClient(socket: Socket): Promise<pg.Client> {
+    const { options } = this.#dependencies
+    const { Client } = await loadPg()
+    const client = new Client({
+      connectionString: this.#url,
+      application_name: 'carillon',
+      keepAlive: true,
+      stream: () => socket,
+      connectionTimeoutMillis: options.connectMs,
+      query_timeout: options.answerMs,
+    })
+    client.on('error', (error) => this.#reconnect(socket, error.message))
+    client.on('end', () => this.#reconnect(socket, 'the connection was closed'))
+    client.on('notification', ({ payload = '' }) => {
+      const isStale = performance.now() - this.#aliveMs > options.staleMs
+      if (isStale) this.#reconnect(socket, 'its waiting notifications may be outdated')
+      else if (socket === this.#socket) this.#receive(payload)
+    })
+    return client
+  }
+
+  async #query(client: pg.Client, text: string): Promise<void> {
+    await client.query(text)
+    this.#aliveMs = performance.now()
+  }
+
+  /** Destroys the socket without PostgreSQL's closing handshake, because the server may no longer respond. */
+  #hangUp(): void {
+    clearTimeout(this.#timer)
+    this.#socket?.destroy()
+    this.#socket = undefined
   }
 
   #receive(payload: string): void {
@@ -109,11 +177,12 @@ export class DatabaseBridge {
   }
 
   /**
-   * Reconnects after a random delay. All nodes lose their database connection at the same moment, and should not all
-   * retry together.
+   * Gives up the connection with this socket, and reconnects after a random delay. All nodes lose their database
+   * connection at the same moment, and should not all retry together.
    */
-  #reconnect(why: string): void {
-    if (this.#closed) return
+  #reconnect(socket: Socket, why: string): void {
+    if (socket !== this.#socket) return
+    this.#hangUp()
     const { first, max } = this.#dependencies.options.reconnectMs
     this.#state = 'waiting'
     this.#lastLoss = why
@@ -135,11 +204,7 @@ export const createBridges = (
   // Drop notifications that are older than half the time for which idempotency keys are kept. Once a key has expired, a
   // notification that another node has published would be published twice. The other half is a safety margin.
   const staleMs = retentionMs / 2
-  const { listener, queue, reconnectMs } = databaseBridgeDefaults
-  const options = {
-    listener: { ...listener, staleMs: Math.max(staleMs, 3 * listener.checkMs) },
-    queue: { ...queue, staleMs },
-    reconnectMs,
-  }
+  const { checkMs, queue } = databaseBridgeDefaults
+  const options = { ...databaseBridgeDefaults, staleMs: Math.max(staleMs, 3 * checkMs), queue: { ...queue, staleMs } }
   return urls.map((url) => new DatabaseBridge(url, { ...dependencies, options }))
 }

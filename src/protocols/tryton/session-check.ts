@@ -1,4 +1,5 @@
 // Asks trytond whether a session is valid, and interprets the responses of its different versions.
+import { parseJson } from '../../client/core/failure.js'
 import type { CallPath, SessionQuestion, Trytond, TrytondAnswer } from './trytond-client.js'
 
 export type SessionVerdict = 'valid' | 'invalid'
@@ -51,13 +52,8 @@ const lacksDatabase = ({ body }: TrytondAnswer, database: string): boolean => {
  * True if trytond's list of databases does not include this database. An empty list proves nothing, and returns false.
  */
 const listsOthers = ({ status, body }: TrytondAnswer, database: string): boolean => {
-  if (status !== 200) return false
-  try {
-    const { result } = JSON.parse(body)
-    return Array.isArray(result) && result.length > 0 && !result.includes(database)
-  } catch {
-    return false
-  }
+  const { result } = (parseJson(body) ?? {}) as { readonly result?: unknown }
+  return status === 200 && Array.isArray(result) && result.length > 0 && !result.includes(database)
 }
 
 const isWrongPath = ({ status }: TrytondAnswer): boolean => status === 404 || status === 405

@@ -63,10 +63,19 @@ const answerMax = 64 * 1024
 
 interface TrytondRequest {
   readonly path: string
-  readonly headers: { readonly [name: string]: string }
+  readonly headers?: { readonly [name: string]: string }
   /** Body of a POST request. Without it, the request is a GET. */
   readonly body?: string
 }
+
+const json = { 'Content-Type': 'application/json' }
+
+/** Returns the request that tests the session in these headers. */
+const createCheck = (database: string, path: CallPath, headers: TrytondRequest['headers']): TrytondRequest => ({
+  path: `${encodeURIComponent(database)}/${path}`,
+  headers: { ...headers, ...json },
+  body: checkBody,
+})
 
 /** Sends requests to trytond. Each method rejects if the signal aborts before the response. */
 export class Trytond {
@@ -91,7 +100,7 @@ export class Trytond {
   ): Promise<TrytondAnswer> {
     const forwarded =
       isIP(address) > 0 ? { 'X-Forwarded-For': new Array(forwardedEntries).fill(address).join(', ') } : {}
-    return this.#call(database, path, { ...writeCredentials(credentials), ...forwarded }, signal)
+    return this.#send(createCheck(database, path, { ...writeCredentials(credentials), ...forwarded }), signal)
   }
 
   /**
@@ -99,12 +108,12 @@ export class Trytond {
    * one.
    */
   askMadeUp(database: string, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
-    return this.#call(database, path, { Authorization: inventedSession }, signal)
+    return this.#send(createCheck(database, path, { Authorization: inventedSession }), signal)
   }
 
   /** Requests the databases that a login page at this host offers. Needs no session. */
   askDatabases(host: string | undefined, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
-    return this.#post(path, listBody, host === undefined ? {} : { Host: host }, signal)
+    return this.#send({ path, headers: { ...(host !== undefined && { Host: host }), ...json }, body: listBody }, signal)
   }
 
   /**
@@ -114,51 +123,31 @@ export class Trytond {
   async canUse(database: string, signal: AbortSignal): Promise<boolean> {
     const name = Buffer.from(database).toString('base64').replaceAll('+', '-').replaceAll('/', '_')
     const path = `avatar/${name}/${'0'.repeat(32)}`
-    return (await this.#send({ path, headers: {} }, signal)).status === 404
+    return (await this.#send({ path }, signal)).status === 404
   }
 
   close(): void {
     this.#agent.destroy()
   }
 
-  #call(
-    database: string,
-    path: CallPath,
-    more: TrytondRequest['headers'],
-    signal: AbortSignal,
-  ): Promise<TrytondAnswer> {
-    return this.#post(`${encodeURIComponent(database)}/${path}`, checkBody, more, signal)
-  }
-
-  #post(path: string, body: string, more: TrytondRequest['headers'], signal: AbortSignal): Promise<TrytondAnswer> {
-    const headers = { ...more, 'Content-Type': 'application/json', 'Content-Length': String(Buffer.byteLength(body)) }
-    return this.#send({ path, headers, body }, signal)
-  }
-
-  async #send(request: TrytondRequest, signal: AbortSignal): Promise<TrytondAnswer> {
-    try {
-      return await this.#try(request, signal)
-    } catch (error) {
-      if (signal.aborted) throw new Error('trytond does not answer in time')
-      // Retry once if trytond closed the idle connection just as we reused it. That is safe, because the request
-      // changes nothing.
-      if (error instanceof StaleConnection) return await this.#try(request, signal)
-      throw error
-    }
-  }
-
-  #try({ path, headers, body }: TrytondRequest, signal: AbortSignal): Promise<TrytondAnswer> {
+  #send(request: TrytondRequest, signal: AbortSignal, mayRetry = true): Promise<TrytondAnswer> {
+    const { path, headers, body } = request
     return new Promise((resolve, reject) => {
+      const fail = (error: Error): void => reject(signal.aborted ? new Error('trytond does not answer in time') : error)
       const method = body === undefined ? 'GET' : 'POST'
-      const request = this.#base.startsWith('https:') ? requestHttps : requestHttp
-      const outgoing = request(`${this.#base}${path}`, { method, headers, agent: this.#agent, signal })
+      const open = this.#base.startsWith('https:') ? requestHttps : requestHttp
+      const outgoing = open(`${this.#base}${path}`, { method, headers, agent: this.#agent, signal })
       outgoing.on('error', (error: NodeJS.ErrnoException) => {
-        reject(outgoing.reusedSocket && error.code === 'ECONNRESET' ? new StaleConnection() : error)
+        // Retry once if trytond closed the idle connection just as we reused it. That is safe, because the request
+        // changes nothing.
+        const isStale = outgoing.reusedSocket && error.code === 'ECONNRESET'
+        if (isStale && mayRetry) resolve(this.#send(request, signal, false))
+        else fail(error)
       })
       outgoing.on('response', (response) => {
         let text = ''
         response.setEncoding('utf8')
-        response.on('error', reject)
+        response.on('error', fail)
         response.on('data', (chunk: string) => {
           if (text.length < answerMax) text += chunk
         })
@@ -168,8 +157,6 @@ export class Trytond {
     })
   }
 }
-
-class StaleConnection extends Error {}
 
 /**
  * Parses `login:user:key` from the right, because a login may contain colons. Some versions of trytond parse from the
@@ -182,21 +169,13 @@ const parse = (text: string, carrier: Credentials['carrier']): Credentials | und
   return { login, user: Number(user), key, carrier }
 }
 
-/**
- * Decodes a session from strict base64. Anything else is refused, because trytond might decode it differently than we
- * do.
- */
-const decoded = (token: string): string | undefined => {
-  if (token.length > tokenMax || !/^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/.test(token)) {
-    return undefined
-  }
-  return Buffer.from(token, 'base64').toString()
-}
+/** Matches strict base64. Anything else is refused, because trytond might decode it differently than we do. */
+const base64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/
 
 const fromHeader = (authorization: string): Credentials | undefined => {
   const token = /^session +(\S+) *$/i.exec(authorization)?.[1]
-  const text = token === undefined ? undefined : decoded(token)
-  return text === undefined ? undefined : parse(text, 'header')
+  if (token === undefined || token.length > tokenMax || !base64.test(token)) return undefined
+  return parse(Buffer.from(token, 'base64').toString(), 'header')
 }
 
 const readCookie = (header: string): string | undefined =>

@@ -5,8 +5,8 @@ import {
   DatabaseBridge,
   type DatabaseBridgeOptions,
   databaseBridgeDefaults,
+  loadPg,
 } from '../../../src/protocols/tryton/database-bridge.js'
-import { loadPg } from '../../../src/protocols/tryton/pg-listener.js'
 import { compare } from '../../support/compare.js'
 import { FakeBus } from '../../support/fake-bus.js'
 import { until } from '../../support/until.js'
@@ -14,7 +14,9 @@ import { FakePostgres } from './fake-postgres.js'
 
 const fastPath: DatabaseBridgeOptions = {
   ...databaseBridgeDefaults,
-  listener: { ...databaseBridgeDefaults.listener, checkMs: 20, answerMs: 200, connectMs: 200 },
+  checkMs: 20,
+  answerMs: 200,
+  connectMs: 200,
   reconnectMs: { first: 5, max: 20 },
 }
 
@@ -119,7 +121,7 @@ test('a silent database connection is replaced', async (t) => {
 })
 
 test('after a long silence nothing is believed to be new', async (t) => {
-  const all = await scene(t, { ...fastPath, listener: { ...fastPath.listener, checkMs: 60_000, staleMs: -1 } })
+  const all = await scene(t, { ...fastPath, checkMs: 60_000, staleMs: -1 })
   const { postgres, feed } = all
   feed.start()
   await listening(all)
