@@ -94,9 +94,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     if (caller.known && !(caller.known instanceof ApiKey)) return this.#admitUser(caller)
     const token = readBearer(caller.headers)
     const key = token === undefined ? undefined : this.#findKey(token)
-    if (!key) return this.#admitUser(caller)
-    key.checkRequest(caller)
-    return key
+    return key ? key.admit(caller) : this.#admitUser(caller)
   }
 
   /** Begins to refuse the users in this list, which the core keeps up to date. */
@@ -192,11 +190,11 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   close(): void {
-    this.next.close()
+    this.next.close?.()
   }
 
   counters(): { readonly [name: string]: number } {
-    return this.next.counters()
+    return this.next.counters?.() ?? {}
   }
 
   /**

@@ -109,10 +109,10 @@ export class Permissions implements Identity {
   }
 
   /**
-   * Throws BusError `forbidden` unless the token is valid for the database and has the requested right for at least one
-   * channel.
+   * Returns these permissions if the token is valid for the database and has the requested right for at least one
+   * channel. Throws BusError `forbidden` otherwise.
    */
-  checkRequest({ right, database }: AuthRequest): void {
+  admit({ right, database }: AuthRequest): this {
     if (!this.#has(right)) {
       const action = right === 'publish' ? 'publish' : 'subscribe'
       throw refusing(this, insufficient(`the token has no right to ${action}`))
@@ -122,6 +122,7 @@ export class Permissions implements Identity {
         this,
         insufficient(`the token is not for this database: add ${quoted(database)} to its claim "databases"`),
       )
+    return this
   }
 
   /**

@@ -100,8 +100,7 @@ export class SessionAuthenticator implements Authenticator {
     if (!(known instanceof SessionPermissions) || right !== 'publish') return this.#lookUp(caller)
     // For a publish on a WebSocket, reuse the login session that the socket has just checked. If each publish waited
     // for its own asynchronous check, publishes could be reordered.
-    known.checkRequest(caller)
-    return known
+    return known.admit(caller)
   }
 
   async #lookUp(caller: AuthRequest): Promise<Identity> {
@@ -114,8 +113,7 @@ export class SessionAuthenticator implements Authenticator {
     // channels that it may still read.
     if (caller.known instanceof SessionPermissions && caller.known.sessionText !== session.sessionText)
       throw invalidToken('the rights of the session have changed')
-    session.checkRequest(caller)
-    return session
+    return session.admit(caller)
   }
 
   /**
@@ -143,11 +141,5 @@ export class SessionAuthenticator implements Authenticator {
     } finally {
       clearTimeout(timer)
     }
-  }
-
-  close(): void {}
-
-  counters(): { readonly [name: string]: number } {
-    return {}
   }
 }

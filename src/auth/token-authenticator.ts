@@ -74,9 +74,7 @@ export class TokenAuthenticator implements Authenticator {
     const { query, known } = caller
     if (known instanceof TokenPermissions) {
       if (known.untilMs <= performance.now()) throw invalidToken(hasExpired)
-      return this.#isCurrent(known)
-        ? this.#allow(known, caller)
-        : this.confirm(known).then(() => this.#allow(known, caller))
+      return this.#isCurrent(known) ? known.admit(caller) : this.confirm(known).then(() => known.admit(caller))
     }
     const headers = withOwnCookies(caller, this.#isTls)
     const bearer = readBearer(headers)
@@ -85,9 +83,9 @@ export class TokenAuthenticator implements Authenticator {
     const tokens = given === undefined ? readCookies(headers, this.options.jwtCookie) : [given]
     const [first] = tokens
     if (first === undefined) throw tokenNeeded(headers === caller.headers ? undefined : foreignCookie)
-    if (ticket !== undefined) return this.#readTicket(ticket).then((read) => this.#allow(read, caller))
+    if (ticket !== undefined) return this.#readTicket(ticket).then((read) => read.admit(caller))
     const read = tokens.length === 1 ? this.#read(first) : this.#readFirstValid(tokens)
-    return read instanceof Promise ? read.then((late) => this.#allow(late, caller)) : this.#allow(read, caller)
+    return read instanceof Promise ? read.then((late) => late.admit(caller)) : read.admit(caller)
   }
 
   isUnchanged(identity: Identity): boolean {
@@ -173,11 +171,6 @@ export class TokenAuthenticator implements Authenticator {
       if (generation === 0 && (error instanceof KeysUnavailable || error instanceof BusError)) throw error
       return false
     }
-  }
-
-  #allow(permissions: TokenPermissions, caller: AuthRequest): TokenPermissions {
-    permissions.checkRequest(caller)
-    return permissions
   }
 
   /**

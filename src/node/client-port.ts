@@ -90,14 +90,14 @@ export class ClientPort {
    * latest.
    */
   async close(graceMs: number): Promise<void> {
-    this.server.context.authenticator?.close()
+    this.server.context.authenticator?.close?.()
     await Promise.all([this.server.close(graceMs), this.#adminPort?.server.close(0)])
   }
 
   counters(): Numbers {
     const { context, connections, streams } = this.server
     const open = { http_connections: connections.size, moved: this.server.moved }
-    return { ...context.counters.counters(), ...open, ...streams.counters(), ...context.authenticator?.counters() }
+    return { ...context.counters.counters(), ...open, ...streams.counters(), ...context.authenticator?.counters?.() }
   }
 
   /** Returns the state of the node with all its processes. Throws BusError while the node is starting. */

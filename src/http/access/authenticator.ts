@@ -120,8 +120,8 @@ export interface Authenticator {
   ticketFor?(identity: Identity): Promise<Ticket>
   /** How often connected clients are checked again, in milliseconds. */
   readonly validMs: number
-  close(): void
-  counters(): { readonly [name: string]: number }
+  close?(): void
+  counters?(): { readonly [name: string]: number }
 }
 
 export const anonymous: Identity = { reads: (channels) => channels, readsPatterns: true, isSelfContained: true }
