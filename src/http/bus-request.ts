@@ -148,16 +148,11 @@ export abstract class BusRequest implements ResultHandler {
   async readmit(right: Right, token: string | undefined, wanted: Authorized & { hasMember: boolean }): Promise<void> {
     const { authenticator } = this.context
     if (!authenticator) return
-    const { database, clientAddress, connection } = this
+    const { database, clientAddress } = this
+    const { address } = this.connection
     const headers = token === undefined ? this.headers : { ...this.headers, authorization: `Bearer ${token}` }
     try {
-      const identity = await authenticator.admit({
-        right,
-        database,
-        headers,
-        address: connection.address,
-        clientAddress,
-      })
+      const identity = await authenticator.admit({ right, database, headers, address, clientAddress })
       if (identity.subject !== this.identity.subject)
         throw new BusError('forbidden', 'this token is for another subject: open a new connection with it')
       // Refuse the token if it changes a room member's `info`. Member lists show the `info` from the time of

@@ -9,13 +9,13 @@ import type { Answer, Effect, From, Membership } from '../core/step.js'
 import { type Output, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
 import type { NodeHandle, ResultHandler } from './bus.js'
-import type { Authorized } from './bus-request.js'
+import type { Authorized, BusContext } from './bus-request.js'
 import { readsTooSlowly } from './client-events.js'
 import { readingMs } from './connections/connection.js'
 import type { Directory, DirectoryWatch } from './directory.js'
 import { createErrorResponse, describeRefusal, type ErrorResponse, toErrorResponse } from './errors.js'
 import type { HttpOptions } from './limits.js'
-import type { HttpRequest, RequestContext } from './request.js'
+import type { HttpRequest } from './request.js'
 
 /** Why the node ends a stream: an error, or a client that reads too slowly. */
 export type StreamEnd = ErrorResponse | 'slow'
@@ -361,11 +361,6 @@ export class Stream implements ResultHandler {
   }
 }
 
-type StreamsContext = Pick<
-  RequestContext,
-  'bus' | 'options' | 'connections' | 'counters' | 'workQueue' | 'authenticator'
->
-
 const expired = new BusError('unauthorized', 'the token has expired')
 
 /**
@@ -395,7 +390,7 @@ export class Streams {
   readonly #postponed = new Set<Stream>()
   #timer: NodeJS.Timeout | undefined
 
-  constructor(private readonly context: StreamsContext) {
+  constructor(private readonly context: BusContext) {
     this.bus = context.bus
     this.options = context.options
     this.#quota = new Quota(context.options.streamsMax, context.options)
@@ -513,7 +508,7 @@ export class Streams {
       if (this.#hasExpired(stream)) {
         stream.request.reportAccess('connected', undefined, expired)
         stream.end(toErrorResponse(expired))
-      } else if (this.#isStale(stream)) this.#recheck(stream)
+      } else if (this.#isStale(stream)) void this.#recheck(stream)
       else if (this.#isIdle(stream)) {
         stream.probedMs &&= this.nowMs
         stream.transport.checkClient?.()
@@ -566,15 +561,12 @@ export class Streams {
     return !parent && authenticator !== undefined && this.nowMs - checkedMs >= authenticator.validMs
   }
 
-  #recheck(stream: Stream): void {
+  async #recheck(stream: Stream): Promise<void> {
     stream.checkedMs = this.nowMs
-    const fail = (error: unknown): void => {
-      if (!stream.isClosed) stream.end(toErrorResponse(error))
-    }
     try {
-      stream.request.authenticateAgain()?.catch(fail)
+      await stream.request.authenticateAgain()
     } catch (error) {
-      fail(error)
+      if (!stream.isClosed) stream.end(toErrorResponse(error))
     }
   }
 }

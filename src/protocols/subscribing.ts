@@ -1,5 +1,6 @@
 // What all subscribing protocols share: parsing and authorizing channels, patterns and room membership, and formatting
 // delivered messages.
+import { parseJson } from '../client/core/failure.js'
 import { isPresenceName, patternName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import type { DeliveredMessage, Membership } from '../core/step.js'
@@ -71,14 +72,6 @@ const resolveNames = ({ channels = [], patterns }: Interest, options: HttpOption
   return [...channels, ...new Set(patterns.map(patternName))]
 }
 
-const parseInfo = (text: string): unknown => {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return text
-  }
-}
-
 /** Throws BusError if a room member's id or visit id is invalid. */
 export const checkMember = (id: string, visit: string | undefined, { memberBytes }: HttpOptions): void => {
   if (!fits(id, memberBytes)) refuse(`member is 1 to ${memberBytes} bytes without control characters`)
@@ -95,7 +88,7 @@ const encodeMember = (id: string, given: string | undefined, { identity, context
     throw new BusError('forbidden', 'with a token, info comes from its claim info: put it there')
   const text = identity.info === undefined ? given : JSON.stringify(identity.info)
   if (text === undefined) return toByteString(JSON.stringify({ id }))
-  const info = Buffer.byteLength(text) <= infoBytes ? parseInfo(text) : undefined
+  const info = Buffer.byteLength(text) <= infoBytes ? parseJson(text) : undefined
   if (typeof info !== 'object' || info === null || Array.isArray(info))
     refuse(`info must be a JSON object of at most ${infoBytes} bytes`)
   return toByteString(JSON.stringify({ id, info }))

@@ -5,28 +5,9 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../../core/errors.js'
 import type { NodeHandle } from '../bus.js'
+import { headerList } from '../response.js'
 
 const anyPort = /:\*$/
-
-/**
- * A set of allowed origins. `*` stands for every origin, and `http://localhost:*` for every port of that host. Browsers
- * send `null` for pages without an origin, such as local files, and only `*` allows those.
- */
-export class Origins {
-  readonly isEmpty: boolean
-  readonly all: boolean
-  readonly #names: ReadonlySet<string>
-
-  constructor(names: readonly string[]) {
-    this.isEmpty = names.length === 0
-    this.all = names.includes('*')
-    this.#names = new Set(names)
-  }
-
-  has(origin: string): boolean {
-    return this.all || this.#names.has(origin) || this.#names.has(`${origin.replace(/:\d+$/, '')}:*`)
-  }
-}
 
 /**
  * True if a value of `--cors-origin` is written as browsers send origins: in lower case, and without a path or a
@@ -129,7 +110,11 @@ const parseOrigins = (url: string): readonly string[] => {
  * node of the cluster are allowed, so that an open status page can switch to another node when its own node dies.
  */
 export class Cors {
-  #origins: Origins
+  /**
+   * The values of `--cors-origin`. `*` stands for every origin, and `http://localhost:*` for every port of that host.
+   * Browsers send `null` for pages without an origin, such as local files, and only `*` allows those.
+   */
+  #origins: ReadonlySet<string>
   #nodeOrigins: ReadonlySet<string> = new Set()
   #nodeOriginsMs = Number.NEGATIVE_INFINITY
   readonly #reported = new Set<string>()
@@ -143,17 +128,19 @@ export class Cors {
      */
     private readonly allowsNodes = true,
   ) {
-    this.#origins = new Origins(origins)
+    this.#origins = new Set(origins)
   }
 
   applyConfig(origins: readonly string[]): void {
-    this.#origins = new Origins(origins)
+    this.#origins = new Set(origins)
     this.#reported.clear()
   }
 
   /** True for the origins of `--cors-origin`, and for the pages that the cluster's own nodes serve. */
   allows(origin: string): boolean {
-    return this.#origins.has(origin) || this.#isNode(origin)
+    const origins = this.#origins
+    const isListed = origins.has('*') || origins.has(origin) || origins.has(`${origin.replace(/:\d+$/, '')}:*`)
+    return isListed || this.#isNode(origin)
   }
 
   /**
@@ -161,32 +148,28 @@ export class Cors {
    * clients.
    */
   needsHeaders({ origin }: IncomingHttpHeaders): boolean {
-    return !this.#origins.isEmpty || (origin !== undefined && this.#isNode(origin))
+    return this.#origins.size > 0 || (origin !== undefined && this.#isNode(origin))
   }
 
   headers(asking: IncomingHttpHeaders): readonly string[] {
     const { origin } = asking
-    if (this.#origins.all) return ['Access-Control-Allow-Origin', '*', 'Access-Control-Expose-Headers', exposed]
+    if (this.#origins.has('*')) return ['Access-Control-Allow-Origin', '*', 'Access-Control-Expose-Headers', exposed]
     if (origin !== undefined && this.allows(origin))
       return ['Vary', 'Origin', 'Access-Control-Allow-Origin', origin, 'Access-Control-Expose-Headers', exposed]
     if (origin !== undefined) this.#report(origin, asking)
     // Send `Vary` even to a refused origin, because a cache must know that the response depends on the origin.
-    return this.#origins.isEmpty ? none : ['Vary', 'Origin']
+    return this.#origins.size === 0 ? none : ['Vary', 'Origin']
   }
 
   /** Returns the headers of the response to a CORS preflight. `allow` lists the methods of the route. */
   preflight(allow: string, asking: IncomingHttpHeaders): readonly string[] {
     if (!this.needsHeaders(asking)) return ['Allow', allow]
-    return [
-      'Allow',
-      allow,
-      'Access-Control-Allow-Methods',
-      allow,
-      'Access-Control-Allow-Headers',
-      allowedHeaders(asking['access-control-request-headers']),
-      'Access-Control-Max-Age',
-      cachedSeconds,
-    ]
+    return headerList({
+      Allow: allow,
+      'Access-Control-Allow-Methods': allow,
+      'Access-Control-Allow-Headers': allowedHeaders(asking['access-control-request-headers']),
+      'Access-Control-Max-Age': cachedSeconds,
+    })
   }
 
   /** True if some node of the cluster serves clients at this host and port. */

@@ -1,6 +1,7 @@
 // Paces the TLS handshakes of the client port, so that a flood of new connections cannot stall existing clients.
 import type { Socket } from 'node:net'
 import { createServer, type Server } from 'node:tls'
+import { missing } from '../../core/log/missing.js'
 import { Queue } from '../../runtime/queue.js'
 import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
 import { addressKey } from '../access/client-address.js'
@@ -17,11 +18,6 @@ export interface TlsHandshake {
   abandoned(): void
 }
 
-interface WaitingHandshake {
-  readonly customer: string
-  readonly starts: Queue<() => void>
-}
-
 const ignore = (): void => {}
 
 /**
@@ -33,8 +29,8 @@ export class Handshakes {
   /** A TLS server that never listens. It only performs the handshakes of the connections that `add` passes to it. */
   readonly #server: Server
   readonly #open = new Map<string, TlsHandshake>()
-  readonly #byCustomer = new Map<string, WaitingHandshake>()
-  readonly #turns = new Queue<WaitingHandshake>()
+  /** The functions that start the waiting handshakes, by address. The order of the entries is the order of turns. */
+  readonly #turns = new Map<string, Queue<() => void>>()
 
   /** A client has `timeoutMs` to begin its handshake, and the same time again to finish it. */
   constructor(
@@ -98,23 +94,18 @@ export class Handshakes {
   }
 
   #enqueue(customer: string, start: () => void): void {
-    if (this.#turns.length === 0) setImmediate(this.#next)
-    let waiting = this.#byCustomer.get(customer)
-    if (!waiting) {
-      waiting = { customer, starts: new Queue() }
-      this.#byCustomer.set(customer, waiting)
-      this.#turns.add(waiting)
-    }
-    waiting.starts.add(start)
+    if (this.#turns.size === 0) setImmediate(this.#next)
+    const starts = this.#turns.get(customer) ?? new Queue()
+    starts.add(start)
+    this.#turns.set(customer, starts)
   }
 
   readonly #next = (): void => {
-    const waiting = this.#turns.take()
-    if (!waiting) return
-    const start = waiting.starts.take()
-    if (waiting.starts.length > 0) this.#turns.add(waiting)
-    else this.#byCustomer.delete(waiting.customer)
-    if (this.#turns.length > 0) setImmediate(this.#next)
+    const [customer, starts] = this.#turns.entries().next().value ?? missing()
+    const start = starts.take()
+    this.#turns.delete(customer)
+    if (starts.length > 0) this.#turns.set(customer, starts)
+    if (this.#turns.size > 0) setImmediate(this.#next)
     start?.()
   }
 }

@@ -8,6 +8,7 @@ import { BusError } from '../../core/errors.js'
 import { missing } from '../../core/log/missing.js'
 import type { ConnectionHandler } from '../../http/connections/connection.js'
 import { chargedHeadBytes, type HttpRequest } from '../../http/request.js'
+import type { Stream } from '../../http/stream.js'
 import { toByteString } from '../../json/latin1.js'
 import { Frames } from './subscriptions.js'
 
@@ -45,13 +46,12 @@ const bufferBytes = 256
  */
 const freeBuffers = 4
 
-/** The callbacks through which a `FrameReader` informs its `WebSocketProtocol`. */
+/** The parts of a `WebSocketProtocol` that its `FrameReader` informs. */
 export interface FrameListener {
   received(data: Buffer, isBinary: boolean): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
   overrun(error: unknown): void
-  drained(): void
-  closed(): void
+  readonly stream: Stream
 }
 
 /**
@@ -208,13 +208,13 @@ export class FrameReader implements ConnectionHandler {
   }
 
   drained(): void {
-    this.listener.drained()
+    this.listener.stream.drained()
   }
 
   closed(): void {
     this.#hold?.(0)
     this.link.destroy()
-    this.listener.closed()
+    this.listener.stream.close()
   }
 }
 

@@ -149,7 +149,7 @@ const ownFormat = frames.createFormat(undefined)
 /** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
 class WebSocketProtocol implements StreamTransport, FrameListener {
   readonly format = ownFormat
-  readonly #stream: Stream
+  readonly stream: Stream
   #subscriptions: Subscriptions | undefined
   /** The number of publishes on this socket that have not been answered yet. */
   #publishing = 0
@@ -171,11 +171,11 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
     private readonly streams: Streams,
     readonly counts: TransportCounts,
   ) {
-    this.#stream = new Stream(streams, request, this)
+    this.stream = new Stream(streams, request, this)
     this.#promisesToResume = promisesToResume(request)
     // Stop the stream on an error, because the `ws` library has then already sent a close frame, and no frame may
     // follow that.
-    ws.on('error', () => this.#stream.close())
+    ws.on('error', () => this.stream.close())
     ws.on('pong', () => {
       this.#isResponsive = true
     })
@@ -200,28 +200,26 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   /** Starts to serve the socket, and subscribes to the channels in the URL's query if there are any. */
   begin(query: StreamQuery, directory: Directory): void {
     try {
-      this.streams.add(this.#stream)
-      this.#stream.watchNodes(directory, frames)
+      this.streams.add(this.stream)
+      this.stream.watchNodes(directory, frames)
       if (query.channels?.length || query.patterns || query.member !== undefined)
-        this.#stream.follow(authorize(this.request, query), query.from)
+        this.stream.follow(authorize(this.request, query), query.from)
     } catch (error) {
       this.end(toErrorResponse(error))
     }
   }
 
   started(cursor: string, channels: readonly string[]): void {
-    this.#stream.write(jsonFrame({ type: 'subscribed', ...membersFor(channels), cursor }))
+    this.stream.write(jsonFrame({ type: 'subscribed', ...membersFor(channels), cursor }))
   }
 
   caughtUp(cursor: string): void {
-    this.#stream.write(jsonFrame({ type: 'caught_up', cursor }))
+    this.stream.write(jsonFrame({ type: 'caught_up', cursor }))
   }
 
   end(why: StreamEnd): void {
-    if (why === 'slow') {
-      this.#stream.close()
-      this.ws.close(closeCodes.slow, 'too slow: continue with the last cursor')
-    } else this.#endWith(why)
+    if (why === 'slow') this.#close(closeCodes.slow, 'too slow: continue with the last cursor')
+    else this.#endWith(why)
   }
 
   overrun(error: unknown): void {
@@ -235,12 +233,12 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
     this.ws.ping()
     // Record the ping as a write, so that the socket no longer counts as idle. A socket without channels gets no
     // heartbeats, and would otherwise be pinged again within a second.
-    this.#stream.writtenMs = this.streams.nowMs
+    this.stream.writtenMs = this.streams.nowMs
   }
 
   published(id: RequestId, body: string): void {
     this.#publishing--
-    this.#stream.write(withHead(`"type":"published"${idText(id)}`, body))
+    this.stream.write(withHead(`"type":"published"${idText(id)}`, body))
   }
 
   notPublished(id: RequestId, response: ErrorResponse): void {
@@ -254,8 +252,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
    */
   received(data: Buffer, isBinary: boolean): void {
     if (isBinary) {
-      this.#stream.close()
-      this.ws.close(closeCodes.unsupported, 'frames are JSON, as text')
+      this.#close(closeCodes.unsupported, 'frames are JSON, as text')
       return
     }
     this.#isResponsive = true
@@ -303,7 +300,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
     this.#checkedBytes = request.connection.socket.bytesRead
     request.connection.pause()
     try {
-      await request.readmit('connect', undefined, this.#stream)
+      await request.readmit('connect', undefined, this.stream)
       this.#handle(fields, data)
       if (request.identity.sessionText === sessionText) this.#hasStableSession = true
       else await this.#subscriptions?.authorize()
@@ -321,13 +318,13 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   }
 
   #addSubscription(data: Buffer): void {
-    this.#subscriptions ??= new Subscriptions(this.streams, this.#stream, frames)
+    this.#subscriptions ??= new Subscriptions(this.streams, this.stream, frames)
     this.#subscriptions.add(readWanted(this.#read(data)))
   }
 
   #removeSubscription(subscription: number): void {
     this.#subscriptions?.remove(subscription)
-    this.#stream.write(jsonFrame({ type: 'unsubscribed', subscription }))
+    this.stream.write(jsonFrame({ type: 'unsubscribed', subscription }))
   }
 
   /**
@@ -339,8 +336,8 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
     request.connection.pause()
     try {
       const { token = refuse('token is needed') } = tokenFields.readBody(this.#read(data), undefined)
-      await request.readmit('connect', token, this.#stream)
-      this.#stream.write(jsonFrame({ type: 'authenticated', id }))
+      await request.readmit('connect', token, this.stream)
+      this.stream.write(jsonFrame({ type: 'authenticated', id }))
       await this.#subscriptions?.authorize()
     } catch (error) {
       this.#refuse(request.toRefusal(error), id)
@@ -370,25 +367,17 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
       connection.pause()
       setTimeout(() => connection.resume(), pauseMs).unref()
     }
-    this.#stream.write(withHead(`"type":"error"${idText(id)}`, refusal.body))
+    this.stream.write(withHead(`"type":"error"${idText(id)}`, refusal.body))
   }
 
   #endWith(refusal: ErrorResponse, id?: RequestId, code = closeCodeOf(refusal.code)): void {
     this.#refuse(refusal, id)
-    this.#close(code, refusal)
+    this.#close(code, formatCloseReason(refusal.body))
   }
 
-  #close(code: number, { body }: ErrorResponse): void {
-    this.#stream.close()
-    this.ws.close(code, formatCloseReason(body))
-  }
-
-  drained(): void {
-    this.#stream.drained()
-  }
-
-  closed(): void {
-    this.#stream.close()
+  #close(code: number, reason: string): void {
+    this.stream.close()
+    this.ws.close(code, reason)
   }
 }
 
