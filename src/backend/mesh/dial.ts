@@ -1,6 +1,6 @@
 // One attempt to open a link to a peer address: the connection, the handshake, and a diagnosis if either fails.
 //
-// `LinkAcceptor` calls `dial` for each attempt that the dialer asks for. `dial` always resolves within the time limit
+// `Links` calls `dial` for each attempt that the dialer asks for. `dial` always resolves within the time limit
 // of the handshake. It recognizes common configuration mistakes, such as dialling a client port or forgetting TLS.
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'

@@ -88,6 +88,8 @@ export const readFrame = (data: RawData, isBinary: boolean): Uint8Array | PeerEr
  */
 export class Link {
   readonly peer: PeerInfo
+  /** Resolves when the socket has closed. */
+  readonly closed: Promise<void>
   readonly #socket: WebSocket
   readonly #raw: Duplex
   readonly #options: PeerOptions
@@ -118,6 +120,7 @@ export class Link {
         this.#hadFrame = true
       })
     this.#socket.on('close', (code) => this.#on.closed(this, code))
+    this.closed = new Promise((resolve) => socket.on('close', () => resolve()))
   }
 
   get open(): boolean {

@@ -3,6 +3,7 @@
 // `Mesh` calls `Links` to send messages and to start or stop dialling. `Links` owns the peer port, the dialer and the
 // handshake, and reports each new link, lost link and received message to the core. A link may lose messages when it is
 // replaced, so the core retransmits whatever matters.
+import { randomBytes } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { LinkMessage } from '../../core/peer-messages.js'
@@ -10,23 +11,32 @@ import type { Report } from '../../core/report.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { BackendOptions } from '../backend.js'
 import { encode } from '../wire/codec.js'
-import { closeCodes } from '../wire/peer-error.js'
-import { protocols as ours, type Protocols } from '../wire/versions.js'
-import { LinkAcceptor } from './accept-link.js'
-import { Dialer, type Resolve, resolveHost } from './dialer.js'
+import { closeCodes, describeCloseCode, isAnswer, PeerError } from '../wire/peer-error.js'
+import { agree, type Protocols } from '../wire/versions.js'
+import { type DialFailure, dial } from './dial.js'
+import { Dialer, type DialOutcome, type Resolve } from './dialer.js'
+import { HandshakeExchange, type Hello, nonceBytes, PeerHandshake, type Role } from './handshake.js'
 import type { PeerOptions } from './limits.js'
 import { checksUntilSilent, Link, type LinkEvents, type PeerConnection } from './link.js'
-import { PeerListener } from './listener.js'
+import { PeerListener, type UnauthenticatedPeer } from './listener.js'
 
 export interface LinksOptions extends BackendOptions {
   readonly cluster: string
   readonly options: PeerOptions
-  /** The protocol versions that this node speaks. Only tests set this, to simulate other releases. */
-  readonly protocols?: Protocols
+  readonly protocols: Protocols
   readonly random: () => number
-  /** Replaces the DNS lookup. Only tests set this. */
-  readonly resolve?: Resolve
+  readonly resolve: Resolve
 }
+
+/** Reasons for a failed connection that occur in normal operation, and so are not logged. */
+const unreported = new Set<number | string>([
+  closeCodes.itself,
+  closeCodes.doubled,
+  closeCodes.goingAway,
+  'ECONNREFUSED',
+])
+
+const alreadyLinked = new PeerError(closeCodes.doubled, 'linked already')
 
 /**
  * All links of a node to its peers.
@@ -44,48 +54,41 @@ export class Links {
   /** All open links, including those that were replaced but have not closed yet. */
   readonly #open = new Set<Link>()
   readonly #blockedUntil = new Map<NodeId, number>()
+  /**
+   * The peers with which an outgoing handshake is in progress. Tracking them prevents two links to a peer that is
+   * reachable at two addresses.
+   */
+  readonly #inProgress = new Set<NodeId>()
   readonly #listener: PeerListener
-  readonly #acceptor: LinkAcceptor
   readonly #dialer: Dialer
   readonly #refusals: RefusalLog
   readonly #abort = new AbortController()
   readonly #events: LinkEvents
   /** The frames and bytes sent to peers. A frame that goes to two peers counts twice. */
   readonly counters = { peer_frames_sent: 0, peer_bytes_sent: 0 }
+  #tls: Tls | undefined
   #trust: readonly string[]
   #trustRemovedMs = Number.NEGATIVE_INFINITY
   #checkTimer: NodeJS.Timeout | undefined
-  #onEmpty = (): void => {}
 
   constructor(dependencies: LinksOptions) {
     this.#dependencies = dependencies
-    const { options, step, report, tls, protocols = ours, resolve = resolveHost } = dependencies
+    const { options, step, report, tls } = dependencies
+    this.#tls = tls
     this.#trust = listTrusted(dependencies.secrets, tls)
     // Every connection attempt adds a listener to this signal, so turn off the warning about too many listeners.
     setMaxListeners(0, this.#abort.signal)
     this.#refusals = new RefusalLog(options.reportMs, report)
-    const refused = (from: string, reason: string, code: number | string): void =>
-      this.#refusals.add(from, reason, code)
-    this.#acceptor = new LinkAcceptor({
-      ...dependencies,
-      protocols,
-      links: this.#links,
-      blockedMs: (peer) => this.#blockedMs(peer),
-      signal: this.#abort.signal,
-      met: (connection, sinceMs) => this.#addLink(connection, sinceMs),
-      refused,
+    this.#listener = new PeerListener(dependencies, {
+      accepted: (peer) => this.#accept(peer),
+      refused: (from, reason, code) => this.#refusals.add(from, reason, code),
     })
-    this.#listener = new PeerListener(
-      { options, tls, protocols },
-      { accepted: (peer) => this.#acceptor.accept(peer), refused },
-    )
     this.#dialer = new Dialer({
       ...dependencies,
-      resolve,
       linked: (peer) => this.#links.has(peer),
       cannotJoin: (peer) => !dependencies.self.observes && this.#links.get(peer)?.peer.observes === true,
       blockedMs: (peer) => this.#blockedMs(peer),
-      connect: (address, ip) => this.#acceptor.dial(address, ip),
+      connect: (address, ip) => this.#connect(address, ip),
     })
     this.#events = {
       message: ({ peer }, message) =>
@@ -114,10 +117,10 @@ export class Links {
       this.#listener.applyConfig(tls)
       // Merge the new TLS settings into the old ones. A worker's `isLocal` flag is not read from any file, so replacing
       // the settings would lose it.
-      this.#acceptor.tls = { ...this.#acceptor.tls, ...tls }
+      this.#tls = { ...this.#tls, ...tls }
     }
     const before = this.#trust
-    this.#trust = listTrusted(this.#dependencies.secrets, this.#acceptor.tls)
+    this.#trust = listTrusted(this.#dependencies.secrets, this.#tls)
     if (before.every((proof) => this.#trust.includes(proof))) return
     this.#trustRemovedMs = performance.now()
     this.#dependencies.report({ event: 'peer_trust_removed', detail: { links: this.#links.size } })
@@ -202,11 +205,120 @@ export class Links {
     this.#abort.abort()
     this.#dialer.close()
     for (const link of this.#open) link.close(closeCodes.goingAway, 'going away')
-    const empty = new Promise<void>((resolve) => {
-      this.#onEmpty = resolve
+    await Promise.all([this.#listener.close(), ...[...this.#open].map(({ closed }) => closed)])
+  }
+
+  /**
+   * Runs the handshake with an incoming peer. Returns a function that refuses the peer, for use if the handshake takes
+   * too long.
+   */
+  #accept({ socket, raw, from, announced, sinceMs, release }: UnauthenticatedPeer): (refusal: PeerError) => void {
+    const { options, protocols } = this.#dependencies
+    const agreed = agree(protocols, announced)
+    const handshake = this.#createHandshake('accept', agreed instanceof PeerError ? protocols.max : agreed)
+    const greeting = new HandshakeExchange({
+      socket,
+      raw,
+      handshake,
+      options,
+      on: {
+        met: (hello) => this.#reasonToRefuse(hello.id),
+        admit: (hello, decide) => this.#admit(hello.id, decide),
+        greeted: (connection) => {
+          release()
+          this.#addLink(connection, sinceMs)
+        },
+        refused: ({ code, reason }) => {
+          if (!unreported.has(code)) this.#refusals.add(from, reason, code)
+        },
+      },
     })
-    if (this.#open.size === 0) this.#onEmpty()
-    await Promise.all([this.#listener.close(), empty])
+    if (agreed instanceof PeerError) greeting.refuse(agreed)
+    return (refusal) => greeting.refuse(refusal)
+  }
+
+  async #connect(address: string, ip?: string): Promise<DialOutcome> {
+    const sinceMs = performance.now()
+    let reached: Hello | undefined
+    let greeting = false
+    const failure = await dial({
+      ...this.#dependencies,
+      address,
+      ip,
+      tls: this.#tls,
+      signal: this.#abort.signal,
+      handshake: (protocol) => this.#createHandshake('dial', protocol),
+      met: (hello) => {
+        reached = hello
+        const old = this.#links.get(hello.id)
+        const taken = (old !== undefined && !old.isQuiet && !old.isOutdated) || this.#inProgress.has(hello.id)
+        const refusal = this.#reasonToRefuse(hello.id) ?? (taken ? alreadyLinked : undefined)
+        greeting = refusal === undefined
+        if (greeting) this.#inProgress.add(hello.id)
+        // Close the outdated link now, or the peer would keep it and refuse the new link. The interruption is short,
+        // because the new link needs only one more round trip.
+        if (greeting && old?.isOutdated) old.abort(closeCodes.doubled)
+        return refusal
+      },
+      greeted: (connection) => this.#dialled(connection, sinceMs),
+    })
+    if (greeting && reached) this.#inProgress.delete(reached.id)
+    return this.#outcome(address, reached, failure)
+  }
+
+  #createHandshake(role: Role, protocol: number): PeerHandshake {
+    const { self, cluster, secrets } = this.#dependencies
+    const { id, name, address, observes = false } = self
+    const own = { cluster, id, name, address, observes, nonce: randomBytes(nonceBytes) }
+    return new PeerHandshake({ role, self: own, secrets, protocol })
+  }
+
+  /**
+   * Returns a reason to refuse this peer before it has authenticated itself, or undefined if the handshake may
+   * continue.
+   */
+  #reasonToRefuse(peer: NodeId): PeerError | undefined {
+    const { self, options } = this.#dependencies
+    if (peer === self.id) return new PeerError(closeCodes.itself, 'itself')
+    if (this.#blockedMs(peer) > 0) return new PeerError(closeCodes.tryLater, 'blocked after a protocol error')
+    if (this.#links.size >= options.linksMax && !this.#links.has(peer))
+      return new PeerError(closeCodes.tryLater, 'too many links')
+    return undefined
+  }
+
+  /**
+   * Decides whether to accept an incoming link when a link to that peer may already exist. If the peer dialled the old
+   * link, that link must be dead, or the peer would not dial again. If this node dialled it, both nodes may have
+   * dialled at once, and the link dialled by the lower node id wins. If that is the old link, a ping first checks that
+   * it still works.
+   */
+  #admit(peer: NodeId, decide: (refusal?: PeerError) => void): void {
+    const old = this.#links.get(peer)
+    if (!old?.peer.dialled || old.isQuiet || peer < this.#dependencies.self.id) decide()
+    else old.probe((alive) => decide(alive ? alreadyLinked : undefined))
+  }
+
+  /**
+   * Decides whether to keep a link that this node has dialled. If both nodes have dialled each other at once, the link
+   * dialled by the node with the lower id is kept.
+   */
+  #dialled(connection: PeerConnection, sinceMs: number): void {
+    const { socket, peer } = connection
+    const old = this.#links.get(peer.id)
+    if (old?.open && !old.isQuiet && peer.id < this.#dependencies.self.id) socket.close(closeCodes.doubled)
+    else this.#addLink(connection, sinceMs)
+  }
+
+  #outcome(address: string, reached: Hello | undefined, failure: DialFailure | undefined): DialOutcome {
+    if (reached?.id === this.#dependencies.self.id) return { type: 'self' }
+    if (reached && (!failure || failure.code === closeCodes.doubled)) {
+      return { type: 'found', peer: reached.id, own: reached.address === address }
+    }
+    if (!failure || unreported.has(failure.code))
+      return { type: failure?.code === 'ECONNREFUSED' ? 'nobody' : 'failed' }
+    const reason = failure.reason ?? describeCloseCode(failure.code)
+    this.#refusals.add(address, reason, failure.code)
+    return isAnswer(failure.code) ? { type: 'refused', reason } : { type: 'failed' }
   }
 
   #count(bytes: number): void {
@@ -218,6 +330,10 @@ export class Links {
     return Math.max(0, (this.#blockedUntil.get(peer) ?? 0) - performance.now())
   }
 
+  /**
+   * Makes a link of a connection that both nodes have authenticated and decided to keep. `sinceMs` is the time when the
+   * connection was opened.
+   */
   #addLink(connection: PeerConnection, sinceMs: number): void {
     if (this.#abort.signal.aborted) {
       connection.socket.terminate()
@@ -271,7 +387,6 @@ export class Links {
     if (this.#open.size > 0) return
     clearInterval(this.#checkTimer)
     this.#checkTimer = undefined
-    this.#onEmpty()
   }
 
   #checkLinks(): void {

@@ -12,6 +12,7 @@ import { clock, random } from '../../runtime/clock.js'
 import { resolveAddresses } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { Backend, BackendOptions } from '../backend.js'
+import { protocols } from '../wire/versions.js'
 import { isNamed, resolveHost } from './dialer.js'
 import type { PeerOptions } from './limits.js'
 import { Links } from './links.js'
@@ -46,6 +47,7 @@ export class Mesh implements Backend {
       self: this.#observes ? Object.assign(dependencies.self, { observes: true }) : dependencies.self,
       cluster: options.cluster,
       options: options.limits,
+      protocols,
       random,
       resolve: (name) => this.#resolve(name),
     })

@@ -1,9 +1,9 @@
 import { EventEmitter, once } from 'node:events'
 import type { Test } from 'tap'
-import type { Resolve } from '../../../src/backend/mesh/dialer.js'
+import { type Resolve, resolveHost } from '../../../src/backend/mesh/dialer.js'
 import { type PeerOptions, peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { Links } from '../../../src/backend/mesh/links.js'
-import type { Protocols } from '../../../src/backend/wire/versions.js'
+import { type Protocols, protocols } from '../../../src/backend/wire/versions.js'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import type { Report } from '../../../src/core/report.js'
@@ -48,9 +48,9 @@ export class Side {
       cluster: given.cluster ?? 'test',
       secrets: given.secrets ?? [secret],
       options: { ...peerDefaults, ...given.options },
-      ...(given.protocols && { protocols: given.protocols }),
+      protocols: given.protocols ?? protocols,
       random: () => 0.5,
-      ...(given.resolve && { resolve: given.resolve }),
+      resolve: given.resolve ?? resolveHost,
       tls: undefined,
       step: (input) => {
         if (input.type === 'received') this.#note({ event: 'message', peer: input.from, message: input.message })
