@@ -179,13 +179,8 @@ export const store = async (
   { database, ticket, id, batch }: Extract<LogRequest, { type: 'store' }>,
 ): Promise<DatabaseResult> => {
   const subject = formatSubject(prefix, database, channelOf(batch))
-  const refused = (reason: string): DatabaseResult => ({
-    type: 'store_failed',
-    ticket,
-    reason,
-    sure: true,
-    code: 'too_large',
-  })
+  const failed = (reason: string, sure = true) => ({ type: 'store_failed', ticket, reason, sure }) as const
+  const refused = (reason: string): DatabaseResult => ({ ...failed(reason), code: 'too_large' })
   const data = encodeBatch(batch)
   const bytesMax = (connection.info?.max_payload ?? 2 ** 20) - headerBytes
   if (data.length > bytesMax)
@@ -197,10 +192,9 @@ export const store = async (
     const { seq, error }: Confirmation = reply.json()
     if (seq !== undefined) return { type: 'stored', ticket, seq }
     const reason = error?.description ?? 'NATS has refused it'
-    return error?.err_code === tooLarge ? refused(reason) : { type: 'store_failed', ticket, reason, sure: true }
+    return error?.err_code === tooLarge ? refused(reason) : failed(reason)
   } catch (error) {
     const isNobody = error instanceof nats.transport.RequestError && error.isNoResponders()
-    const reason = isNobody ? 'no server has the stream' : messageOf(error)
-    return { type: 'store_failed', ticket, reason, sure: isNobody }
+    return isNobody ? failed('no server has the stream') : failed(messageOf(error), false)
   }
 }

@@ -40,14 +40,7 @@ export const count = asIs(
 /** A field for a duration, which is rounded to integer milliseconds to save bytes. */
 export const wholeMs: Field<number> = { pack: (value) => Math.max(0, Math.round(value)), parse: count.parse }
 
-export const nodeId: Field<NodeId> = {
-  pack: (value) => value,
-  parse: (raw) => {
-    const id = parseNodeId(raw)
-    if (id === undefined) throw notValid('a node id')
-    return id
-  },
-}
+export const nodeId = asIs('a node id', (raw): raw is NodeId => parseNodeId(raw) !== undefined)
 
 const byteOrderMark = 0xfeff
 
