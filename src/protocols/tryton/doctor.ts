@@ -31,27 +31,19 @@ interface ProbeAnswer {
   readonly json: { readonly result?: unknown; readonly error?: { readonly code?: unknown } } | undefined
 }
 
-type SendProbe = (
-  method: 'GET' | 'POST',
-  path: string,
-  body?: string,
-  headers?: Readonly<Record<string, string>>,
-) => Promise<ProbeAnswer>
+/** Sends a POST request with this body, or a GET request if there is none. */
+type SendProbe = (path: string, body?: string, headers?: Readonly<Record<string, string>>) => Promise<ProbeAnswer>
 
 /** Returns a function that sends requests to the site. None of the requests needs a session or changes anything. */
 const askAt =
   (url: string, timeoutMs: number): SendProbe =>
-  async (method, path, body, headers) => {
-    const sent = { method, headers: { 'Content-Type': 'application/json', ...headers }, ...(body ? { body } : {}) }
+  async (path, body, headers) => {
+    const sent = { headers: { 'Content-Type': 'application/json', ...headers }, ...(body && { method: 'POST', body }) }
     try {
       const signal = AbortSignal.timeout(timeoutMs)
       const response = await fetch(url + path, { ...sent, redirect: 'manual', signal })
-      const { status } = response
-      return {
-        status,
-        location: response.headers.get('location'),
-        json: parseJson(await response.text()) as ProbeAnswer['json'],
-      }
+      const json = parseJson(await response.text()) as ProbeAnswer['json']
+      return { status: response.status, location: response.headers.get('location'), json }
     } catch (error) {
       const { cause, message } = error as Error
       throw new NoAnswerError(`${url} does not answer: ${cause instanceof Error ? cause.message : message}`)
@@ -68,7 +60,7 @@ const versionCall = JSON.stringify({ id: 0, method: 'common.server.version', par
 
 const findServer = async (ask: SendProbe): Promise<ProbedServer | undefined> => {
   for (const calls of ['', '/rpc'] as const) {
-    const version = (await ask('POST', `${calls}/`, versionCall)).json?.result
+    const version = (await ask(`${calls}/`, versionCall)).json?.result
     if (typeof version === 'string') return { version, calls }
   }
   return undefined
@@ -88,7 +80,7 @@ const namesBus = ({ version }: ProbedServer): boolean => {
  * returns HTML.
  */
 const checkBus = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
-  const { status, json } = await ask('GET', path)
+  const { status, json } = await ask(path)
   const code = json?.error?.code
   if (code === 'method_not_allowed') return ok(`The proxy sends ${path} to a node.`)
   if (typeof code === 'string') return missing(`A node answers at ${path}, but with the error ${code}. See its log.`)
@@ -106,7 +98,7 @@ const checkBus = async (ask: SendProbe, path: string): Promise<DoctorFinding> =>
  * session is required, and 400 that the node let the client in and parsed the body.
  */
 const checkAccess = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
-  const { status } = await ask('POST', path, '{')
+  const { status } = await ask(path, '{')
   if (status === 401) return ok('The nodes ask for a session.')
   if (status === 400) return missing('The nodes let everybody read. Start them with --auth trytond=URL.')
   return missing(`The nodes answer ${status} to a client without a session, in place of 401. See their logs.`)
@@ -123,8 +115,8 @@ const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
  * trytond's redirect then shows what it believes its public address to be.
  */
 const checkProxies = async (ask: SendProbe, url: string, path: string): Promise<readonly DoctorFinding[]> => {
-  const marked = (await ask('POST', path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
-  const { location } = await ask('POST', path, '{}')
+  const marked = (await ask(path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
+  const { location } = await ask(path, '{}')
   if (marked === null || location === null)
     return [check('Set num_proxies in [web] of trytond.conf to the number of proxies. This trytond does not show it.')]
   const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(marked)?.[1] ?? 0)
@@ -158,7 +150,7 @@ const checkDatabase = async (
   const unusable = missing(`trytond can't use the database ${database}. Check its name, and whether PostgreSQL runs.`)
   const trytond = new Trytond(tryton)
   try {
-    const listed = (await ask('POST', `${calls}/`, listCall)).json?.result
+    const listed = (await ask(`${calls}/`, listCall)).json?.result
     if (Array.isArray(listed) && !listed.includes(database)) return unusable
     const canUse = await trytond.canUse(database, AbortSignal.timeout(timeout * 1000))
     return canUse ? ok(`trytond can use the database ${database}.`) : unusable
@@ -172,7 +164,7 @@ const checkDatabase = async (
 }
 
 const explainNoTrytond = async (ask: SendProbe, url: string): Promise<DoctorFinding> => {
-  const { status, location } = await ask('POST', '/', versionCall)
+  const { status, location } = await ask('/', versionCall)
   if (location !== null)
     return missing(`${url} redirects to ${location}. Clients, and this command, must use that address.`)
   return missing(

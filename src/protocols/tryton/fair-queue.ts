@@ -1,4 +1,5 @@
 // A queue that limits how many session checks run at the same time, in total and for each client or database.
+import { SharedLimit } from '../../core/channels/quota.js'
 import { BusError } from '../../core/errors.js'
 
 /**
@@ -7,7 +8,8 @@ import { BusError } from '../../core/errors.js'
  */
 class Places {
   #free: number
-  readonly #taken = new Map<string, number>()
+  /** Counts the slots of each group. It sets no limit itself, because one slot may count for several groups. */
+  readonly #taken = new SharedLimit(Number.POSITIVE_INFINITY, 1)
 
   constructor(count: number) {
     this.#free = count
@@ -18,23 +20,15 @@ class Places {
    * share.
    */
   take(groups: readonly string[]): boolean {
-    if (this.#free === 0 || groups.some((group) => this.#takenBy(group) >= this.#free)) return false
+    if (this.#free === 0 || groups.some((group) => this.#taken.usedBy(group) >= this.#free)) return false
     this.#free--
-    for (const group of groups) this.#taken.set(group, this.#takenBy(group) + 1)
+    for (const group of groups) this.#taken.add(group, 1)
     return true
   }
 
   release(groups: readonly string[]): void {
     this.#free++
-    for (const group of groups) {
-      const left = this.#takenBy(group) - 1
-      if (left > 0) this.#taken.set(group, left)
-      else this.#taken.delete(group)
-    }
-  }
-
-  #takenBy(group: string): number {
-    return this.#taken.get(group) ?? 0
+    for (const group of groups) this.#taken.add(group, -1)
   }
 }
 
