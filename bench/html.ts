@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { type CreateElement, type Dot, drawPaths, topOf } from '../src/admin/page/chart.js'
+import { type Attributes, type Dot, drawPaths, topOf } from '../src/admin/page/chart.js'
 import { duration, whole } from '../src/admin/page/format.js'
 import { upTo } from './plan.js'
 import {
@@ -46,7 +46,8 @@ interface Html {
 
 const escapeText = (text: string): string => text.replace(/[&<>"]/g, (char) => `&#${char.charCodeAt(0)};`)
 
-const el: CreateElement<Html> = (name, attributes, ...children) => {
+/** Creates an element. Children that are strings become text. */
+const el = (name: string, attributes: Attributes, ...children: readonly (Html | string)[]): Html => {
   const list = Object.entries(attributes).map(([key, value]) => ` ${key}="${escapeText(String(value))}"`)
   const content = children.map((child) => (typeof child === 'string' ? escapeText(child) : child.html))
   return { html: `<${name}${list.join('')}>${content.join('')}</${name}>` }

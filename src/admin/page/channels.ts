@@ -1,6 +1,6 @@
 // The top lists of the status page: channels, subjects and databases.
 import type { Top, TopRow } from '../../core/inspection.js'
-import { drawTable, el, elementById, Keyed, setCells, setMessage } from './dom.js'
+import { drawTable, el, elementById, setMessage, showChildren } from './dom.js'
 import { visible } from './format.js'
 import type { Poller } from './poller.js'
 import { describeMissing, figuresOf, figureTitles, topTable } from './tables.js'
@@ -13,7 +13,6 @@ const typingMs = 300
  * The status page's table of channels. Its text field filters the table, and also names a channel or pattern to follow.
  */
 export class ChannelTable {
-  readonly #rows = new Keyed(elementById('channel-rows'), (channel: TopRow) => this.#makeRow(channel))
   readonly #field = elementById<HTMLInputElement>('channel')
   readonly #news = elementById('channel-news')
   readonly #sort = elementById<HTMLSelectElement>('sort')
@@ -47,26 +46,20 @@ export class ChannelTable {
     const hint = channel === '*' ? 'A channel appears with its first message.' : 'No such channel. Try * in the name.'
     setMessage(this.#news, problem || (channels.length > 0 ? '' : hint), problem === '' ? '' : 'bad')
     elementById('channel-table').hidden = channels.length === 0
-    this.#rows.show(
-      channels,
-      ({ database, name }) => JSON.stringify([database, name]),
-      (row, figures) => setCells(row, figuresOf(figures)),
-    )
+    const rows = channels.map((row) => this.#drawRow(row))
+    showChildren(elementById('channel-rows'), rows)
     const scope = channel === '*' ? '' : ` on ${visible(channel)}`
     const draw = (kind: 'subjects' | 'databases') =>
       isFailure ? '' : drawTable(`Top ${kind}${scope}`, topTable(top, kind))
     elementById('top-tables').replaceChildren(draw('subjects'), draw('databases'))
   }
 
-  #makeRow({ database, name: channel }: TopRow): HTMLTableRowElement {
+  #drawRow(row: TopRow): Element {
+    const { database, name: channel } = row
     const button = el('button', { type: 'button', title: 'Follow this channel' }, el('bdi', {}, visible(channel)))
     if (database !== 'main') button.append(el('span', { class: 'hint' }, ' in ', el('bdi', {}, visible(database))))
     button.addEventListener('click', () => this.follow({ database, name: channel, isPattern: false }))
-    return el(
-      'tr',
-      {},
-      el('th', { scope: 'row' }, button),
-      ...figureTitles.map((title) => el('td', { 'data-title': title })),
-    )
+    const cells = figuresOf(row).map((text, i) => el('td', { 'data-title': figureTitles[i] }, text))
+    return el('tr', { 'data-key': JSON.stringify([database, channel]) }, el('th', { scope: 'row' }, button), ...cells)
   }
 }

@@ -1,28 +1,15 @@
-// Draws a card with a current value and a line chart of its history. It does not use the DOM, because the HTML report
-// of `carillon bench` uses it, too.
+// The geometry of line charts. It does not use the DOM, because the HTML report of `carillon bench` uses it, too.
 
+/** The attributes of an element of HTML or SVG. */
 export interface Attributes {
-  readonly [name: string]: string | number | boolean | undefined
+  readonly [name: string]: string | number | undefined
 }
-
-/** Creates an element. Children that are strings become text. */
-export type CreateElement<E> = (name: string, attributes: Attributes, ...children: readonly (E | string)[]) => E
 
 export interface Dot {
   /** The horizontal position, from 0 at the left edge to 1 at the right edge. */
   readonly x: number
   /** The measured value. Undefined leaves a gap in the line. */
   readonly value: number | undefined
-}
-
-export interface Chart {
-  readonly title: string
-  /** The current value, which is shown in large type above the chart. */
-  readonly value: number | undefined
-  readonly format: (value: number | undefined) => string
-  readonly dots: readonly Dot[]
-  /** Labels of the time axis, from left to right. */
-  readonly times: readonly string[]
 }
 
 /**
@@ -47,21 +34,4 @@ export const drawPaths = (dots: readonly Dot[], top: number): { line: string; ar
     if (dots[i + 1]?.value === undefined) paths.area += 'V100Z'
   }
   return paths
-}
-
-export const drawChart = <E>(make: CreateElement<E>, { title, value, format, dots, times }: Chart): E => {
-  const top = topOf(dots.reduce((most, dot) => Math.max(most, dot.value ?? 0), 0))
-  const { line, area } = drawPaths(dots, top)
-  const axis = (name: string, labels: readonly string[]): E =>
-    make('div', { class: name, 'aria-hidden': 'true' }, ...labels.map((label) => make('span', {}, label)))
-  const drawing = make(
-    'svg',
-    { viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
-    make('path', { class: 'grid', d: 'M0 0H100M0 50H100M0 100H100' }),
-    make('path', { class: 'area', d: area }),
-    make('path', { class: 'line', d: line }),
-  )
-  const caption = make('figcaption', { class: 'hint' }, title, make('strong', {}, format(value)))
-  const scale = axis('scale', [format(top), format(top / 2), '0'])
-  return make('figure', { class: 'card chart' }, caption, scale, drawing, axis('times', times))
 }

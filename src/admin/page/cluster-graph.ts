@@ -1,5 +1,5 @@
 // Draws the nodes of the cluster and the links between them on the status page.
-import { elementById, Keyed, setAttributes, setText, svg } from './dom.js'
+import { elementById, showChildren, svg } from './dom.js'
 import { type NodePhase, phases, sentence, shortened } from './format.js'
 import { between, layout, type Spot } from './layout.js'
 import type { LinkModel, Model, NodeModel } from './model.js'
@@ -18,90 +18,57 @@ const glyphs: { readonly [S in NodePhase]: string } = {
   left: 'M-4.5 0H4.5',
 }
 
-class NodeShape {
-  readonly root = svg('g')
-  readonly #disc = svg('circle', { class: 'disc' })
-  readonly #glyph = svg('path', { class: 'glyph' })
-  readonly #name = svg('text', { class: 'name' })
-  readonly #note = svg('text', { class: 'note' })
-  readonly #title = svg('title')
-
-  constructor() {
-    this.root.append(this.#title, this.#disc, this.#glyph, this.#name, this.#note)
-  }
-
-  draw(node: NodeModel, { x, y }: Spot, radius: number, width: number): void {
-    const { name, label, phase, isObserver } = node
-    const { is, tone } = phases[phase]
-    setAttributes(this.root, {
-      class: `node ${phase} ${tone}${isObserver ? ' observer' : ''}`,
-      transform: `translate(${x} ${y})`,
-    })
-    setAttributes(this.#disc, { r: radius })
-    setAttributes(this.#glyph, { d: glyphs[phase], transform: `scale(${radius / 11})` })
-    const isSmall = radius < 10
-    const letters = Math.floor(Math.min(150, width / 3.2) / 7.4)
-    setAttributes(this.#name, { y: radius + 19 })
-    setAttributes(this.#note, { y: radius + 34 })
-    setText(this.#name, isSmall ? '' : shortened(label, letters))
-    const [state = ''] = is.split(':')
-    const role = isObserver ? 'observer' : ''
-    setText(this.#note, isSmall ? '' : phase === 'ready' ? role : state)
-    setText(this.#title, `${name}: ${is}`)
-  }
+const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number): Element => {
+  const { name, label, phase, isObserver } = node
+  const { is, tone } = phases[phase]
+  const classes = `node ${phase} ${tone}${isObserver ? ' observer' : ''}`
+  const isSmall = radius < 10
+  const letters = Math.floor(Math.min(150, width / 3.2) / 7.4)
+  const [state = ''] = is.split(':')
+  const role = isObserver ? 'observer' : ''
+  return svg(
+    'g',
+    { 'data-key': name, class: classes, transform: `translate(${x} ${y})` },
+    svg('title', {}, `${name}: ${is}`),
+    svg('circle', { class: 'disc', r: radius }),
+    svg('path', { class: 'glyph', d: glyphs[phase], transform: `scale(${radius / 11})` }),
+    svg('text', { class: 'name', y: radius + 19 }, isSmall ? '' : shortened(label, letters)),
+    svg('text', { class: 'note', y: radius + 34 }, isSmall ? '' : phase === 'ready' ? role : state),
+  )
 }
 
-class LinkShape {
-  readonly root = svg('g')
-  readonly #wire = svg('line', { class: 'wire' })
-  readonly #forth = svg('line', { class: 'flow' })
-  readonly #back = svg('line', { class: 'flow' })
-  readonly #cut = svg('path', { class: 'cut', d: 'M-5-5L5 5M5-5L-5 5' })
+const drawLine = (classes: string, from: Spot, to: Spot): Element =>
+  svg('line', { class: classes, x1: from.x, y1: from.y, x2: to.x, y2: to.y })
 
-  constructor() {
-    this.root.append(this.#wire, this.#forth, this.#back, this.#cut)
-  }
+const drawLink = ({ state, forth, back }: LinkModel, key: string, [a, b]: readonly [Spot, Spot]): Element =>
+  svg(
+    'g',
+    { 'data-key': key, class: `link ${state}` },
+    drawLine('wire', a, b),
+    drawLine(forth ? 'flow on' : 'flow', a, b),
+    drawLine(back ? 'flow on' : 'flow', b, a),
+    svg('path', {
+      class: 'cut',
+      d: 'M-5-5L5 5M5-5L-5 5',
+      transform: `translate(${(a.x + b.x) / 2} ${(a.y + b.y) / 2})`,
+    }),
+  )
 
-  draw({ state, forth, back }: LinkModel, [a, b]: readonly [Spot, Spot]): void {
-    setAttributes(this.root, { class: `link ${state}` })
-    setAttributes(this.#wire, { x1: a.x, y1: a.y, x2: b.x, y2: b.y })
-    setAttributes(this.#cut, { transform: `translate(${(a.x + b.x) / 2} ${(a.y + b.y) / 2})` })
-    this.#stream(this.#forth, forth, a, b)
-    this.#stream(this.#back, back, b, a)
-  }
-
-  #stream(line: SVGLineElement, isOn: boolean, from: Spot, to: Spot): void {
-    setAttributes(line, { x1: from.x, y1: from.y, x2: to.x, y2: to.y, class: isOn ? 'flow on' : 'flow' })
-  }
-}
-
-export class ClusterGraph {
-  readonly #root = elementById<SVGSVGElement>('picture')
-  readonly #title = elementById('picture-title')
-  // The group of links is created before the group of nodes, so that nodes are drawn on top of links.
-  readonly #links = new Keyed(this.#root.appendChild(svg('g')), (_: LinkModel) => new LinkShape())
-  readonly #nodes = new Keyed(this.#root.appendChild(svg('g')), (_: NodeModel) => new NodeShape())
-
-  draw({ nodes, links }: Model): void {
-    const box = this.#root.getBoundingClientRect()
-    const [width, height] = [Math.max(240, Math.round(box.width)), Math.max(100, Math.round(box.height))]
-    setAttributes(this.#root, { viewBox: `0 0 ${width} ${height}` })
-    const { spots, radius } = layout(nodes.length, width, height)
-    const spotOf = (i: number): Spot => spots[i] ?? { x: 0, y: 0 }
-    const namesOf = ({ from, to }: LinkModel): string => JSON.stringify([nodes[from]?.name, nodes[to]?.name])
-    this.#links.show(links, namesOf, (shape, link) => {
-      const ends = between(spotOf(link.from), spotOf(link.to), radius + 6)
-      shape.draw(link, ends)
-    })
-    this.#nodes.show(
-      nodes,
-      ({ name }) => name,
-      (shape, node, i) => shape.draw(node, spotOf(i), radius, width),
-    )
-    const broken = links.filter(({ state }) => state === 'broken').length
-    setText(
-      this.#title,
-      `${sentence(nodes).text}${broken > 0 ? ` Broken links: ${broken}.` : ''} The table has the details.`,
-    )
-  }
+export const showGraph = ({ nodes, links }: Model): void => {
+  const picture = elementById('picture')
+  const box = picture.getBoundingClientRect()
+  const [width, height] = [Math.max(240, Math.round(box.width)), Math.max(100, Math.round(box.height))]
+  picture.setAttribute('viewBox', `0 0 ${width} ${height}`)
+  const { spots, radius } = layout(nodes.length, width, height)
+  const spotOf = (i: number): Spot => spots[i] ?? { x: 0, y: 0 }
+  const namesOf = ({ from, to }: LinkModel): string => JSON.stringify([nodes[from]?.name, nodes[to]?.name])
+  const endsOf = ({ from, to }: LinkModel) => between(spotOf(from), spotOf(to), radius + 6)
+  const broken = links.filter(({ state }) => state === 'broken').length
+  const title = `${sentence(nodes).text}${broken > 0 ? ` Broken links: ${broken}.` : ''} The table has the details.`
+  showChildren(picture, [
+    svg('title', { id: 'picture-title' }, title),
+    // The links come before the nodes, so that nodes are drawn on top of links.
+    svg('g', {}, ...links.map((link) => drawLink(link, namesOf(link), endsOf(link)))),
+    svg('g', {}, ...nodes.map((node, i) => drawNode(node, spotOf(i), radius, width))),
+  ])
 }

@@ -6,11 +6,11 @@ import type { PageTable } from './tables.js'
 
 type Child = Node | string
 
-export const setAttributes = (element: Element, attributes: Attributes): void => {
-  for (const [name, value] of Object.entries(attributes)) {
-    if (value === undefined || value === false) element.removeAttribute(name)
-    else element.setAttribute(name, value === true ? '' : String(value))
-  }
+const fill = <E extends Element>(element: E, attributes: Attributes, children: readonly Child[]): E => {
+  for (const [name, value] of Object.entries(attributes))
+    if (value !== undefined) element.setAttribute(name, String(value))
+  element.append(...children)
+  return element
 }
 
 /** Creates an element. Its strings become text, never HTML. */
@@ -18,23 +18,10 @@ export const el = <Name extends keyof HTMLElementTagNameMap>(
   name: Name,
   attributes: Attributes = {},
   ...children: readonly Child[]
-): HTMLElementTagNameMap[Name] => {
-  const element = document.createElement(name)
-  setAttributes(element, attributes)
-  element.append(...children)
-  return element
-}
+): HTMLElementTagNameMap[Name] => fill(document.createElement(name), attributes, children)
 
-export const svg = <Name extends keyof SVGElementTagNameMap>(
-  name: Name,
-  attributes: Attributes = {},
-  ...children: readonly Child[]
-): SVGElementTagNameMap[Name] => {
-  const element = document.createElementNS('http://www.w3.org/2000/svg', name)
-  setAttributes(element, attributes)
-  element.append(...children)
-  return element
-}
+export const svg = (name: keyof SVGElementTagNameMap, attributes: Attributes, ...children: readonly Child[]): Element =>
+  fill(document.createElementNS('http://www.w3.org/2000/svg', name), attributes, children)
 
 /** Returns the element with this id. Throws if it is missing. */
 export const elementById = <E extends Element = HTMLElement>(id: string): E => {
@@ -51,19 +38,10 @@ export const setText = (element: Element, text: string): void => {
   if (element.textContent !== text) element.textContent = text
 }
 
-export const setTone = (element: Element, tone: Tone): void => {
-  element.classList.remove('good', 'warn', 'bad')
-  if (tone !== '') element.classList.add(tone)
-}
-
 export const setMessage = (element: Element, text: string, tone: Tone = ''): void => {
   setText(element, text)
-  setTone(element, tone)
-}
-
-/** Sets the text of each cell in a table row, except for the first cell, which is the row's heading. */
-export const setCells = (row: HTMLTableRowElement, texts: readonly string[]): void => {
-  for (const [i, cell] of [...row.cells].slice(1).entries()) setText(cell, texts[i] ?? '')
+  element.classList.remove('good', 'warn', 'bad')
+  if (tone !== '') element.classList.add(tone)
 }
 
 /** Returns a table element, or the empty string if there are no rows. The first cell of each row is its heading. */
@@ -84,39 +62,28 @@ export const browserPorts = (token: () => string): PollerPorts => ({
   token,
 })
 
-/** What shows one item of a list: a DOM element, or an object that owns one. */
-type ItemElement = Element | { readonly root: Element }
+const keyOf = (node: Node): string => `${node.nodeName} ${node instanceof Element && node.getAttribute('data-key')}`
 
 /**
- * Keeps a parent element's children in step with a list of items. Elements are reused by key, which preserves focus and
- * animations.
+ * Makes the children of `parent` look like `wanted`. A child with the same tag and `data-key` as a wanted one is changed
+ * in place, which preserves the focus, the user's selection and animations. It also keeps its event listeners.
  */
-export class Keyed<Item, V extends ItemElement> {
-  readonly #parent: Element
-  readonly #make: (item: Item) => V
-  readonly #all = new Map<string, V>()
-
-  constructor(parent: Element, make: (item: Item) => V) {
-    this.#parent = parent
-    this.#make = make
-  }
-
-  /** Shows the items in this order. An item with the same key as in the previous call keeps its element. */
-  show(items: readonly Item[], keyOf: (item: Item) => string, draw: (view: V, item: Item, i: number) => void): void {
-    const wanted = new Set(items.map(keyOf))
-    for (const [key, view] of this.#all) {
-      if (wanted.has(key)) continue
-      createRoot(view).remove()
-      this.#all.delete(key)
-    }
-    items.forEach((item, i) => {
-      const view = this.#all.get(keyOf(item)) ?? this.#make(item)
-      this.#all.set(keyOf(item), view)
-      const [root, there = null] = [createRoot(view), this.#parent.children[i]]
-      if (there !== root) this.#parent.insertBefore(root, there)
-      draw(view, item, i)
-    })
-  }
+export const showChildren = (parent: Element, wanted: readonly Node[]): void => {
+  const unused = new Set(parent.childNodes)
+  const children = wanted.map((node) => {
+    const old = [...unused].find((each) => keyOf(each) === keyOf(node))
+    return old && unused.delete(old) ? update(old, node) : node
+  })
+  for (const old of unused) old.remove()
+  for (const [i, child] of children.entries())
+    if (parent.childNodes[i] !== child) parent.insertBefore(child, parent.childNodes[i] ?? null)
 }
 
-const createRoot = (view: ItemElement): Element => (view instanceof Element ? view : view.root)
+const update = (old: Node, wanted: Node): Node => {
+  if (old instanceof Element && wanted instanceof Element) {
+    for (const name of old.getAttributeNames()) if (!wanted.hasAttribute(name)) old.removeAttribute(name)
+    for (const { name, value } of wanted.attributes) old.setAttribute(name, value)
+    showChildren(old, [...wanted.childNodes])
+  } else if (old.nodeValue !== wanted.nodeValue) old.nodeValue = wanted.nodeValue
+  return old
+}

@@ -2,7 +2,7 @@
 // nodes. In a trial cluster, buttons stop nodes, and the page shows that no message is lost or duplicated.
 import { type Client, connect } from '../../client/browser.js'
 import type { BusEvent, Presence, SubscriptionStatus } from '../../client/public.js'
-import { browserPorts, el, elementById, Keyed, setMessage, setText, setTone } from './dom.js'
+import { browserPorts, el, elementById, setMessage, setText, showChildren } from './dom.js'
 import { describeTally, duration, phases } from './format.js'
 import { createModel, type NodeModel } from './model.js'
 import { Poller, unreachable } from './poller.js'
@@ -98,7 +98,7 @@ class Person {
   readonly #name: string
   readonly #client: Client
   readonly #state = el('p', { class: 'hint', role: 'status' }, 'Connecting…')
-  readonly #stop = el('button', { type: 'button', class: 'stop', hidden: true })
+  readonly #stop = el('button', { type: 'button', class: 'stop', hidden: '' })
   readonly #messages: HTMLElement
   readonly #company: Company
   #lostAtMs: number | undefined
@@ -228,19 +228,8 @@ const showTally = (): void => {
   if (text !== '') setMessage(elementById('summary'), text, tone)
 }
 
-const nodes = new Keyed(elementById('nodes'), ({ name }: NodeModel) => el('li', {}, el('bdi', {}, name), el('span')))
-
-const showNodes = (): void => {
-  nodes.show(
-    createModel(poller).nodes,
-    ({ name }) => name,
-    (item, { phase }) => {
-      const { is, tone } = phases[phase]
-      if (item.lastElementChild) setText(item.lastElementChild, is)
-      setTone(item, tone)
-    },
-  )
-}
+const drawNode = ({ name, phase }: NodeModel): Element =>
+  el('li', { 'data-key': name, class: phases[phase].tone }, el('bdi', {}, name), el('span', {}, phases[phase].is))
 
 const startMs = performance.now()
 
@@ -265,7 +254,7 @@ const poller: Poller = new Poller(
   home,
   () => {
     seatPeople()
-    showNodes()
+    showChildren(elementById('nodes'), createModel(poller).nodes.map(drawNode))
     if (people.length > 0 || !poller.listening.refused) return
     const advice = 'This cluster needs a token. Enter it on the status page in this tab, then come back.'
     setMessage(elementById('summary'), advice, 'warn')

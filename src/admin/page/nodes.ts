@@ -1,5 +1,5 @@
 // The table of nodes on the status page.
-import { el, elementById, Keyed, setCells, setText, setTone } from './dom.js'
+import { el, elementById, showChildren } from './dom.js'
 import { bytes, duration, perSecond, phases, whole } from './format.js'
 import type { NodeModel } from './model.js'
 
@@ -34,29 +34,16 @@ const columns: { readonly [title: string]: (node: NodeModel) => string | undefin
   Version: ({ own }) => own?.version,
 }
 
-const titles = Object.keys(columns)
-
-export class NodeTable {
-  readonly #rows = new Keyed(elementById('node-rows'), (_: NodeModel) =>
-    el('tr', {}, el('th', { scope: 'row' }), ...titles.map((title) => el('td', { 'data-title': title }))),
+const drawRow = (node: NodeModel): Element => {
+  const { name, url, label, phase } = node
+  const cells = Object.entries(columns).map(([title, textOf]) =>
+    el('td', { 'data-title': title, class: title === 'State' ? phases[phase].tone : undefined }, textOf(node) ?? '–'),
   )
+  return el('tr', { 'data-key': name, title: `${name} at ${url}` }, el('th', { scope: 'row' }, label), ...cells)
+}
 
-  constructor() {
-    elementById('node-titles').append(...['Node', ...titles].map((title) => el('th', { scope: 'col' }, title)))
-  }
-
-  show(nodes: readonly NodeModel[]): void {
-    this.#rows.show(
-      nodes,
-      ({ name }) => name,
-      (row, node) => {
-        const [head, state] = row.cells
-        const texts = Object.values(columns).map((textOf) => textOf(node) ?? '–')
-        row.title = `${node.name} at ${node.url}`
-        if (head) setText(head, node.label)
-        if (state) setTone(state, phases[node.phase].tone)
-        setCells(row, texts)
-      },
-    )
-  }
+export const showNodes = (nodes: readonly NodeModel[]): void => {
+  const titles = ['Node', ...Object.keys(columns)].map((title) => el('th', { scope: 'col' }, title))
+  showChildren(elementById('node-titles'), titles)
+  showChildren(elementById('node-rows'), nodes.map(drawRow))
 }

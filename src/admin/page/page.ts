@@ -1,11 +1,11 @@
 // The entry point of the status page: connects the poller to the tables, the charts and the picture of the cluster.
 import { ChannelTable } from './channels.js'
-import { type CreateElement, drawChart } from './chart.js'
-import { ClusterGraph } from './cluster-graph.js'
+import { type Dot, drawPaths, topOf } from './chart.js'
+import { showGraph } from './cluster-graph.js'
 import { browserPorts, el, elementById, setMessage, setText, svg } from './dom.js'
 import { duration, jetstreamState, type Sentence, sentence, short } from './format.js'
 import { createModel, type Model, sumTotals, type Totals } from './model.js'
-import { NodeTable } from './nodes.js'
+import { showNodes } from './nodes.js'
 import { Poller } from './poller.js'
 import { Tail } from './tail.js'
 import { TokenBox } from './token.js'
@@ -31,8 +31,6 @@ const poller = new Poller(
 )
 const tail = new Tail(poller, token)
 const channels = new ChannelTable(poller, (followed) => tail.follow(followed))
-const picture = new ClusterGraph()
-const table = new NodeTable()
 
 const headlineFor = ({ nodes }: Model): Sentence => {
   const { report, refused, silence } = poller.listening
@@ -79,8 +77,8 @@ const render = (): void => {
   const model = createModel(poller)
   showHeadline(model)
   showSources(model)
-  picture.draw(model)
-  table.show(model.nodes)
+  showGraph(model)
+  showNodes(model.nodes)
 }
 
 /** The pending animation frame, so that several changes cause only one redraw. */
@@ -100,8 +98,25 @@ const charts = [
   { key: 'delivery99', title: 'Delivery latency, p99', format: duration },
 ] as const
 
-const make: CreateElement<Element> = (name, attributes, ...children) =>
-  name === 'svg' || name === 'path' ? svg(name, attributes, ...children) : el(name as 'div', attributes, ...children)
+const drawAxis = (name: string, labels: readonly string[]): Element =>
+  el('div', { class: name, 'aria-hidden': 'true' }, ...labels.map((label) => el('span', {}, label)))
+
+/** Draws a card with the latest value in large type, and below it a line chart of the last `seconds`. */
+const drawChart = ({ title, format }: (typeof charts)[number], dots: readonly Dot[], seconds: number): Element => {
+  const top = topOf(dots.reduce((most, dot) => Math.max(most, dot.value ?? 0), 0))
+  const { line, area } = drawPaths(dots, top)
+  const drawing = svg(
+    'svg',
+    { viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
+    svg('path', { class: 'grid', d: 'M0 0H100M0 50H100M0 100H100' }),
+    svg('path', { class: 'area', d: area }),
+    svg('path', { class: 'line', d: line }),
+  )
+  const caption = el('figcaption', { class: 'hint' }, title, el('strong', {}, format(dots.at(-1)?.value)))
+  const scale = drawAxis('scale', [format(top), format(top / 2), '0'])
+  const times = drawAxis('times', [`−${seconds} s`, `−${seconds / 2} s`, 'now'])
+  return el('figure', { class: 'card chart' }, caption, scale, drawing, times)
+}
 
 let samples: readonly (Totals & { readonly at: number })[] = []
 
@@ -111,12 +126,8 @@ const sample = (): void => {
   const totals = sumTotals(poller.isDisconnected ? [] : createModel(poller).nodes)
   samples = [...samples.filter(({ at }) => now - at <= span.mostSeconds), { ...totals, at: now }]
   const seconds = Math.min(span.mostSeconds, Math.ceil(now / span.stepSeconds) * span.stepSeconds)
-  const times = [`−${seconds} s`, `−${seconds / 2} s`, 'now']
-  const cards = charts.map(({ key, ...chart }) => {
-    const dots = samples.map((each) => ({ x: 1 - (now - each.at) / seconds, value: each[key] }))
-    return drawChart(make, { ...chart, value: totals[key], dots, times })
-  })
-  elementById('charts').replaceChildren(...cards)
+  const dotsOf = (key: keyof Totals) => samples.map((each) => ({ x: 1 - (now - each.at) / seconds, value: each[key] }))
+  elementById('charts').replaceChildren(...charts.map((chart) => drawChart(chart, dotsOf(chart.key), seconds)))
 }
 
 const refreshChannels = async (): Promise<void> => {

@@ -1,7 +1,7 @@
 // Polls `/cluster` on every node for the status page and the example page. One node at a time is the source of the
 // cluster's state; when it stops responding, another takes over, so the page survives the loss of the node that served
 // it. The browser's functions are passed in, so that tests run without a browser.
-import type { Status } from '../../core/status.js'
+import type { MemberStatus, Status } from '../../core/status.js'
 import { computePoint, type Point } from './rates.js'
 
 /**
@@ -10,17 +10,9 @@ import { computePoint, type Point } from './rates.js'
  */
 interface NodeDirectory {
   readonly ready: boolean
-  readonly members: readonly {
-    readonly url: string
-    readonly state: Status['members'][number]['state']
-    readonly ready: boolean
-    readonly inView: boolean
-    readonly subscribers: number
-  }[]
-  readonly observers?: readonly Pick<Observer, 'url' | 'ready' | 'subscribers'>[]
+  readonly members: readonly Pick<MemberStatus, 'url' | 'state' | 'ready' | 'inView' | 'subscribers'>[]
+  readonly observers?: readonly Pick<MemberStatus, 'url' | 'ready' | 'subscribers'>[]
 }
-
-type Observer = NonNullable<Status['observers']>[number]
 
 interface AccessRefusal {
   readonly status: number
@@ -86,29 +78,26 @@ const emptyHistogram = { bounds: [], counts: [], sum: 0 }
  * If that node stops responding, the page switches to another one.
  */
 export class Poller {
-  readonly #ports: PollerPorts
-  readonly #changed: () => void
   readonly #sources = new Map<string, PolledNode>()
   /**
    * The latest report of each node, by node name rather than URL, because a proxy may pass each request to a different
    * node.
    */
   readonly #reports = new Map<string, NodeReport>()
-  #listening: PolledNode
+  /** The node whose view of the cluster the page shows. */
+  listening: PolledNode
   #wakers = new Set<() => void>()
 
   /**
    * Starts polling at `home`, the base URL of the node that served the page. `changed` is called after each response or
    * failure.
    */
-  constructor(ports: PollerPorts, home: string, changed: () => void) {
-    this.#ports = ports
-    this.#changed = changed
-    this.#listening = this.#add(home)
-  }
-
-  get listening(): PolledNode {
-    return this.#listening
+  constructor(
+    private readonly ports: PollerPorts,
+    home: string,
+    private readonly changed: () => void,
+  ) {
+    this.listening = this.#add(home)
   }
 
   get sources(): readonly PolledNode[] {
@@ -123,7 +112,7 @@ export class Poller {
   /** The URLs of the nodes that respond, beginning with the node whose view of the cluster the page shows. */
   get responding(): readonly string[] {
     const responding = this.sources.filter(({ report, silence }) => report && silence === undefined)
-    return [...new Set([this.#listening, ...responding].map(({ url }) => url))]
+    return [...new Set([this.listening, ...responding].map(({ url }) => url))]
   }
 
   nameOf(url: string): string {
@@ -132,7 +121,7 @@ export class Poller {
 
   /** True if no node has responded recently. */
   get isDisconnected(): boolean {
-    return !this.#listening.report || !this.#isFresh(this.#listening.report)
+    return !this.listening.report || !this.#isFresh(this.listening.report)
   }
 
   /** Polls all nodes now. */
@@ -144,15 +133,15 @@ export class Poller {
 
   /** Sends a GET request with the token. */
   request(url: string, limitMs: number): Promise<Response> {
-    const token = this.#ports.token()
+    const token = this.ports.token()
     const headers: Record<string, string> = token === '' ? {} : { Authorization: `Bearer ${token}` }
-    return this.#ports.fetch(url, { headers, signal: AbortSignal.timeout(limitMs), cache: 'no-store' })
+    return this.ports.fetch(url, { headers, signal: AbortSignal.timeout(limitMs), cache: 'no-store' })
   }
 
   /** Asks the current node an operator's question. Resolves with the answer, or with a text that says what failed. */
   async inspect<Answer extends object>(path: string, query: Record<string, string>): Promise<Answer | string> {
     try {
-      const response = await this.request(`${this.#listening.url}${path}?${new URLSearchParams(query)}`, inspectMs)
+      const response = await this.request(`${this.listening.url}${path}?${new URLSearchParams(query)}`, inspectMs)
       const body = (await response.json()) as Answer & { readonly error: AccessRefusal }
       return response.ok ? body : `${response.status} ${body.error.code}: ${body.error.message}`
     } catch {
@@ -161,7 +150,7 @@ export class Poller {
   }
 
   #isFresh({ atMs }: NodeReport): boolean {
-    return this.#ports.now() - atMs < (this.#ports.isHidden() ? hiddenMs + staleMs : staleMs)
+    return this.ports.now() - atMs < (this.ports.isHidden() ? hiddenMs + staleMs : staleMs)
   }
 
   #add(url: string): PolledNode {
@@ -175,9 +164,9 @@ export class Poller {
   async #follow(source: PolledNode): Promise<void> {
     while (this.#sources.get(source.url) === source) {
       await this.#ask(source)
-      const { isHidden } = this.#ports
+      const { isHidden } = this.ports
       await this.#pause(
-        isHidden() ? hiddenMs : source.silence === undefined || source === this.#listening ? everyMs : awayMs,
+        isHidden() ? hiddenMs : source.silence === undefined || source === this.listening ? everyMs : awayMs,
       )
     }
   }
@@ -185,7 +174,7 @@ export class Poller {
   #pause(ms: number): Promise<void> {
     return new Promise((resolve) => {
       this.#wakers.add(resolve)
-      this.#ports.after(ms, () => {
+      this.ports.after(ms, () => {
         this.#wakers.delete(resolve)
         resolve()
       })
@@ -193,14 +182,14 @@ export class Poller {
   }
 
   async #ask(source: PolledNode): Promise<void> {
-    const token = this.#ports.token()
+    const token = this.ports.token()
     try {
       const answer = await this.request(`${source.url}/cluster`, timeoutMs)
       const response = (await answer.json()) as (Status | NodeDirectory) & {
         readonly error: Omit<AccessRefusal, 'status'>
       }
       // If the user entered a new token during the request, ask again, so that a refusal of the old token is not shown.
-      if (token !== this.#ports.token()) return await this.#ask(source)
+      if (token !== this.ports.token()) return await this.#ask(source)
       if (answer.ok) this.#received(source, response)
       else if (answer.status < 500) this.#refused(source, { status: answer.status, ...response.error })
       else this.#missed(source, response.error.message)
@@ -209,7 +198,7 @@ export class Poller {
       this.#missed(source, isLate ? `no response within ${timeoutMs / 1000} s` : unreachable)
     }
     for (const [name, report] of this.#reports) if (!this.#isFresh(report)) this.#reports.delete(name)
-    this.#changed()
+    this.changed()
   }
 
   #received(source: PolledNode, response: Status | NodeDirectory): void {
@@ -217,13 +206,13 @@ export class Poller {
     source.report = {
       status: completed(isPartial ? ofDirectory(response, source.url) : response),
       isPartial,
-      atMs: this.#ports.now(),
+      atMs: this.ports.now(),
     }
     if (!isPartial) this.#keep(source.report)
     source.silence = undefined
     source.refused = undefined
-    if (this.isDisconnected) this.#listening = source
-    if (this.#listening === source) this.#learn(source)
+    if (this.isDisconnected) this.listening = source
+    if (this.listening === source) this.#learn(source)
   }
 
   #keep(report: NodeReport): void {
@@ -240,10 +229,10 @@ export class Poller {
 
   #missed(source: PolledNode, why: string): void {
     source.silence = why
-    if (source !== this.#listening) return
+    if (source !== this.listening) return
     const other = this.sources.find((each) => each.report && each.silence === undefined && this.#isFresh(each.report))
     if (other) {
-      this.#listening = other
+      this.listening = other
       this.#learn(other)
     } else this.wake()
   }

@@ -24,17 +24,8 @@ export const clientTable = ({ clients }: ClientList): PageTable =>
       const behind = client.behindBytes > 0 ? bytes(client.behindBytes) : client.isBehind ? 'catching up' : 'no'
       const more = channelCount > channels.length ? ` and ${whole(channelCount - channels.length)} more` : ''
       const [since, expires] = [toSecond(client.since), toSecond(client.expires)]
-      return [
-        node,
-        subject,
-        address,
-        database,
-        transport,
-        since,
-        behind,
-        expires,
-        channels.join(', ') + more || noChannels,
-      ]
+      const names = channels.join(', ') + more || noChannels
+      return [node, subject, address, database, transport, since, behind, expires, names]
     }),
   )
 

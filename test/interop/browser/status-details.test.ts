@@ -43,6 +43,19 @@ test('the list of channels has figures, follows the search, and says why it is e
   await view.shows('#channel-news', /^No such channel/)
 })
 
+test('a channel keeps the focus and its button while the figures change', async (t) => {
+  const { node, view, page } = await open(t)
+  await publish(node, 'b', {})
+  await page.selectOption('#sort', 'bytes')
+  await page.focus('#channel-rows button:has-text("b")')
+  await publish(node, 'b', {})
+  await publish(node, 'c', { text: 'x'.repeat(999) })
+  await view.shows('#channel-rows [data-title=Messages]', /^2$/)
+  await view.shows('#channel-rows tr:first-child button', /^c$/)
+  await page.keyboard.press('Enter')
+  t.equal(await page.textContent('#tail-head'), 'b')
+})
+
 test('the page shows warnings, workers, broken links and the loss of all nodes', async (t) => {
   const { node, view, page } = await open(t)
   t.equal(await page.textContent('#node-titles th'), 'Node')
