@@ -13,13 +13,6 @@ export interface PageView {
   readonly body: string
 }
 
-interface PageParts {
-  readonly title: string
-  readonly style: string
-  readonly body: string
-  readonly script: string
-}
-
 const digest = (text: string): string => createHash('sha256').update(text).digest('base64')
 
 /**
@@ -27,7 +20,7 @@ const digest = (text: string): string => createHash('sha256').update(text).diges
  * can never run as code. Connections to other hosts are allowed, because the page fails over to other nodes when its
  * own node dies.
  */
-const policy = ({ style, script }: PageParts): string =>
+const policy = (style: string, script: string): string =>
   [
     "default-src 'none'",
     `style-src 'sha256-${digest(style)}'`,
@@ -44,7 +37,7 @@ const policy = ({ style, script }: PageParts): string =>
 const bell =
   "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath fill='%232f6fd6' d='M8 1a5 5 0 0 0-5 5v4l-1.5 2h13L13 10V6a5 5 0 0 0-5-5zM6 13a2 2 0 0 0 4 0z'/%3E%3C/svg%3E"
 
-const renderHtml = ({ title, style, body, script }: PageParts): string => `<!doctype html>
+const renderHtml = (title: string, style: string, body: string, script: string): string => `<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">
@@ -108,21 +101,21 @@ export class Asset {
   }
 }
 
-/** Builds an HTML page with its script and style inlined, so that it loads no other files. */
-export const createDocument = (parts: PageParts): Asset =>
-  new Asset(
-    renderHtml(parts),
-    headerList({
-      'Content-Type': 'text/html; charset=utf-8',
-      'Cache-Control': 'no-cache',
-      Vary: 'Accept, Accept-Encoding',
-      'Referrer-Policy': 'no-referrer',
-      'Content-Security-Policy': policy(parts),
-    }),
-  )
-
 /** Reads a file that the build has put into `dist`. */
 const read = (name: string): string => readFileSync(new URL(`../../${name}`, import.meta.url), 'utf8')
+
+/** Builds the HTML page of this name with its script and style inlined, so that it loads no other files. */
+const createDocument = (name: string, title: string, body = read(`page/${name}.html`)): Asset => {
+  const [style, script] = [read(`page/${name}.css`), read(`page/${name}.js`)]
+  const headers = headerList({
+    'Content-Type': 'text/html; charset=utf-8',
+    'Cache-Control': 'no-cache',
+    Vary: 'Accept, Accept-Encoding',
+    'Referrer-Policy': 'no-referrer',
+    'Content-Security-Policy': policy(style, script),
+  })
+  return new Asset(renderHtml(title, style, body, script), headers)
+}
 
 const once = (make: () => Asset): (() => Asset) => {
   let made: Asset | undefined
@@ -133,25 +126,12 @@ const once = (make: () => Asset): (() => Asset) => {
 }
 
 /** The status page. */
-export const page = once(() =>
-  createDocument({
-    title: 'Carillon',
-    style: read('page/page.css'),
-    body: read('page/page.html'),
-    script: read('page/page.js'),
-  }),
-)
+export const page = once(() => createDocument('page', 'Carillon'))
 
-const exampleFor = (body: string): Asset =>
-  createDocument({
-    title: 'Carillon: live chat',
-    style: read('page/example.css'),
-    body,
-    script: read('page/example.js'),
-  })
+const exampleFor = (body?: string): Asset => createDocument('example', 'Carillon: live chat', body)
 
 /** The example page: a chat between two people at different nodes, with source code to copy. */
-export const example = once(() => exampleFor(read('page/example.html')))
+export const example = once(exampleFor)
 
 /** The example page of `carillon cluster`, which also has buttons that stop nodes. */
 export const trialExample = once(() => exampleFor(read('page/example.html').replace('<main>', '<main class="trial">')))

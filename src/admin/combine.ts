@@ -25,16 +25,14 @@ const clientGauges: ReadonlySet<string> = new Set([
 const isOfClients = (name: string): boolean => !logCounters.has(name) && !name.startsWith('peer_')
 
 /** Returns `numbers` with each value of `more` added to it, for those names that `isWanted` accepts. */
-const plus = (numbers: Numbers, more: Numbers, isWanted: (name: string) => boolean): Numbers => {
+const plus = (numbers: Numbers, more: Numbers, isWanted = (_name: string) => true): Numbers => {
   const sums: { [name: string]: number } = { ...numbers }
   for (const [name, value] of Object.entries(more)) if (isWanted(name)) sums[name] = (sums[name] ?? 0) + value
   return sums
 }
 
-const all = (): boolean => true
-
 const plusMap = (a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>): ReadonlyMap<string, number> =>
-  new Map(Object.entries(plus(Object.fromEntries(a), Object.fromEntries(b), all)))
+  new Map(Object.entries(plus(Object.fromEntries(a), Object.fromEntries(b))))
 
 const addHistograms = (a: HistogramData, b: HistogramData): HistogramData => ({
   bounds: a.bounds,
@@ -52,9 +50,9 @@ const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
   polls: a.polls + b.polls,
   room: a.room + b.room,
   reached: [...new Set([...a.reached, ...b.reached])],
-  maxima: plus(a.maxima, b.maxima, all),
-  streams: plus(a.streams, b.streams, all),
-  delivered: plus(a.delivered, b.delivered, all),
+  maxima: plus(a.maxima, b.maxima),
+  streams: plus(a.streams, b.streams),
+  delivered: plus(a.delivered, b.delivered),
 })
 
 /** Adds a worker's client traffic and subscribers to the state of its node. */

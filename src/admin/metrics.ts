@@ -41,17 +41,16 @@ export interface Snapshot {
   readonly traffic: Traffic
 }
 
-export interface MetricSample {
-  readonly labels?: { readonly [name: string]: string }
-  readonly value: number
-}
+/** The value of one series of a metric, and the value of its label, or of each of its labels. */
+type Series = readonly [labels: string | readonly string[], value: number]
 
 interface Values {
   readonly type: 'counter' | 'gauge'
   readonly name: string
   readonly help: string
   readonly labels?: readonly string[]
-  samples(snapshot: Snapshot): readonly MetricSample[]
+  /** Returns the series of a metric with labels, and otherwise its value. Undefined counts as 0. */
+  read(snapshot: Snapshot): Iterable<Series> | number | undefined
 }
 
 interface HistogramsByName {
@@ -64,103 +63,80 @@ interface HistogramsByName {
 
 export type Family = Values | HistogramsByName
 
-const one = (value: number | undefined): readonly MetricSample[] => [{ value: value ?? 0 }]
-
-const byLabel = (label: string, values: Iterable<readonly [string, number]>): readonly MetricSample[] =>
-  [...values].map(([name, value]) => ({ labels: { [label]: name }, value }))
-
 const counted = (name: string, counter: string, help: string): Family => ({
   type: 'counter',
   name,
   help,
-  samples: ({ status }) => one(status.counters[counter]),
+  read: ({ status }) => status.counters[counter],
 })
 
 const measured = (name: string, gauge: string, help: string): Family => ({
   type: 'gauge',
   name,
   help,
-  samples: ({ status }) => one(status.gauges[gauge]),
+  read: ({ status }) => status.gauges[gauge],
 })
 
 const memberStates = ['alive', 'suspect', 'down', 'left', 'apart'] as const
 
-const delivered = ({ status, traffic }: Snapshot): readonly MetricSample[] => {
+const delivered = ({ status, traffic }: Snapshot): Series[] => {
   const { delivered: all = 0, delivered_to_streams: pushed = 0 } = status.counters
-  return byLabel('transport', [['poll', all - pushed], ...Object.entries(traffic.delivered)])
+  return [['poll', all - pushed], ...Object.entries(traffic.delivered)]
 }
 
-const subscribers = ({ status, traffic }: Snapshot): readonly MetricSample[] => {
+const subscribers = ({ status, traffic }: Snapshot): Series[] => {
   const { subscribers: all = 0, streams = 0 } = status.gauges
-  return byLabel('transport', [['poll', all - streams], ...Object.entries(traffic.streams)])
+  return [['poll', all - streams], ...Object.entries(traffic.streams)]
 }
 
-const gaps = ({ status }: Snapshot): readonly MetricSample[] => {
+const gaps = ({ status }: Snapshot): Series[] => {
   const { gaps: all = 0, gaps_unknown_origin: strange = 0, gaps_other_log: foreign = 0 } = status.counters
-  return byLabel('reason', [
-    ['evicted', all - strange - foreign],
-    ['unknown_origin', strange],
-    ['other_log', foreign],
-  ])
+  return Object.entries({ evicted: all - strange - foreign, unknown_origin: strange, other_log: foreign })
 }
 
-const members = ({ status }: Snapshot): readonly MetricSample[] =>
-  byLabel(
-    'state',
-    memberStates.map((state) => [state, status.members.filter((member) => member.state === state).length] as const),
-  )
+const members = ({ status }: Snapshot): Series[] =>
+  memberStates.map((state) => [state, status.members.filter((member) => member.state === state).length])
 
-const lag = ({ status }: Snapshot): readonly MetricSample[] =>
-  byLabel(
-    'peer',
-    status.members.filter(({ self }) => !self).map((member) => [member.name, member.lag] as const),
-  )
+const lag = ({ status }: Snapshot): Series[] =>
+  status.members.filter(({ self }) => !self).map((member) => [member.name, member.lag])
 
-const hasQuorum = ({ status }: Snapshot): readonly MetricSample[] => {
+const hasQuorum = ({ status }: Snapshot): number => {
   const known = status.members.filter(({ state }) => state !== 'left')
   // Count only the members that are reachable. A node that reaches fewer than `--min-members` nodes keeps its last
   // member list, which may include nodes that are gone.
   const present = known.filter(({ inView, state }) => inView && state !== 'down' && state !== 'suspect')
-  return one(Number(!!status.observer || present.length * 2 > known.length))
+  return Number(!!status.observer || present.length * 2 > known.length)
 }
 
-const feeds = ({ status }: Snapshot): readonly MetricSample[] =>
-  byLabel(
-    'database',
-    (status.feeds ?? []).map(({ database, state }) => [database, Number(state === 'listening')]),
-  )
+const feeds = ({ status }: Snapshot): Series[] =>
+  (status.feeds ?? []).map(({ database, state }) => [database, Number(state === 'listening')])
 
-const certificates = ({ status: { gauges } }: Snapshot): readonly MetricSample[] =>
-  byLabel(
-    'file',
-    ['tls-cert', 'peer-ca'].flatMap((file) => {
-      const seconds = gauges[`${file.replace('-', '_')}_seconds`]
-      return seconds === undefined ? [] : [[file, seconds] as const]
-    }),
-  )
+const certificates = ({ status: { gauges } }: Snapshot): Series[] =>
+  ['tls-cert', 'peer-ca'].flatMap((file) => {
+    const seconds = gauges[`${file.replace('-', '_')}_seconds`]
+    return seconds === undefined ? [] : [[file, seconds] as const]
+  })
 
-const maxima = ({ traffic, status: { gauges } }: Snapshot): readonly MetricSample[] => {
+const maxima = ({ traffic, status: { gauges } }: Snapshot): Series[] => {
   const { max_channels: channels = 0, max_retained_bytes: retained_bytes = 0 } = gauges
-  return byLabel('limit', Object.entries({ ...traffic.maxima, channels, retained_bytes }))
+  return Object.entries({ ...traffic.maxima, channels, retained_bytes })
 }
 
-const build = ({ version }: Snapshot): readonly MetricSample[] => [
-  { labels: { version, node_version: process.version }, value: 1 },
-]
+const build = ({ version }: Snapshot): Series[] => [[[version, process.version], 1]]
 
 /** The node's metrics, apart from the standard process metrics. No label takes a value that a client can choose. */
 // biome-ignore format: a table with two lines per metric
 export const families: readonly Family[] = [
   counted('carillon_messages_published_total', 'published', 'Messages accepted by this node.'),
   counted('carillon_messages_committed_total', 'committed', 'Messages of all nodes that this node has committed.'),
-  { type: 'counter', name: 'carillon_messages_delivered_total', labels: ['transport'], samples: delivered,
+  { type: 'counter', name: 'carillon_messages_delivered_total', labels: ['transport'], read: delivered,
     help: 'Deliveries to subscribers of this node.' },
-  { type: 'gauge', name: 'carillon_subscribers', labels: ['transport'], samples: subscribers,
+  { type: 'gauge', name: 'carillon_subscribers', labels: ['transport'], read: subscribers,
     help: 'Waiting polls and open streams at this node.' },
   measured('carillon_subscriber_skew', 'skew', "Largest difference between a node's subscribers and its fair share, as a fraction of that share."),
-  { type: 'gauge', name: 'carillon_limit', labels: ['limit'], samples: maxima,
+  { type: 'gauge', name: 'carillon_limit', labels: ['limit'], read: maxima,
     help: 'The limits in effect, after they were fitted to the memory: streams, connections, memory, channels and retained_bytes.' },
-  { type: 'gauge', name: 'carillon_subscriber_room', samples: ({ traffic }) => one(traffic.room),
+  { type: 'gauge', name: 'carillon_subscriber_room', read: ({ traffic }) => traffic.room,
     help: 'An estimate of how many more subscribers the tightest limit of this node allows.' },
   measured('carillon_failover_shortfall', 'failover_shortfall', 'Subscribers of this node for whom the other nodes would have no room if it failed.'),
   counted('carillon_subscribers_moved_total', 'moved', 'Connections that this node has ended to even out the load.'),
@@ -181,42 +157,36 @@ export const families: readonly Family[] = [
   counted('carillon_keys_evicted_total', 'keys_evicted', 'Idempotency keys that were forgotten early, for lack of room.'),
   counted('carillon_producers_evicted_total', 'producers_evicted', 'Producers that were forgotten early, for lack of room.'),
   counted('carillon_messages_evicted_total', 'evicted', 'Messages dropped by age, number or size.'),
-  { type: 'counter', name: 'carillon_gaps_total', labels: ['reason'], samples: gaps,
+  { type: 'counter', name: 'carillon_gaps_total', labels: ['reason'], read: gaps,
     help: 'Responses that reported missing messages.' },
   counted('carillon_duplicates_dropped_total', 'duplicates', 'Publishes that repeated an idempotency key.'),
-  { type: 'counter', name: 'carillon_slow_consumer_disconnects_total', samples: ({ traffic }) => one(traffic.cuts.get('slow_subscriber')),
+  { type: 'counter', name: 'carillon_slow_consumer_disconnects_total', read: ({ traffic }) => traffic.cuts.get('slow_subscriber'),
     help: 'Connections closed because the client read too slowly.' },
-  { type: 'gauge', name: 'carillon_replication_lag_messages', labels: ['peer'], samples: lag,
+  { type: 'gauge', name: 'carillon_replication_lag_messages', labels: ['peer'], read: lag,
     help: 'Messages of this node that a member has not confirmed yet.' },
-  { type: 'gauge', name: 'carillon_cluster_members', labels: ['state'], samples: members,
+  { type: 'gauge', name: 'carillon_cluster_members', labels: ['state'], read: members,
     help: 'Known nodes, including this one.' },
-  { type: 'gauge', name: 'carillon_view_is_majority', samples: hasQuorum,
+  { type: 'gauge', name: 'carillon_view_is_majority', read: hasQuorum,
     help: '1 if more than half of the known nodes are in the view of this node. Nodes that have left do not count. Nodes also serve without a majority.' },
   counted('carillon_view_changes_total', 'views', 'Membership changes.'),
-  { type: 'gauge', name: 'carillon_ready', samples: ({ status }) => one(Number(status.ready)),
+  { type: 'gauge', name: 'carillon_ready', read: ({ status }) => Number(status.ready),
     help: '1 if this node accepts requests.' },
-  { type: 'counter', name: 'carillon_http_requests_total', samples: ({ traffic }) => one(traffic.requests),
+  { type: 'counter', name: 'carillon_http_requests_total', read: ({ traffic }) => traffic.requests,
     help: 'HTTP requests, and publishes on WebSockets.' },
   counted('carillon_http_slow_path_total', 'http_slow_path', 'Publishes and polls that missed the fast path, at three times the cost.'),
-  { type: 'counter', name: 'carillon_http_refused_total', labels: ['code'], samples: ({ traffic }) => byLabel('code', traffic.refusals),
+  { type: 'counter', name: 'carillon_http_refused_total', labels: ['code'], read: ({ traffic }) => traffic.refusals,
     help: 'Refused requests.' },
-  { type: 'counter', name: 'carillon_limits_reached_total', labels: ['limit'], samples: ({ traffic }) => byLabel('limit', traffic.limits),
+  { type: 'counter', name: 'carillon_limits_reached_total', labels: ['limit'], read: ({ traffic }) => traffic.limits,
     help: 'Refusals because a limit was reached.' },
-  { type: 'gauge', name: 'carillon_certificate_remaining_seconds', labels: ['file'], samples: certificates,
+  { type: 'gauge', name: 'carillon_certificate_remaining_seconds', labels: ['file'], read: certificates,
     help: 'Time until the certificate in the file of --tls-cert or --peer-ca expires. Negative afterwards.' },
-  { type: 'gauge', name: 'carillon_http_connections', samples: ({ traffic }) => one(traffic.connections),
+  { type: 'gauge', name: 'carillon_http_connections', read: ({ traffic }) => traffic.connections,
     help: 'Open client connections.' },
-  { type: 'gauge', name: 'carillon_tryton_listening', labels: ['database'], samples: feeds,
+  { type: 'gauge', name: 'carillon_tryton_listening', labels: ['database'], read: feeds,
     help: '1 if this node receives the notifications of the trytond database.' },
-  { type: 'gauge', name: 'carillon_build_info', labels: ['version', 'node_version'], samples: build,
+  { type: 'gauge', name: 'carillon_build_info', labels: ['version', 'node_version'], read: build,
     help: 'Always 1.' },
 ]
-
-interface MetricLine {
-  readonly metricName: string
-  readonly labels: { readonly le?: number | '+Inf' }
-  readonly value: number
-}
 
 const processMaxAgeMs = 5000
 
@@ -275,19 +245,14 @@ export class Metrics {
 }
 
 /** Converts a histogram to Prometheus's form, in which each bucket counts all values up to its bound, in seconds. */
-const formatHistogram = (name: string, { bounds, counts, sum }: HistogramData): readonly MetricLine[] => {
+const listBuckets = (name: string, { bounds, counts, sum }: HistogramData): readonly object[] => {
   let total = 0
-  const buckets = counts.map((count, i): MetricLine => {
+  const buckets = counts.map((count, i) => {
     total += count
     const bound = bounds[i]
     return { metricName: `${name}_bucket`, labels: { le: bound === undefined ? '+Inf' : bound / 1000 }, value: total }
   })
-  const [sumName, countName] = [`${name}_sum`, `${name}_count`]
-  return [
-    ...buckets,
-    { metricName: sumName, labels: {}, value: sum / 1000 },
-    { metricName: countName, labels: {}, value: total },
-  ]
+  return [...buckets, { metricName: `${name}_sum`, value: sum / 1000 }, { metricName: `${name}_count`, value: total }]
 }
 
 /** Loads prom-client on the first request to `/metrics`, so that a node starts sooner. */
@@ -303,18 +268,15 @@ const createRegistry = (snapshot: Snapshot): Registry => {
   for (const family of families) {
     const { name, help, type } = family
     if (type === 'histogram') {
-      const get = async (): Promise<object> => ({
-        name,
-        help,
-        type,
-        values: formatHistogram(name, family.spread(snapshot)),
-      })
+      const get = (): object => ({ name, help, type, values: listBuckets(name, family.spread(snapshot)) })
       registry.registerMetric({ name, help, type, get } as unknown as Histogram)
       continue
     }
     const own = { name, help, registers: [registry], labelNames: [...(family.labels ?? [])] }
     const metric = type === 'gauge' ? new Gauge(own) : new Counter(own)
-    for (const { labels = {}, value } of family.samples(snapshot)) metric.inc(labels, value)
+    const reading = family.read(snapshot) ?? 0
+    if (typeof reading === 'number') metric.inc(reading)
+    else for (const [labels, value] of reading) metric.labels(...[labels].flat()).inc(value)
   }
   return registry
 }

@@ -113,17 +113,13 @@ export class Admin {
     const statusPage = forAdmins(({ headers }) => page().answer(headers))
     const metrics = forAdmins(() => this.#metrics())
     const remove = forAdmins((request) => this.#remove(request), true)
+    const inspect = (answer: Inspection[string]) => forAdmins(async (request) => asJson(await answer(request)), true)
     return [
       route('/livez', () => this.#liveness()),
       route('/readyz', (request) => this.#readiness(request, showsReason(request))),
       route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
       route('/cluster/members', remove, ['DELETE']),
-      ...Object.entries(this.inspection).map(([path, answer]) =>
-        route(
-          path,
-          forAdmins(async (request) => asJson(await answer(request)), true),
-        ),
-      ),
+      ...Object.entries(this.inspection).map(([path, answer]) => route(path, inspect(answer))),
       route('/metrics', metrics),
       route('/', (request) => statusPage(request).catch((error) => loginPage(error, request))),
       route('/carillon.js', ({ headers }) => client().answer(headers)),
