@@ -3,25 +3,7 @@
 import { coreDefaults as core } from '../core/options.js'
 import { httpDefaults as http } from '../http/limits.js'
 
-export type OptionKind =
-  | 'text'
-  | 'word'
-  | 'choice'
-  | 'flag'
-  | 'count'
-  | 'bytes'
-  | 'seconds'
-  | 'processes'
-  | 'address'
-  | 'addresses'
-  | 'url'
-  | 'origins'
-  | 'hosts'
-  | 'networks'
-  | 'databases'
-  | 'retentions'
-  | 'servers'
-  | 'auth'
+export type OptionKind = keyof Types | 'text' | 'word' | 'choice' | 'address' | 'url' | 'servers' | 'auth'
 
 /**
  * Describes one option of a node: its type, default, valid range and help text. Internal limits become options only if

@@ -1,6 +1,6 @@
 // Reads and checks the files that hold secrets: cluster secrets, API keys, token keys, revocations, certificates and
 // the NATS login. A node calls it at start-up and on each reload.
-import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto'
+import type { X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { readApiKey } from '../auth/api-keys.js'
 import { fileKeys, RemoteKeys, secretKeys } from '../auth/keys.js'
@@ -10,30 +10,18 @@ import type { NatsLogin } from '../backend/backend.js'
 import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import { readText } from '../runtime/text-file.js'
-import { certificateEnds, certificatesIn, formatDay, type Tls } from '../runtime/tls.js'
+import { certificateEnds, certificatesIn, formatDay, privateKeyIn, type Tls } from '../runtime/tls.js'
 import type { Options } from './options.js'
-import { brokenRule } from './validate.js'
+import { brokenRule, refuse } from './validate.js'
 
 /** Returns the text of a file. */
 type ReadFile = (file: string) => Promise<string>
-
-const refuseFile = (file: string, rule: string): never => {
-  throw new BusError('bad_option', `${file} ${rule}`)
-}
 
 /**
  * True if the certificate belongs to a certificate authority. Self-signed certificates count, too, because old root
  * certificates lack the CA flag.
  */
 const isAuthority = (certificate: X509Certificate): boolean => certificate.ca || certificate.checkIssued(certificate)
-
-const privateKeyIn = (pem: string): KeyObject | undefined => {
-  try {
-    return createPrivateKey(pem)
-  } catch {
-    return undefined
-  }
-}
 
 /**
  * Reads the files of `--tls-cert`, `--tls-key` and `--peer-ca`. Throws BusError `bad_option` if a file is empty or has
@@ -44,33 +32,30 @@ const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Pr
   if (tlsCert === '') return undefined
   const [cert, key] = [await read(tlsCert), await read(tlsKey)]
   const [own] = certificatesIn(cert)
-  if (!own) return refuseFile(tlsCert, 'holds no certificate (--tls-cert)')
+  if (!own) return refuse(tlsCert, 'holds no certificate (--tls-cert)')
   const privateKey = privateKeyIn(key)
-  if (!privateKey) return refuseFile(tlsKey, 'holds no private key, or one with a passphrase (--tls-key)')
-  if (!own.checkPrivateKey(privateKey)) refuseFile(tlsKey, `does not belong to ${tlsCert} (--tls-key, --tls-cert)`)
+  if (!privateKey) return refuse(tlsKey, 'holds no private key, or one with a passphrase (--tls-key)')
+  if (!own.checkPrivateKey(privateKey)) refuse(tlsKey, `does not belong to ${tlsCert} (--tls-key, --tls-cert)`)
   const ca = peerCa === '' ? undefined : await read(peerCa)
-  if (ca !== undefined && !certificatesIn(ca).some(isAuthority))
-    refuseFile(peerCa, 'holds no CA certificate (--peer-ca)')
+  if (ca !== undefined && !certificatesIn(ca).some(isAuthority)) refuse(peerCa, 'holds no CA certificate (--peer-ca)')
   try {
     createSecureContext({ cert, key, ca })
   } catch (error) {
-    refuseFile(tlsCert, `can't be used: ${messageOf(error)}`)
+    refuse(tlsCert, `can't be used: ${messageOf(error)}`)
   }
   return { cert, key, peerCa: ca }
 }
 
 type Secret = 'secret' | 'apiKey' | 'jwtSecret'
 
-const refuse = (name: Secret, file: string, rule: string): never => {
-  const advice = `make one with "openssl rand -base64 32 > ${file}"`
-  throw new BusError('bad_option', `the ${name} in ${file} ${rule}: ${advice}`)
-}
+const refuseSecret = (name: Secret, file: string, rule: string): never =>
+  refuse(`the ${name} in ${file}`, `${rule}: make one with "openssl rand -base64 32 > ${file}"`)
 
 const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
 
 const checkApiKey = (line: string, place: string): void => {
   const rule = brokenRule('apiKey', keyOf(line))
-  if (rule) throw new BusError('bad_option', `${place}: the key ${rule}`)
+  if (rule) refuse(`${place}: the key`, rule)
   try {
     readApiKey(line)
   } catch (error) {
@@ -86,8 +71,7 @@ const refuseRepeatedKeys = (lines: readonly string[], file: string): void => {
   const numbers = new Map<string, number>()
   for (const [i, key] of lines.map(keyOf).entries()) {
     const first = numbers.get(key)
-    if (first !== undefined)
-      throw new BusError('bad_option', `line ${i + 1} of ${file} repeats the key of line ${first}: keep one of them`)
+    if (first !== undefined) refuse(`line ${i + 1} of ${file}`, `repeats the key of line ${first}: keep one of them`)
     if (key !== '') numbers.set(key, i + 1)
   }
 }
@@ -103,23 +87,20 @@ const isPem = (text: string): boolean => text.trimStart().startsWith('-----BEGIN
  * `text`.
  */
 const readLines = async (name: Secret, text: string, file: string, read: ReadFile): Promise<readonly string[]> => {
-  if (isPem(text)) throw new BusError('bad_option', `${name} must not be a certificate or a key`)
+  if (isPem(text)) refuse(name, 'must not be a certificate or a key')
   if (name === 'apiKey' && text !== '') checkApiKey(text, name)
   if (file === '') return text === '' ? [] : [text]
   const lines = (await read(file)).split('\n').map((line) => line.trim())
   const found = lines.filter((line) => line !== '')
-  if (found.length === 0) refuse(name, file, 'is missing')
+  if (found.length === 0) refuseSecret(name, file, 'is missing')
   // Refuse a file with `#` comments. A comment line would be accepted as a guessable secret, and a trailing comment
   // would become part of the secret.
   if (found.some((line) => /(?:^|\s)#/.test(line)))
-    throw new BusError(
-      'bad_option',
-      `${file} has a comment, but each line counts as a secret: no line may begin with #, or have # after a space`,
-    )
-  if (found.some(isPem)) refuse(name, file, 'must not be a certificate or a key')
+    refuse(file, 'has a comment, but each line counts as a secret: no line may begin with #, or have # after a space')
+  if (found.some(isPem)) refuseSecret(name, file, 'must not be a certificate or a key')
   for (const each of found) {
     const rule = brokenRule(name, each)
-    if (rule) refuse(name, file, rule)
+    if (rule) refuseSecret(name, file, rule)
     if (name === 'apiKey') checkApiKey(each, `line ${lines.indexOf(each) + 1} of ${file}`)
   }
   if (name === 'apiKey') refuseRepeatedKeys(lines, file)
@@ -141,7 +122,7 @@ const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogi
   const checked = async (file: string, content: string, holds: (text: string) => boolean): Promise<string> => {
     if (file === '' || options.jetstream === '') return ''
     const text = await read(file)
-    return holds(text) ? text : refuseFile(file, `holds no ${content}`)
+    return holds(text) ? text : refuse(file, `holds no ${content}`)
   }
   const isCredentials = (text: string): boolean => /^-{3,}.*\n.+\n\s*-{3,}[\s\S]*\nSU\w{56}\n\s*-{3,}.*\n/m.test(text)
   const { jetstream: servers, jetstreamTokenFile, jetstreamCredentials, jetstreamTlsCa } = options
@@ -187,7 +168,7 @@ export const rereadSecrets = async (options: Options, before: Secrets): Promise<
   const oldEnds = before.tls ? certificateEnds(before.tls) : []
   for (const [i, { option, endMs }] of (tls ? certificateEnds(tls) : []).entries())
     if (endMs < Math.min(Date.now(), oldEnds[i]?.endMs ?? 0))
-      refuseFile(`the new certificate of ${option}`, `expired on ${formatDay(endMs)}`)
+      refuse(`the new certificate of ${option}`, `expired on ${formatDay(endMs)}`)
   if (!(jwt instanceof RemoteKeys)) return secrets
   const old = before.jwt instanceof RemoteKeys ? before.jwt : undefined
   jwt.adopt(old?.known)

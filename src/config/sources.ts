@@ -8,7 +8,7 @@ import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { type OptionName, type Options, optionNames, specOf } from './options.js'
-import { brokenRule, didYouMean, isSensitive, parseOption, resolveOptions } from './validate.js'
+import { brokenRule, didYouMean, isSensitive, parseOption, refuse, resolveOptions } from './validate.js'
 
 export type Environment = { readonly [name: string]: string | undefined }
 
@@ -110,6 +110,17 @@ const parse = (file: string, text: string): unknown => {
 }
 
 /**
+ * Checks a value from a file or a variable, which `subject` names for the error. A string is parsed like a flag, so that
+ * `"64MiB"` becomes a number and `"a,b"` becomes a list.
+ */
+const parseValue = (name: OptionName, raw: unknown, subject: string): unknown => {
+  const value = typeof raw === 'string' ? parseOption(name, raw) : raw
+  const rule = brokenRule(name, value)
+  if (rule) refuse(subject, isSensitive(name, raw) ? rule : `${rule}, not ${JSON.stringify(raw)}`)
+  return value
+}
+
+/**
  * Reads a TOML or JSON configuration file. Its keys are the flags without the leading dashes. Throws BusError
  * `bad_option`.
  */
@@ -123,11 +134,7 @@ export const readConfig = (file: string): Partial<Options> => {
   for (const [key, raw] of Object.entries(content)) {
     const place = `${file}:${findLine(key, text)}`
     const name = findOption(key, place)
-    // A string value is parsed like a flag, so that `"64MiB"` becomes a number and `"a,b"` becomes a list.
-    const value = typeof raw === 'string' ? parseOption(name, raw) : raw
-    const rule = brokenRule(name, value)
-    if (rule) throw badOption(`${place} ${key} ${rule}${isSensitive(name, raw) ? '' : `, not ${JSON.stringify(raw)}`}`)
-    given[name] = value
+    given[name] = parseValue(name, raw, `${place} ${key}`)
   }
   return given
 }
@@ -137,67 +144,48 @@ export interface GivenFlags {
   readonly [name: string]: unknown
 }
 
-interface Layer {
-  readonly source: (name: OptionName) => string
-  readonly given: { readonly [name: string]: unknown }
+/** The value of an option, and the flag, variable or file that has set it. */
+interface Setting {
+  readonly name: OptionName
+  readonly value: unknown
+  readonly source: string
+}
+
+/** Returns the settings of each source, in rising priority: the file, the environment, the flags. */
+const readLayers = (flags: GivenFlags, environment: Environment): readonly (readonly Setting[])[] => {
+  const file = flags.config ?? environment.CARILLON_CONFIG ?? ''
+  const config = file === '' ? {} : readConfig(file)
+  const readVariable = (name: OptionName): Setting => {
+    const source = toVariableName(name)
+    const text = environment[source]
+    return { name, source, value: text === undefined ? undefined : parseValue(name, text, source) }
+  }
+  return [
+    optionNames.map((name) => ({ name, source: file, value: config[name] })),
+    optionNames.map(readVariable),
+    optionNames.map((name) => ({ name, source: `--${kebab(name)}`, value: flags[name] })),
+  ].map((layer) => layer.filter(({ value }) => value !== undefined))
 }
 
 /**
- * Pairs of options that supply the same secret, one directly and one as a file. If a source with higher priority (such
- * as a flag) sets either option of a pair, lower sources are ignored for both.
+ * True if both settings supply the same thing. A secret may be given directly or as a file, such as `apiKey` and
+ * `apiKeyFile`, and either way overrides both ways in lower sources.
  */
-const ways: readonly (readonly [OptionName, OptionName])[] = [
-  ['secret', 'secretFile'],
-  ['apiKey', 'apiKeyFile'],
-  ['jwtSecret', 'jwtSecretFile'],
-]
-
-const fromEnvironment = (environment: Environment): { readonly [name: string]: unknown } => {
-  const given: { [name: string]: unknown } = {}
-  for (const name of optionNames) {
-    const text = environment[toVariableName(name)]
-    if (text === undefined) continue
-    const value = parseOption(name, text)
-    const rule = brokenRule(name, value)
-    if (rule) throw badOption(`${toVariableName(name)} ${rule}${isSensitive(name, text) ? '' : `, not "${text}"`}`)
-    given[name] = value
-  }
-  return given
-}
-
-/** Returns the sources of options in rising priority: the file, the environment, the flags. */
-const readLayers = (flags: GivenFlags, environment: Environment): readonly Layer[] => {
-  const file = flags.config ?? environment.CARILLON_CONFIG
-  const flagged = Object.fromEntries(
-    optionNames.map((name) => [name, flags[name]]).filter(([, value]) => value !== undefined),
-  )
-  return [
-    ...(file ? [{ source: () => file, given: readConfig(file) }] : []),
-    { source: toVariableName, given: fromEnvironment(environment) },
-    { source: (name) => `--${kebab(name)}`, given: flagged },
-  ]
-}
-
-const otherWays = (name: string): readonly OptionName[] =>
-  ways.flatMap(([one, other]) => (one === name ? [other] : other === name ? [one] : []))
+const isSameOption = (a: Setting, b: Setting): boolean => a.name.replace(/File$/, '') === b.name.replace(/File$/, '')
 
 /** Combines the sources: flags override variables, which override the file. Missing options are left out. */
-const combined = (flags: GivenFlags, environment: Environment) => {
-  const options = new Map<OptionName, { readonly value: unknown; readonly source: string }>()
-  for (const { source, given } of readLayers(flags, environment)) {
-    const names = Object.keys(given) as OptionName[]
-    for (const other of names.flatMap(otherWays)) options.delete(other)
-    for (const name of names) options.set(name, { value: given[name], source: source(name) })
-  }
-  return [...options]
-}
+const combined = (flags: GivenFlags, environment: Environment): readonly Setting[] =>
+  readLayers(flags, environment).reduce((lower, layer) => [
+    ...lower.filter((old) => !layer.some((setting) => isSameOption(old, setting))),
+    ...layer,
+  ])
 
 export const givenOptions = (flags: GivenFlags, environment: Environment): Partial<Options> =>
-  Object.fromEntries(combined(flags, environment).map(([name, { value }]) => [name, value]))
+  Object.fromEntries(combined(flags, environment).map(({ name, value }) => [name, value]))
 
 /** Returns, for each option that was set, the flag, variable or file that set it. */
 export const listSources = (flags: GivenFlags, environment: Environment): ReadonlyMap<OptionName, string> =>
-  new Map(combined(flags, environment).map(([name, { source }]) => [name, source]))
+  new Map(combined(flags, environment).map(({ name, source }) => [name, source]))
 
 export interface Reload {
   /** The options that apply after the reload. */

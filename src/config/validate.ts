@@ -212,8 +212,9 @@ export const brokenRule = (name: OptionName, value: unknown): string | undefined
   return kind.holds(value, spec) ? undefined : `must be ${kind.rule(spec)}`
 }
 
-const refuse = (name: string, rule: string): never => {
-  throw new BusError('bad_option', `${name} ${rule}`)
+/** Throws BusError `bad_option`. `subject` names what breaks the rule: an option, a variable or a file. */
+export const refuse = (subject: string, rule: string): never => {
+  throw new BusError('bad_option', `${subject} ${rule}`)
 }
 
 /** True if the value is secret. Error messages must then not repeat it, because they are logged. */
@@ -276,15 +277,6 @@ const refuseMissingKeys = (options: Options): void => {
   }
 }
 
-/**
- * Pairs of limits in which the first must be at least the second. Otherwise the first would refuse messages that the
- * second allows.
- */
-const notLess = [
-  ['maxBatchBytes', 'maxMessageBytes'],
-  ['retentionBytes', 'maxMessageBytes'],
-] as const
-
 const refuseContradictions = (options: Options): void => {
   const { jetstream, join, observe, workers, jetstreamRetentionSeconds: keptSeconds, retentionSeconds } = options
   if (jetstream !== '' && join.length > 0)
@@ -304,10 +296,10 @@ const refuseContradictions = (options: Options): void => {
       'jetstreamRetentionSeconds',
       `must be 0, or at least retentionSeconds, which is ${retentionSeconds}; it is ${keptSeconds}`,
     )
-  for (const [more, less] of notLess) {
-    if (options[more] >= options[less]) continue
-    refuse(more, `must not be less than ${less}, which is ${options[less]}; it is ${options[more]}`)
-  }
+  // These limits would otherwise refuse messages that `maxMessageBytes` allows.
+  for (const name of ['maxBatchBytes', 'retentionBytes'] as const)
+    if (options[name] < options.maxMessageBytes)
+      refuse(name, `must not be less than maxMessageBytes, which is ${options.maxMessageBytes}; it is ${options[name]}`)
 }
 
 /** Fills in the defaults and checks all options. Throws BusError `bad_option` with option, rule and value. */

@@ -1,5 +1,5 @@
 // The TLS certificates of a node, and the warnings before they expire.
-import { X509Certificate } from 'node:crypto'
+import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import type { Socket } from 'node:net'
 
 /** Certificate and private key of a node, as PEM. */
@@ -58,6 +58,15 @@ export const certificatesIn = (pem: string): readonly X509Certificate[] =>
       return []
     }
   })
+
+/** Returns the private key in a PEM text, or undefined if there is none or it has a passphrase. */
+export const privateKeyIn = (pem: string): KeyObject | undefined => {
+  try {
+    return createPrivateKey(pem)
+  } catch {
+    return undefined
+  }
+}
 
 export interface CertificateEnd {
   readonly option: '--tls-cert' | '--peer-ca'
