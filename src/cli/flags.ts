@@ -5,6 +5,8 @@ import { parseJson } from '../client/core/failure.js'
 import { type OptionName, optionGroups, optionNames, specOf } from '../config/options.js'
 import { kebab } from '../config/sources.js'
 import { brokenRule, kinds, parseBytes, parseNumber, parseOption, parseSeconds, splitList } from '../config/validate.js'
+import { readText } from '../runtime/text-file.js'
+import { CommandError } from './terminal.js'
 
 const formatSize = (bytes: number): string => {
   if (bytes % 2 ** 30 === 0 && bytes > 0) return `${bytes / 2 ** 30}GiB`
@@ -142,6 +144,12 @@ export const numbersFrom =
   (min: number, max: number) =>
   (text: string): readonly number[] =>
     text.split(',').map(numberFrom(min, max, true))
+
+/** Reads the text of a file that a flag names. Ends the command if that fails. */
+export const readGivenFile = (file: string): Promise<string> =>
+  readText(file).catch(({ code }: NodeJS.ErrnoException) => {
+    throw new CommandError(1, `the file ${file} can't be read (${code})`)
+  })
 
 /** A flag parser that collects the values of a repeated flag in a list. */
 export const collect = (text: string, earlier: readonly string[] = []): readonly string[] => [...earlier, text]

@@ -1,19 +1,18 @@
 // `carillon verify`: starts a cluster or uses a given one, runs load and faults against it, and prints whether the
 // recorded history keeps Carillon's guarantees. The run and the checker are in `src/verify`; this file holds the flags
 // and the output.
-import { readFile } from 'node:fs/promises'
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { RefusedError } from '../client/index.js'
 import { splitList } from '../config/validate.js'
 import { readHistory } from '../verify/checker/history.js'
 import { judge, type Verdict } from '../verify/checker/verdict.js'
-import type { ViolationKind } from '../verify/checker/violation.js'
+import { meanings } from '../verify/checker/violation.js'
 import { UnavailableError } from '../verify/context.js'
 import { ProxyNetwork } from '../verify/fault-network.js'
 import { type FaultKind, faultKinds } from '../verify/faults.js'
 import { probe, type RunProgress, type VerifyOptions, verify as verifyNodes } from '../verify/run.js'
 import { tokenOfUser } from './client.js'
-import { createCommand, databaseOption, numberFrom, parseServers, secondsFrom } from './flags.js'
+import { createCommand, databaseOption, numberFrom, parseServers, readGivenFile, secondsFrom } from './flags.js'
 import { placesFor, plansFor } from './local-nodes.js'
 import { bar, CommandError, formatTable, ProgressLine, print, say, whole, wrapped } from './terminal.js'
 
@@ -62,13 +61,10 @@ export const ownNodes = async (
   const options = { ...nodeOptions, minMembers, ...(jetstream && optionsOn(jetstream)) }
   // Remove the user's `CARILLON_` environment variables, so that they do not configure the nodes under test.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
-  if (!areCut) return { plans: plansFor(places, options, { env, program }) }
-  const network = new ProxyNetwork(places.slice(0, members))
-  await network.open()
-  return {
-    plans: plansFor(places, options, { env, program, proxyPortOf: (name) => network.portOf(name) }),
-    network,
-  }
+  const network = areCut ? new ProxyNetwork(places.slice(0, members)) : undefined
+  await network?.open()
+  const proxyPortOf = network && ((name: string) => network.portOf(name))
+  return { plans: plansFor(places, options, { env, program, proxyPortOf }), network }
 }
 
 const listed = (counts: { readonly [name: string]: number }): string =>
@@ -92,22 +88,6 @@ const aboutLoad = ({ counts }: Verdict): readonly string[] => {
       ? `presence: ${count('lists')} lists; members connected ${count('memberConnections')} times, and ${count('leaves')} left`
       : 'presence: not checked, because that needs nodes with known options',
   ]
-}
-
-const meanings: { readonly [kind in ViolationKind]: string } = {
-  lost: 'acknowledged, never delivered, and no gap reported',
-  'unsignalled gap': 'only others received it, and no gap reported',
-  doubled: 'delivered more than once',
-  'out of order': 'subscribers or the publisher disagree on the order',
-  phantom: 'delivered although refused or never published',
-  altered: 'content differs from the published message',
-  'another id': 'ids differ between subscribers',
-  'wrong outcome': 'a repeat was not recognised, or too few copies',
-  'ready and deaf': 'a node served polls, but lacked an old message',
-  ghost: 'a room member was listed long after it had left',
-  'false leave': 'a room member was present, but missing from a list',
-  'node failed': 'a node crashed',
-  stuck: 'the cluster or a subscriber did not recover',
 }
 
 const checks = ({ rows }: Verdict): readonly string[] =>
@@ -151,17 +131,7 @@ const summary = ({ rows }: Verdict): string =>
     .map(({ kind, found }) => `${found} × ${kind}`)
     .join(', ')
 
-type SharedOptions =
-  | 'database'
-  | 'faults'
-  | 'rate'
-  | 'channels'
-  | 'subscribers'
-  | 'publishers'
-  | 'history'
-  | 'minMembers'
-
-export interface VerifyFlags extends Pick<VerifyOptions, SharedOptions> {
+export interface VerifyFlags extends Omit<VerifyOptions, 'nodes' | 'token' | 'seed' | 'durationMs' | 'signal'> {
   readonly server?: readonly string[]
   readonly nodes: number
   readonly observers?: number
@@ -176,10 +146,8 @@ export interface VerifyFlags extends Pick<VerifyOptions, SharedOptions> {
 
 const judgeFile = async (path: string): Promise<Verdict> => {
   try {
-    return judge(readHistory(await readFile(path, 'utf8')))
+    return judge(readHistory(await readGivenFile(path)))
   } catch (error) {
-    if (error instanceof Error && 'code' in error)
-      throw new CommandError(1, `the file ${path} can't be read (${error.code})`)
     if (error instanceof SyntaxError)
       throw new CommandError(2, `${path} is not a history: ${error.message}`, { cause: error })
     throw error
@@ -218,9 +186,8 @@ const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): 
   try {
     const nodes = await nodesFor(flags, token, program)
     say(`carillon: verifying, with the seed ${seed}`)
-    const onProgress: VerifyOptions['onProgress'] = (progress) => line.update(progressText(progress))
-    const own = { nodes, seed, signal, durationMs: flags.duration * 1000, onProgress }
-    return await verifyNodes({ ...flags, ...own, ...(token !== undefined && { token }) })
+    const onProgress = (progress: RunProgress): void => line.update(progressText(progress))
+    return await verifyNodes({ ...flags, nodes, token, seed, signal, durationMs: flags.duration * 1000, onProgress })
   } catch (error) {
     throw asFailure(error)
   } finally {

@@ -57,6 +57,8 @@ export class UnavailableError extends Error {
 /** Data shared by publishers and subscribers. */
 export interface RunContext {
   readonly targets: readonly VerifiedNode[]
+  /** The names of the targets that are members of the cluster, and not observers. */
+  readonly members: readonly string[]
   /** The prefix of this run's channels. Each channel is named with this prefix, a hyphen and a number. */
   readonly room: string
   readonly channels: readonly string[]

@@ -136,20 +136,17 @@ const wayOf = (from: string, to: string): string => `${from} > ${to}`
 
 /** One direction of a connection. */
 class Pipe {
-  readonly #from: Socket
-  readonly #to: Socket
-  readonly #way: string
-  readonly #faults: LinkFaults
   readonly #queue: { readonly bytes: Buffer; readonly dueMs: number }[] = []
   #size = 0
   #isEnded = false
   #timer: NodeJS.Timeout | undefined
 
-  constructor(from: Socket, to: Socket, way: string, faults: LinkFaults) {
-    this.#from = from
-    this.#to = to
-    this.#way = way
-    this.#faults = faults
+  constructor(
+    private readonly from: Socket,
+    private readonly to: Socket,
+    private readonly way: string,
+    private readonly faults: LinkFaults,
+  ) {
     from.on('data', (bytes: Buffer) => {
       this.#queue.push({ bytes, dueMs: performance.now() + (faults.delays.get(way) ?? 0) })
       this.#size += bytes.length
@@ -168,19 +165,19 @@ class Pipe {
    */
   flush(): void {
     clearTimeout(this.#timer)
-    if (this.#faults.held.has(this.#way)) return
+    if (this.faults.held.has(this.way)) return
     const now = performance.now()
     for (let next = this.#queue[0]; next && next.dueMs <= now; next = this.#queue[0]) {
       this.#queue.shift()
       this.#size -= next.bytes.length
-      this.#to.write(next.bytes)
+      this.to.write(next.bytes)
     }
-    if (this.#from.isPaused() && this.#size <= queueMax) this.#from.resume()
+    if (this.from.isPaused() && this.#size <= queueMax) this.from.resume()
     const [next] = this.#queue
     if (next) this.#timer = setTimeout(() => this.flush(), Math.ceil(next.dueMs - now))
     // Close the destination once the source has closed and all data is forwarded. Check `writable` to do so only once:
     // `flush` runs again after every fault, and each `destroySoon` call adds a listener.
-    else if (this.#isEnded && this.#to.writable) this.#to.destroySoon()
+    else if (this.#isEnded && this.to.writable) this.to.destroySoon()
   }
 }
 
@@ -189,19 +186,16 @@ class Pipe {
  * disconnect, delay or refuse them.
  */
 class FaultProxy {
-  readonly #to: ProxiedNode
-  readonly #nodes: readonly string[]
-  readonly #faults: LinkFaults
   readonly #connections = new Set<ProxiedConnection>()
   #server: Server | undefined
   #refused: ReadonlySet<string> = new Set()
   port = 0
 
-  constructor(to: ProxiedNode, nodes: readonly string[], faults: LinkFaults) {
-    this.#to = to
-    this.#nodes = nodes
-    this.#faults = faults
-  }
+  constructor(
+    private readonly to: ProxiedNode,
+    private readonly nodes: readonly string[],
+    private readonly faults: LinkFaults,
+  ) {}
 
   /**
    * Starts listening. The first call picks a free port. Later calls reopen the same port, and retry while it is in use.
@@ -249,7 +243,7 @@ class FaultProxy {
       if (!head.includes('\r\n\r\n') && head.length < headMax) return
       incoming.off('data', onData)
       incoming.pause()
-      const from = this.#nodes.find((name) => head.includes(`User-Agent: ${formatUserAgent(name)}\r\n`)) ?? ''
+      const from = this.nodes.find((name) => head.includes(`User-Agent: ${formatUserAgent(name)}\r\n`)) ?? ''
       if (this.#refused.has(from)) incoming.resetAndDestroy()
       else this.#connect(incoming, from, Buffer.from(head, 'latin1'))
     }
@@ -257,9 +251,9 @@ class FaultProxy {
   }
 
   #connect(incoming: Socket, from: string, head: Buffer): void {
-    const outgoing = connect({ port: this.#to.peerPort, host, noDelay: true })
+    const outgoing = connect({ port: this.to.peerPort, host, noDelay: true })
     incoming.setNoDelay(true)
-    const [to, faults] = [this.#to.name, this.#faults]
+    const [to, faults] = [this.to.name, this.faults]
     const pipes = [
       new Pipe(incoming, outgoing, wayOf(from, to), faults),
       new Pipe(outgoing, incoming, wayOf(to, from), faults),

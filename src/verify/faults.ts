@@ -69,12 +69,10 @@ interface FaultsOptions {
   readonly viewMonitor: ViewMonitor
 }
 
-/** How to begin and end a fault, and what to record about it. */
-interface Action {
-  readonly how?: string
-  readonly mild?: true
-  begin(): Promise<void> | void
-  end(): Promise<void> | void | undefined
+/** Returns what the history records about a cut. A delay is mild, because it should exclude no node. */
+const describeCut = ({ kind, ms, others }: Cut, lastsMs: number) => {
+  const rest = `from ${others.join(' and ')}, ${lastsMs} ms`
+  return kind === 'delay' ? { how: `delay ${ms} ms, ${rest}`, mild: true as const } : { how: `${kind}, ${rest}` }
 }
 
 const recoveryMs = 60_000
@@ -84,22 +82,19 @@ const pauseMs = { least: 200, most: 1200 }
  * Repeatedly injects one fault or several overlapping ones, and then waits until all nodes have rejoined the cluster.
  */
 export class FaultInjector {
-  readonly #options: FaultsOptions
   readonly #stop = new AbortController()
   /** Why the cluster did not recover from the last fault in time, if it did not. */
   stuck: string | undefined
   injected = 0
 
-  constructor(options: FaultsOptions) {
-    this.#options = options
-  }
+  constructor(private readonly options: FaultsOptions) {}
 
   async run(): Promise<void> {
-    const { random, nodes, viewMonitor } = this.#options
+    const { random, nodes, viewMonitor } = this.options
     while (!this.#stop.signal.aborted && this.stuck === undefined) {
       await sleep(random.between(pauseMs.least, pauseMs.most))
       if (this.#stop.signal.aborted) return
-      const planned = [...planFaults(nodes, this.#options), ...this.#observerFaults()]
+      const planned = [...planFaults(nodes, this.options), ...this.#observerFaults()]
       await Promise.all(planned.map((fault) => this.#inject(fault)))
       this.stuck = await viewMonitor.waitForOneView(recoveryMs, this.#stop.signal)
     }
@@ -110,11 +105,11 @@ export class FaultInjector {
    * every message.
    */
   #observerFaults(): readonly PlannedFault<SupervisedProcess>[] {
-    const { observers, random, network } = this.#options
-    const kinds = this.#options.kinds.filter((kind) => kind !== 'cut' || network?.cutsObservers)
+    const { observers, random, network } = this.options
+    const kinds = this.options.kinds.filter((kind) => kind !== 'cut' || network?.cutsObservers)
     return observers
       .filter(() => random.chance(0.5))
-      .flatMap((observer) => planFaults([observer], { ...this.#options, kinds }))
+      .flatMap((observer) => planFaults([observer], { ...this.options, kinds }))
   }
 
   /** Stops injecting new faults. A fault in progress still runs for its planned duration. */
@@ -122,47 +117,35 @@ export class FaultInjector {
     this.#stop.abort()
   }
 
-  async #inject(planned: PlannedFault<SupervisedProcess>): Promise<void> {
-    const { recorder } = this.#options
-    const { kind, node, afterMs, lastsMs } = planned
+  async #inject({ kind, node, afterMs, lastsMs }: PlannedFault<SupervisedProcess>): Promise<void> {
+    const { recorder, network } = this.options
     await sleep(afterMs)
     if (this.#stop.signal.aborted) return
     this.injected++
-    const { begin, end, ...details } = this.#actionFor(planned)
+    const cut = kind === 'cut' ? this.#createCut(node.name, network?.kinds ?? []) : undefined
+    const details = cut ? describeCut(cut, lastsMs) : kind === 'pause' && { how: `${lastsMs} ms` }
     const fault = { type: 'fault', fault: kind, node: node.name, ...details } as const
     recorder.add({ ...fault, phase: 'begin' })
-    await begin()
-    await sleep(lastsMs)
-    await end()
+    if (cut) {
+      network?.cut(cut)
+      await sleep(lastsMs)
+      await network?.mend(cut)
+    } else if (kind === 'pause') {
+      node.pause()
+      await sleep(lastsMs)
+      node.resume()
+    } else {
+      network?.down(node.name)
+      await node.kill()
+      await sleep(lastsMs)
+      await node.start()
+      await network?.up(node.name)
+    }
     recorder.add({ ...fault, phase: 'end' })
   }
 
-  #actionFor({ kind, node, lastsMs }: PlannedFault<SupervisedProcess>): Action {
-    const { network } = this.#options
-    if (kind === 'pause') return { how: `${lastsMs} ms`, begin: () => node.pause(), end: () => node.resume() }
-    if (kind === 'kill')
-      return {
-        begin: () => {
-          network?.down(node.name)
-          return node.kill()
-        },
-        end: async () => {
-          await node.start()
-          await network?.up(node.name)
-        },
-      }
-    const cut = this.#createCut(node.name, network?.kinds ?? [])
-    const isMild = cut.kind === 'delay'
-    return {
-      how: `${cut.kind}${isMild ? ` ${cut.ms} ms` : ''}, from ${cut.others.join(' and ')}, ${lastsMs} ms`,
-      ...(isMild && { mild: true }),
-      begin: () => network?.cut(cut),
-      end: () => network?.mend(cut),
-    }
-  }
-
   #createCut(name: string, kinds: readonly CutKind[]): Cut {
-    const { random, nodes } = this.#options
+    const { random, nodes } = this.options
     const all = nodes.map((each) => each.name).filter((each) => each !== name)
     return {
       kind: random.pick(kinds),

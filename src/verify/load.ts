@@ -32,7 +32,6 @@ const withPattern = (channels: readonly string[], context: RunContext, random: P
 export class RunClients {
   published = 0
   delivered = 0
-  readonly #options: LoadOptions
   readonly #subscribers: CheckedSubscriber[] = []
   readonly #publishers: CheckedPublisher[]
   readonly #allPublished = new AbortController()
@@ -40,8 +39,7 @@ export class RunClients {
   #reading: Promise<unknown>[] = []
   #publishing: Promise<unknown> = Promise.resolve()
 
-  constructor(options: LoadOptions) {
-    this.#options = options
+  constructor(private readonly options: LoadOptions) {
     this.#publishers = Array.from({ length: options.publishers }, (_, i) => this.#publisher(`p${i + 1}`, i % 2 === 0))
   }
 
@@ -55,7 +53,7 @@ export class RunClients {
    * nodes allow patterns.
    */
   async start(signal: AbortSignal, hasPatterns: boolean): Promise<void> {
-    const { subscribers, context, random } = this.#options
+    const { subscribers, context, random } = this.options
     const { channels: names } = context
     this.#hasPatterns = hasPatterns
     for (let i = 0; i < subscribers; i++) {
@@ -81,7 +79,7 @@ export class RunClients {
    * description of what failed.
    */
   async end(signal: AbortSignal): Promise<string | undefined> {
-    const { context, random } = this.#options
+    const { context, random } = this.options
     const { targets, channels } = context
     for (const node of targets) this.#read(`all at ${node.name}`, channels, random.fork(`all at ${node.name}`), node)
     const last = this.#publisher('last')
@@ -107,7 +105,7 @@ export class RunClients {
   }
 
   #publisher(name: string, isProducer = false): CheckedPublisher {
-    const { context, random, rate, publishers, messages } = this.#options
+    const { context, random, rate, publishers, messages } = this.options
     const onMessage = (): void => {
       if (++this.published === messages) this.#allPublished.abort()
     }
@@ -117,14 +115,12 @@ export class RunClients {
   }
 
   #read(name: string, channels: readonly string[], random: Prng, onlyNode?: VerifiedNode): void {
-    const onMessage = (): void => {
-      this.delivered++
-    }
-    const { context } = this.#options
+    const { context } = this.options
     const wanted =
       this.#hasPatterns && this.#subscribers.length % 2 === 1
         ? withPattern(channels, context, random)
         : { channels, ending: undefined }
+    const onMessage = (): void => void this.delivered++
     const subscriber = new CheckedSubscriber({ name, context, ...wanted, random, onlyNode, onMessage })
     this.#subscribers.push(subscriber)
     this.#reading.push(subscriber.run())

@@ -1,4 +1,4 @@
-// The publishers of `carillon verify`, which `Workload` creates. They publish over HTTP and WebSockets to random nodes,
+// The publishers of `carillon verify`, which `RunClients` creates. They publish over HTTP and WebSockets to random nodes,
 // and record every attempt before it is sent, so that the checker knows of each message that a subscriber could
 // receive.
 import { randomUUID } from 'node:crypto'
@@ -54,7 +54,6 @@ const retryMs = { least: 10, most: 120 }
 
 /** Publishes one message at a time to random nodes and records each attempt. */
 export class CheckedPublisher {
-  readonly #options: PublisherOptions
   #count = 0
   #tries = 0
   /** The producer id and sequence number of the current message, if this publisher is a producer. */
@@ -62,12 +61,10 @@ export class CheckedPublisher {
   #stopped = false
   #halted = false
 
-  constructor(options: PublisherOptions) {
-    this.#options = options
-  }
+  constructor(private readonly options: PublisherOptions) {}
 
   async run(): Promise<void> {
-    const { name, context, random, everyMs, onMessage } = this.#options
+    const { name, context, random, everyMs, onMessage } = this.options
     let dueMs = performance.now() + random.between(0, everyMs)
     while (!this.#stopped) {
       // Schedule the next message. After a stall, the schedule lags by at most one second, so that catching up does not
@@ -96,37 +93,32 @@ export class CheckedPublisher {
 
   /** Publishes one message and records each attempt. Resolves with false if the message was never acknowledged. */
   async publish(message: string, channel: string, mode: PublishMode): Promise<boolean> {
-    const text = createPayload(message, this.#options.random)
-    this.#options.context.texts.set(message, text)
+    const text = createPayload(message, this.options.random)
+    this.options.context.texts.set(message, text)
     const end = performance.now() + giveUpMs
     this.#tries = 0
     for (;;) {
       const { outcome, isFinal } = await this.#try(message, channel, text, mode)
       if (outcome === 'acknowledged') break
       if (!mode.retry || isFinal || this.#halted || performance.now() > end) return false
-      await sleep(this.#options.random.between(retryMs.least, retryMs.most))
+      await sleep(this.options.random.between(retryMs.least, retryMs.most))
     }
     if (mode.repeat) await this.#try(message, channel, text, mode)
     return true
   }
 
   #randomMode(): PublishMode {
-    const { random, context } = this.#options
+    const { random, context } = this.options
     const chance = random.next()
     if (chance < 0.02) return { retry: false, minCopies: tooManyCopies, repeat: false }
-    if (chance < 0.12)
-      return { retry: false, minCopies: context.targets.filter(({ observes }) => !observes).length, repeat: false }
+    if (chance < 0.12) return { retry: false, minCopies: context.members.length, repeat: false }
     if (chance < 0.25) return { retry: false, minCopies: 1, repeat: false }
     return { retry: true, minCopies: 1, repeat: chance < 0.32 }
   }
 
-  async #try(
-    message: string,
-    channel: string,
-    text: string,
-    { minCopies, retry, also }: PublishMode,
-  ): Promise<AttemptOutcome> {
-    const { name, context, random, isProducer } = this.#options
+  async #try(message: string, channel: string, text: string, mode: PublishMode): Promise<AttemptOutcome> {
+    const { minCopies, retry, also } = mode
+    const { name, context, random, isProducer } = this.options
     const node: VerifiedNode = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
     const place = this.#tries++
@@ -134,15 +126,8 @@ export class CheckedPublisher {
     const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
     const claim = isProducer ? this.#numbering : keyed
     const least = minCopies > 1 ? { minCopies } : {}
-    const sent = {
-      message,
-      try: place,
-      publisher: name,
-      node: node.name,
-      by,
-      channel,
-      sum: computeChecksum(text),
-    } as const
+    const sum = computeChecksum(text)
+    const sent = { message, try: place, publisher: name, node: node.name, by, channel, sum } as const
     context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...claim, ...least })
     const terms = minCopies > 1 ? `,"min_copies":${minCopies}` : ''
     // Shuffle the channels, to test that a retry is recognized whatever their order.

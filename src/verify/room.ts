@@ -120,10 +120,8 @@ export class CheckedRoom {
   async #open(member: string, random: Prng): Promise<Tab> {
     const { targets, recorder } = this.context
     const transport = random.pick(transports)
-    const client = this.#connect(
-      targets.map(({ url }) => url),
-      transport,
-    )
+    const urls = targets.map(({ url }) => url)
+    const client = this.#connect(urls, transport)
     const servers = new Set<string>()
     const onStatus = (status: SubscriptionStatus): unknown => status.type !== 'ended' && servers.add(status.server)
     const room = client.presence(this.context.room, { member, onStatus })

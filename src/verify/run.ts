@@ -25,9 +25,9 @@ export interface VerifyOptions {
    */
   readonly nodes:
     | { readonly targets: readonly VerifiedNode[]; readonly areOwn?: true }
-    | { readonly plans: readonly (NodePlan & VerifiedNode)[]; readonly network?: FaultyNetwork }
+    | { readonly plans: readonly (NodePlan & VerifiedNode)[]; readonly network?: FaultyNetwork | undefined }
   readonly database: string
-  readonly token?: string
+  readonly token?: string | undefined
   readonly seed: string
   readonly durationMs: number
   /** Ends the run after this many messages. Tests use it to be independent of the machine's speed. */
@@ -62,9 +62,13 @@ const progressMs = 250
 /** How many characters of a node's most recent output are kept, to explain a crash. */
 const outputMax = 2000
 
+const busPathOf = (database: string): string => `/${encodeURIComponent(database)}/bus`
+
+/** Random channel names separate a run from other users of the nodes. */
+const createPrefix = (): string => `verify-${randomBytes(6).toString('hex')}`
+
 /** One run against one cluster. */
 class Verification {
-  readonly #options: VerifyOptions
   readonly #recorder: Recorder
   readonly #context: RunContext
   readonly #cluster: LocalCluster | undefined
@@ -83,31 +87,22 @@ class Verification {
   /** The last output of the first node that crashed. */
   #crash: string | undefined
 
-  constructor(options: VerifyOptions) {
+  constructor(private readonly options: VerifyOptions) {
     const { nodes, database, token, seed } = options
-    this.#options = options
     this.#random = new Prng(seed)
     this.#recorder = new Recorder(options.history)
     const targets = 'plans' in nodes ? nodes.plans : nodes.targets
-    // Random channel names separate this run from other users of the nodes.
-    const room = `verify-${randomBytes(6).toString('hex')}`
+    const room = createPrefix()
     const channels = Array.from({ length: options.channels }, (_, i) => `${room}-${i}`)
-    this.#context = {
-      targets,
-      room,
-      channels,
-      path: `/${encodeURIComponent(database)}/bus`,
-      token,
-      recorder: this.#recorder,
-      texts: new Map(),
-    }
+    const members = targets.filter(({ observes }) => !observes).map(({ name }) => name)
+    const path = busPathOf(database)
+    this.#context = { targets, members, room, channels, path, token, recorder: this.#recorder, texts: new Map() }
     if ('plans' in nodes) {
       this.#cluster = new LocalCluster(nodes.plans, ({ name }) => this.#recordCrashes(name))
       this.#network = nodes.network
       this.#room = new CheckedRoom(this.#context, database, this.#random.fork('room'))
     }
     this.#viewMonitor = new ViewMonitor(this.#context)
-    const members = targets.filter(({ observes }) => !observes).map(({ name }) => name)
     this.#recorder.add({
       type: 'start',
       format: 1,
@@ -122,20 +117,16 @@ class Verification {
   }
 
   get #hasMajority(): boolean {
-    return 2 * (this.#options.minMembers ?? 0) > this.#context.targets.filter(({ observes }) => !observes).length
+    return 2 * (this.options.minMembers ?? 0) > this.#context.members.length
   }
 
   async run(): Promise<Verdict> {
-    const { onProgress } = this.#options
+    const { onProgress, signal } = this.options
     const timer = setInterval(() => onProgress?.(this.#progress), progressMs)
     try {
       await this.#start()
       const stuck = await this.#runLoad()
-      this.#recorder.add({
-        type: 'end',
-        complete: !this.#options.signal.aborted,
-        ...(stuck === undefined ? {} : { stuck }),
-      })
+      this.#recorder.add({ type: 'end', complete: !signal.aborted, stuck })
     } finally {
       clearInterval(timer)
       this.#load.halt()
@@ -158,7 +149,7 @@ class Verification {
       },
       onCrash: (ending) => {
         // Ctrl-C also reaches the nodes, so an exit after an interrupt is not a crash.
-        if (this.#options.signal.aborted) return
+        if (this.options.signal.aborted) return
         const how = `${ending}: ${output.trim()}`
         this.#crash ??= `${node} crashed ${how}`
         this.#recorder.add({ ...fault, how, phase: 'begin' })
@@ -174,18 +165,15 @@ class Verification {
   get #progress(): RunProgress {
     const { published, delivered } = this.#load
     const share =
-      this.#runningMs === 0 ? 0 : Math.min(1, (performance.now() - this.#runningMs) / this.#options.durationMs)
+      this.#runningMs === 0 ? 0 : Math.min(1, (performance.now() - this.#runningMs) / this.options.durationMs)
     return { phase: this.#phase, share, published, delivered, faults: this.#faults?.injected ?? 0 }
   }
 
   async #start(): Promise<void> {
     this.#cluster?.start()
     this.#viewMonitor.start()
-    const stuck = await this.#viewMonitor.waitForOneView(
-      this.#cluster ? formMs : 0,
-      this.#options.signal,
-      () => this.#crash,
-    )
+    const withinMs = this.#cluster ? formMs : 0
+    const stuck = await this.#viewMonitor.waitForOneView(withinMs, this.options.signal, () => this.#crash)
     if (stuck !== undefined && this.#cluster) throw new UnavailableError(stuck)
   }
 
@@ -194,7 +182,7 @@ class Verification {
    * Returns undefined, or a description of what did not finish in time.
    */
   async #runLoad(): Promise<string | undefined> {
-    const { signal, durationMs } = this.#options
+    const { signal, durationMs } = this.options
     await this.#load.start(signal, await this.#allowsPatterns())
     this.#room?.start(durationMs)
     this.#phase = 'running'
@@ -229,7 +217,7 @@ class Verification {
   }
 
   #createFaults(): FaultInjector | undefined {
-    const { faults: kinds } = this.#options
+    const { faults: kinds } = this.options
     const own = this.#cluster
     if (!own || kinds.length === 0) return undefined
     return new FaultInjector({
@@ -269,8 +257,8 @@ const fetchName = async (url: string, token: string | undefined): Promise<string
  * node is unreachable, and `RefusedError` if a node denies access.
  */
 export const probe = (urls: readonly string[], database: string, token?: string): Promise<readonly VerifiedNode[]> => {
-  const path = `/${encodeURIComponent(database)}/bus`
-  const channel = `verify-${randomBytes(6).toString('hex')}`
+  const path = busPathOf(database)
+  const channel = createPrefix()
   const ask = (url: string, route: string, body: object): Promise<unknown> =>
     askNode(url, { path: `${path}/${route}`, body: JSON.stringify(body), token, timeoutMs: 4 * attemptMs })
   const target = async (url: string): Promise<VerifiedNode> => {

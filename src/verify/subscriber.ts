@@ -1,11 +1,10 @@
 // The subscribers of `carillon verify`, which move between nodes and transports and record all that they receive.
 import type { Message } from '../client/core/event.js'
-import type { TransportName } from '../client/core/options.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { ReadStart } from './checker/history.js'
 import { computeChecksum, lastOf, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
-import { type Reading, type ReceivedEntry, transports } from './transports.js'
+import { type ReceivedEntry, transports } from './transports.js'
 
 interface SubscriberOptions {
   readonly name: string
@@ -22,17 +21,6 @@ interface SubscriberOptions {
   readonly onMessage: () => void
 }
 
-/**
- * The node and transport that the subscriber uses next, and for how long: until it has received `answers` responses, or
- * `ms` has passed.
- */
-interface Stay {
-  readonly node: VerifiedNode
-  readonly transport: TransportName
-  readonly answers: number
-  readonly ms: number
-}
-
 type SubscriberPlace = Pick<ReadStart, 'subscriber' | 'node' | 'transport'>
 
 const pauseMs = { least: 10, most: 60 }
@@ -46,7 +34,6 @@ const publishedText = ({ id, text = '' }: Message): string => text.replace(`"mes
  * It ends when it has received the last message of each channel.
  */
 export class CheckedSubscriber {
-  readonly #options: SubscriberOptions
   readonly #patterns: readonly string[]
   #cursor: string
   #node: VerifiedNode
@@ -59,8 +46,7 @@ export class CheckedSubscriber {
     this.#isBased = resolve
   })
 
-  constructor(options: SubscriberOptions) {
-    this.#options = options
+  constructor(private readonly options: SubscriberOptions) {
     const { name: subscriber, context, ending, onlyNode } = options
     const pattern = ending === undefined ? undefined : `${context.room}-*${ending}`
     const channels = context.channels.filter(
@@ -75,8 +61,8 @@ export class CheckedSubscriber {
   }
 
   async run(): Promise<void> {
-    const { context, name: subscriber } = this.#options
-    while (!this.#stopped && this.#missing.size > 0) await this.#read(this.#nextStay())
+    const { context, name: subscriber } = this.options
+    while (!this.#stopped && this.#missing.size > 0) await this.#visit()
     context.recorder.add({ type: 'done', subscriber, complete: this.#missing.size === 0 })
   }
 
@@ -85,27 +71,21 @@ export class CheckedSubscriber {
     this.#current.abort()
   }
 
-  #nextStay(): Stay {
-    const { random, context, onlyNode } = this.#options
+  /** Reads from one node by one transport, until a random number of responses or a random time has passed. */
+  async #visit(): Promise<void> {
+    const { context, random, onlyNode, channels, name: subscriber } = this.options
     if (!onlyNode && random.chance(0.8)) this.#node = random.pick(context.targets)
-    return {
-      node: this.#node,
-      transport: random.pick(['poll', 'sse', 'ws']),
-      answers: random.pick([1, 1, 1, 2, 5, 20, 100]),
-      ms: random.between(100, 2000),
-    }
-  }
-
-  async #read({ node, transport, answers, ms }: Stay): Promise<void> {
-    const { context, random, name: subscriber } = this.#options
+    const transport = random.pick(['poll', 'sse', 'ws'] as const)
+    let left = random.pick([1, 1, 1, 2, 5, 20, 100])
     const current = new AbortController()
     this.#current = current
-    const timer = setTimeout(() => current.abort(), ms)
-    const at = { subscriber, node: node.name, transport }
+    const timer = setTimeout(() => current.abort(), random.between(100, 2000))
+    const at = { subscriber, node: this.#node.name, transport }
     context.recorder.add({ type: 'read', ...at, cursor: this.#cursor })
+    const route = { server: this.#node.url, path: context.path, token: context.token, signal: current.signal }
+    const wanted = { channels, patterns: this.#patterns, from: this.#cursor, limit: random.pick([1, 3, 10, 500]) }
     try {
-      let left = answers
-      for await (const entries of transports[transport](this.#reading(node, current.signal))) {
+      for await (const entries of transports[transport]({ ...route, ...wanted })) {
         if (!this.#handle(entries, at) || --left === 0 || this.#missing.size === 0) return
       }
     } catch (error) {
@@ -118,29 +98,22 @@ export class CheckedSubscriber {
     }
   }
 
-  #reading({ url: server }: VerifiedNode, signal: AbortSignal): Reading {
-    const { random, context, channels } = this.#options
-    const { path, token } = context
-    const limit = random.pick([1, 3, 10, 500])
-    return { server, path, token, channels, patterns: this.#patterns, from: this.#cursor, limit, signal }
-  }
-
   /**
    * Records the entries of one response. To simulate an interrupted client, it sometimes stops partway and returns
    * false. The nodes must then deliver the remaining entries again.
    */
   #handle(entries: readonly ReceivedEntry[], at: SubscriberPlace): boolean {
-    const { random } = this.#options
+    const { random } = this.options
     const count = random.chance(0.05) ? random.whole(1, entries.length) : entries.length
     const [{ event, cursor } = {}] = entries
     if (at.transport === 'poll' && !event && cursor !== undefined && this.#cursor !== 'now')
-      this.#options.context.recorder.add({ type: 'position', ...at, cursor, isEnd: true })
+      this.options.context.recorder.add({ type: 'position', ...at, cursor, isEnd: true })
     for (const entry of entries.slice(0, count)) this.#handleEntry(entry, at)
     return count === entries.length
   }
 
   #handleEntry({ event, cursor }: ReceivedEntry, at: SubscriberPlace): void {
-    const { recorder } = this.#options.context
+    const { recorder } = this.options.context
     if (event?.type === 'message') this.#handleMessage(event, at)
     else if (event) recorder.add({ ...event, type: 'gap', ...at })
     else if (cursor !== undefined && cursor !== this.#cursor) recorder.add({ type: 'position', ...at, cursor })
@@ -150,7 +123,7 @@ export class CheckedSubscriber {
   }
 
   #handleMessage(event: Message, at: SubscriberPlace): void {
-    const { context, onMessage } = this.#options
+    const { context, onMessage } = this.options
     const { id, channel, channels, late } = event
     const message = String(event.message['n'])
     const text = publishedText(event)

@@ -2,17 +2,14 @@
 import { askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
 import type { Status } from '../core/status.js'
+import type { ViewEvent } from './checker/history.js'
 import { type RunContext, sleep, type VerifiedNode } from './context.js'
 
 const everyMs = 150
 const timeoutMs = 1000
 
 /** The view (the current list of cluster members, with its id) that a node reports. */
-interface ReportedView {
-  readonly view: string
-  readonly members: readonly string[]
-  readonly ready: boolean
-}
+type ReportedView = Pick<ViewEvent, 'view' | 'members' | 'ready'>
 
 const silent: ReportedView = { view: '', members: [], ready: false }
 
@@ -21,7 +18,6 @@ const same = (a: ReportedView, b: ReportedView): boolean =>
 
 /** Polls each node for its view (its current list of cluster members), and records every change. */
 export class ViewMonitor {
-  readonly #context: RunContext
   /** The latest membership view that each node has reported, by node name, with the time of the request. */
   readonly #reported = new Map<string, ReportedView & { readonly askedMs: number }>()
   #stopped = false
@@ -29,12 +25,10 @@ export class ViewMonitor {
   /** True if the nodes do not allow access to their status. */
   isRefused = false
 
-  constructor(context: RunContext) {
-    this.#context = context
-  }
+  constructor(private readonly context: RunContext) {}
 
   start(): void {
-    this.#running = Promise.all(this.#context.targets.map((target) => this.#watch(target)))
+    this.#running = Promise.all(this.context.targets.map((target) => this.#watch(target)))
   }
 
   async stop(): Promise<void> {
@@ -65,7 +59,7 @@ export class ViewMonitor {
   }
 
   get #description(): string {
-    return this.#context.targets
+    return this.context.targets
       .map(({ name }) => {
         const { view, members, ready } = this.#reported.get(name) ?? silent
         return `${name} ${view === '' ? 'does not answer' : `${ready ? 'is' : 'is not'} ready, with ${members.join(', ')}`}`
@@ -74,27 +68,26 @@ export class ViewMonitor {
   }
 
   #isWhole(fromMs: number): boolean {
-    const { targets } = this.#context
-    const members = targets.filter(({ observes }) => !observes)
-    const first = this.#reported.get(members[0]?.name ?? '')
+    const { targets, members } = this.context
+    const first = this.#reported.get(members[0] ?? '')
     return targets.every(({ name, observes }) => {
       const reported = this.#reported.get(name)
       if (!reported?.ready || reported.askedMs < fromMs) return false
       const isSame = observes || reported.view === first?.view
-      return isSame && members.every((member) => reported.members.includes(member.name))
+      return isSame && members.every((member) => reported.members.includes(member))
     })
   }
 
   async #watch(target: VerifiedNode): Promise<void> {
-    let since = this.#context.recorder.now
+    let since = this.context.recorder.now
     while (!this.#stopped && !this.isRefused) {
-      const asked = this.#context.recorder.now
+      const asked = this.context.recorder.now
       const askedMs = performance.now()
       const reported = await this.#ask(target)
       const before = this.#reported.get(target.name)
       this.#reported.set(target.name, { ...reported, askedMs })
       if (!target.observes && (!before || !same(before, reported)))
-        this.#context.recorder.add({ type: 'view', node: target.name, since, ...reported })
+        this.context.recorder.add({ type: 'view', node: target.name, since, ...reported })
       since = asked
       await sleep(everyMs)
     }
@@ -102,7 +95,7 @@ export class ViewMonitor {
 
   async #ask({ name, url, adminUrl = url }: VerifiedNode): Promise<ReportedView> {
     try {
-      const { text } = await askNode(adminUrl, { path: '/cluster', token: this.#context.token, timeoutMs })
+      const { text } = await askNode(adminUrl, { path: '/cluster', token: this.context.token, timeoutMs })
       const { view, ready = false, log }: Partial<Status> = JSON.parse(text)
       // Report a leader election in NATS JetStream as a membership change, because both stall the delivery of messages.
       // The checker then tolerates delays, and a false leave that follows from a delayed leave, but none of the anomalies

@@ -8,6 +8,8 @@ export interface Span {
 
 interface FaultPeriod extends Span {
   readonly begin: Fault
+  /** The period from the start of the fault until all nodes had rejoined the cluster. */
+  readonly outage: Span
 }
 
 /** The parts of a period in which the checker is lenient, each from 0 to 1. */
@@ -89,9 +91,9 @@ export class ConnectedPeriods {
     this.wipes = changes
       .filter(({ from, to }) => nodes.every((node) => this.dead(from, to).has(node)))
       .map(({ from, to }) => ({ from: this.deaths(from, to)[0]?.from ?? from, to }))
-    const faults = this.faults.map(({ from, to }) => ({ from, to: this.connectedAfter(to) }))
-    this.disturbances = [...changes, ...faults].sort((a, b) => a.from - b.from)
-    this.#splits = [...this.#cuts(), ...this.#apart(nodes, views)]
+    this.disturbances = [...changes, ...this.faults.map(({ outage }) => outage)].sort((a, b) => a.from - b.from)
+    const cuts = this.faults.filter(({ begin }) => !begin.mild && (begin.fault === 'pause' || begin.fault === 'cut'))
+    this.#splits = [...cuts.map(({ outage }) => outage), ...this.#apart(nodes, views)]
     this.#hasMajority = hasMajority === true
     this.#views = views
   }
@@ -156,14 +158,8 @@ export class ConnectedPeriods {
       .filter(({ phase }) => phase === 'begin')
       .map((begin) => {
         const to = lines.find((line) => isEnd(begin, line))?.at ?? Number.POSITIVE_INFINITY
-        return { begin, from: begin.at, to }
+        return { begin, from: begin.at, to, outage: { from: begin.at, to: this.connectedAfter(to) } }
       })
-  }
-
-  #cuts(): readonly Span[] {
-    return this.faults
-      .filter(({ begin }) => !begin.mild && (begin.fault === 'pause' || begin.fault === 'cut'))
-      .map(({ from, to }) => ({ from, to: this.connectedAfter(to) }))
   }
 
   /**
@@ -172,18 +168,11 @@ export class ConnectedPeriods {
    * connected.
    */
   #apart(nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] {
-    const deaths = this.#deaths.map(({ begin, to }) => ({
-      node: begin.node,
-      from: begin.at,
-      to: this.connectedAfter(to),
-    }))
     const isDead = (node: string, at: number): boolean =>
-      deaths.some((death) => death.node === node && meets(death, at, at))
-    const causes = this.faults
-      .filter(({ begin }) => !begin.mild && nodes.includes(begin.node))
-      .map(({ from, to }) => ({ from, to: this.connectedAfter(to) }))
+      this.#deaths.some(({ begin, outage }) => begin.node === node && meets(outage, at, at))
+    const causes = this.faults.filter(({ begin }) => !begin.mild && nodes.includes(begin.node))
     return views
-      .filter(({ at }) => causes.some((cause) => meets(cause, at, at)))
+      .filter(({ at }) => causes.some(({ outage }) => meets(outage, at, at)))
       .filter(({ ready, members, at }) => ready && nodes.some((node) => !members.includes(node) && !isDead(node, at)))
       .map(({ since, at }) => ({ from: since, to: this.connectedAfter(at) }))
   }

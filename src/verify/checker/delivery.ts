@@ -1,6 +1,5 @@
 // The checker's rules about single deliveries: no message is invented, altered, duplicated or given two ids.
 
-import { missing } from '../../core/log/missing.js'
 import type { Deliver } from './history.js'
 import type { HistoryIndex } from './history-index.js'
 import { type Finding, formatSeconds, type Violation, type ViolationKind } from './violation.js'
@@ -58,20 +57,13 @@ export const doubles = (index: HistoryIndex): Finding => {
   for (const subscriber of index.subscribers.values())
     for (const [name, deliveries] of subscriber.of) {
       checked += deliveries.length
-      if (deliveries.length < 2) continue
+      const [first, last] = [deliveries[0], deliveries.at(-1)]
+      if (!first || !last || deliveries.length < 2) continue
       const message = index.messages.get(name)
       const isOneId = new Set(deliveries.map(({ id }) => id)).size < deliveries.length
-      const last = deliveries.at(-1)
-      if (!last) continue
+      const how = `${deliveries.length} times, ${isOneId ? '' : 'under several ids, '}first at ${formatSeconds(first.at)}`
       if (!isOneId && message && index.mayHaveTwoIds(message)) twice++
-      else
-        violations.push(
-          found(
-            'doubled',
-            last,
-            `${deliveries.length} times, ${isOneId ? '' : 'under several ids, '}first at ${formatSeconds(deliveries[0]?.at ?? missing())}`,
-          ),
-        )
+      else violations.push(found('doubled', last, how))
     }
   return { checked, violations, excused: { 'accepted on both sides of a split': twice } }
 }

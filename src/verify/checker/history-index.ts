@@ -33,7 +33,7 @@ export class CheckedMessage {
 
   constructor(
     readonly name: string,
-    /** The message's position among the messages of its publisher. */
+    /** The message's position among all messages of the run, by their first attempts. */
     readonly index: number,
     readonly publisher: string,
     /** The channels that the message was published to, in alphabetical order. */
@@ -238,8 +238,7 @@ export class HistoryIndex {
     this.end = lines.find((line) => line.type === 'end')
     this.presenceLines = lines.filter((line) => line.type === 'member' || line.type === 'members')
     this.periods = new ConnectedPeriods(lines, start)
-    const counts = new Map<string, number>()
-    for (const line of lines) this.#add(line, counts)
+    for (const line of lines) this.#add(line)
     this.order = this.#buildOrder([...this.subscribers.values()])
   }
 
@@ -288,8 +287,8 @@ export class HistoryIndex {
     return message.chances.length > 1 && !this.periods.isConnected(message.sentAt, message.settledAt)
   }
 
-  #add(line: HistoryRecord, counts: Map<string, number>): void {
-    if (line.type === 'publish') this.#message(line, counts).attempts.push({ sent: line, result: undefined })
+  #add(line: HistoryRecord): void {
+    if (line.type === 'publish') this.#message(line).attempts.push({ sent: line, result: undefined })
     else if (line.type === 'result') {
       const attempt = this.messages.get(line.message)?.attempts.find(({ sent }) => sent.try === line.try)
       if (attempt) attempt.result ??= line
@@ -298,21 +297,9 @@ export class HistoryIndex {
     else if ('subscriber' in line) this.subscribers.get(line.subscriber)?.add(line)
   }
 
-  #message(
-    { message: name, publisher, channel, also, sum }: PublishEvent,
-    counts: Map<string, number>,
-  ): CheckedMessage {
-    const known = this.messages.get(name)
-    if (known) return known
-    const index = counts.get(publisher) ?? 0
-    counts.set(publisher, index + 1)
-    const message = new CheckedMessage(
-      name,
-      index,
-      publisher,
-      also === undefined ? [channel] : [channel, also].sort(),
-      sum,
-    )
+  #message({ message: name, publisher, channel, also, sum }: PublishEvent): CheckedMessage {
+    const channels = also === undefined ? [channel] : [channel, also].sort()
+    const message = this.messages.get(name) ?? new CheckedMessage(name, this.messages.size, publisher, channels, sum)
     this.messages.set(name, message)
     return message
   }

@@ -195,7 +195,7 @@ export interface EndEvent extends Timed {
   /** False if the run was interrupted. Missing messages are then no violation. */
   readonly complete: boolean
   /** A description of what did not finish within its time limit, if anything. */
-  readonly stuck?: string
+  readonly stuck?: string | undefined
 }
 
 const types: ReadonlySet<string> = new Set<HistoryRecord['type']>([
@@ -216,17 +216,11 @@ const types: ReadonlySet<string> = new Set<HistoryRecord['type']>([
   'end',
 ])
 
-const isLine = (value: unknown): value is HistoryRecord =>
-  typeof value === 'object' &&
-  value !== null &&
-  'type' in value &&
-  'at' in value &&
-  typeof value.at === 'number' &&
-  types.has(String(value.type))
-
-const parse = (text: string): unknown => {
+/** Returns undefined if the line is not a record. */
+const parseLine = (text: string): HistoryRecord | undefined => {
   try {
-    return JSON.parse(text)
+    const line = JSON.parse(text)
+    return types.has(line.type) && typeof line.at === 'number' ? line : undefined
   } catch {
     return undefined
   }
@@ -238,8 +232,8 @@ export const readHistory = (text: string): readonly HistoryRecord[] => {
   const lines: HistoryRecord[] = []
   texts.forEach((each, i) => {
     if (each.trim() === '') return
-    const line = parse(each)
-    if (isLine(line)) lines.push(line)
+    const line = parseLine(each)
+    if (line) lines.push(line)
     else if (i < texts.length - 1) throw new SyntaxError(`line ${i + 1} is not a history record`)
   })
   const [first] = lines

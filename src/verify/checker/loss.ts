@@ -30,8 +30,6 @@ interface Reached {
 
 /** Tracks how far one subscriber has read, and at which points it received gaps. */
 class SubscriberProgress {
-  readonly #index: HistoryIndex
-  readonly #paths: readonly Path[]
   readonly #gaps: Reached[] = []
   /**
    * How far this subscriber has read, measured against the sequence of messages that each subscriber of the run
@@ -40,12 +38,10 @@ class SubscriberProgress {
   readonly #far: readonly number[]
 
   constructor(
-    index: HistoryIndex,
+    private readonly index: HistoryIndex,
     readonly chain: SubscriberHistory,
-    paths: readonly Path[],
+    private readonly paths: readonly Path[],
   ) {
-    this.#index = index
-    this.#paths = paths
     this.#far = paths.map(() => -1)
     for (const event of chain.events) {
       if (event.type === 'gap') this.#gaps.push({ at: event.at, far: this.#far })
@@ -69,7 +65,7 @@ class SubscriberProgress {
    * delivered one, because that delivery may come from a channel that retains older messages.
    */
   hasGapFor(message: CheckedMessage): boolean {
-    const { periods } = this.#index
+    const { periods } = this.index
     return this.#gaps.some(
       ({ at, far }) =>
         message.sentAt <= at && (!this.#isPast(message, far) || !periods.isConnected(message.sentAt, at)),
@@ -82,7 +78,7 @@ class SubscriberProgress {
    */
   beganTooLate({ sentAt }: CheckedMessage): boolean {
     const { basedAt, firstAt } = this.chain
-    const { periods } = this.#index
+    const { periods } = this.index
     const isWiped = periods.wipes.some(({ from, to }) => sentAt < to && from < firstAt)
     return !Number.isFinite(basedAt) && (isWiped || periods.deaths(sentAt, firstAt).length >= deadKept)
   }
@@ -92,7 +88,7 @@ class SubscriberProgress {
    * deliveries, and it is enough that one of these sequences has the message earlier.
    */
   #isPast({ name }: CheckedMessage, far: readonly number[]): boolean {
-    return this.#paths.some((path, i) => (path.get(name) ?? Number.POSITIVE_INFINITY) < (far[i] ?? -1))
+    return this.paths.some((path, i) => (path.get(name) ?? Number.POSITIVE_INFINITY) < (far[i] ?? -1))
   }
 }
 

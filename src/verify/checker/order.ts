@@ -1,4 +1,5 @@
 // The checker's rules about order: all subscribers see one order, and it respects the order of each publisher.
+import { missing } from '../../core/log/missing.js'
 import type { Deliver } from './history.js'
 import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenceOf } from './history-index.js'
 import type { Finding, Violation } from './violation.js'
@@ -20,23 +21,13 @@ const disorder = (a: Deliver, b: Deliver, what: string): Violation => ({
 
 /** Compares the order of two subscribers and yields each contradiction. */
 function* breaks(index: HistoryIndex, one: Sequence, other: Sequence): Generator<Violation> {
-  let last: Deliver | undefined
-  for (const delivery of other.deliveries) {
-    const place = one.places.get(delivery.message)
-    if (place === undefined) continue
-    const before = last && one.places.get(last.message)
-    if (
-      last &&
-      before !== undefined &&
-      place < before &&
-      index.order.of(last.message) !== index.order.of(delivery.message)
-    )
-      yield disorder(
-        last,
-        delivery,
-        `${other.chain.name} received ${last.message} before ${delivery.message}; ${one.chain.name} received them in reverse order`,
-      )
-    last = delivery
+  const shared = other.deliveries.filter(({ message }) => one.places.has(message))
+  const placeOf = ({ message }: Deliver): number => one.places.get(message) ?? missing()
+  for (const [i, delivery] of shared.entries()) {
+    const last = shared[i - 1]
+    if (!last || placeOf(delivery) >= placeOf(last)) continue
+    const what = `${other.chain.name} received ${last.message} before ${delivery.message}; ${one.chain.name} received them in reverse order`
+    if (index.order.of(last.message) !== index.order.of(delivery.message)) yield disorder(last, delivery, what)
   }
 }
 
@@ -101,14 +92,10 @@ export const publishersOrder = (index: HistoryIndex): Finding => {
       checked++
       const last = latest.get(message.publisher)
       if (!last || message.index > last.message.index) latest.set(message.publisher, { message, delivery })
-      else if (isBefore(index, message, last.message))
-        violations.push(
-          disorder(
-            last.delivery,
-            delivery,
-            `${chain.name} received ${last.message.name} before ${name}, which was acknowledged before the other was sent`,
-          ),
-        )
+      else if (isBefore(index, message, last.message)) {
+        const what = `${chain.name} received ${last.message.name} before ${name}, which was acknowledged before the other was sent`
+        violations.push(disorder(last.delivery, delivery, what))
+      }
     }
   }
   return { checked, violations }

@@ -48,12 +48,8 @@ export const outcomes = (index: HistoryIndex): Finding => {
       const what = wrongIn(index, message, attempt, known.get(message.name) ?? Number.POSITIVE_INFINITY)
       if (what === undefined) continue
       const { node, at } = attempt.sent
-      violations.push({
-        kind: 'wrong outcome',
-        at,
-        messages: [message.name],
-        what: `${node} acknowledged ${message.name} (try ${attempt.sent.try}) ${what}`,
-      })
+      const acknowledged = `${node} acknowledged ${message.name} (try ${attempt.sent.try})`
+      violations.push({ kind: 'wrong outcome', at, messages: [message.name], what: `${acknowledged} ${what}` })
     }
   return { checked, violations }
 }

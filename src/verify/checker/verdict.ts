@@ -7,7 +7,7 @@ import { deafness, losses } from './loss.js'
 import { oneOrder, publishersOrder } from './order.js'
 import { ends, outcomes } from './outcomes.js'
 import { presence } from './presence.js'
-import { collectEvidence, type Finding, kinds, type Violation, type ViolationKind } from './violation.js'
+import { collectEvidence, type Finding, meanings, type Violation, type ViolationKind } from './violation.js'
 
 /** Times from the first attempt to publish until delivery, in milliseconds. */
 interface Wait {
@@ -48,32 +48,17 @@ const measureWaits = (index: HistoryIndex): readonly { readonly message: Checked
  */
 const stalls = (index: HistoryIndex): readonly Wait[] => {
   const waits = measureWaits(index)
-  const spans = index.periods.faults.map((fault) => ({
-    name: fault.begin.fault,
-    from: fault.from,
-    to: Math.min(index.periods.connectedAfter(fault.to), index.end?.at ?? Number.POSITIVE_INFINITY),
-  }))
-  const isIn = ({ from, to }: Span, { message: { sentAt }, ms }: { message: CheckedMessage; ms: number }): boolean =>
-    sentAt <= to && sentAt + ms >= from
-  const quiet = waits.filter((wait) => !spans.some((span) => isIn(span, wait))).map(({ ms }) => ms)
-  const row = (during: Wait['during'], values: readonly number[]): Wait => ({
-    during,
-    count: values.length,
-    median: median(values),
-    most: longest(values),
-  })
-  const names = [...new Set(spans.map(({ name }) => name))]
-  return [
-    row('quiet', quiet),
-    ...names.map((name) =>
-      row(
-        name,
-        spans
-          .filter((span) => span.name === name)
-          .map((span) => longest(waits.filter((wait) => isIn(span, wait)).map(({ ms }) => ms))),
-      ),
-    ),
-  ]
+  const endAt = index.end?.at ?? Number.POSITIVE_INFINITY
+  const { faults } = index.periods
+  const isIn = ({ from, to }: Span, { message: { sentAt }, ms }: (typeof waits)[number]): boolean =>
+    sentAt <= Math.min(to, endAt) && sentAt + ms >= from
+  const quiet = waits.filter((wait) => !faults.some(({ outage }) => isIn(outage, wait))).map(({ ms }) => ms)
+  const samples = new Map<Wait['during'], readonly number[]>([['quiet', quiet]])
+  for (const { begin, outage } of faults) {
+    const most = longest(waits.filter((wait) => isIn(outage, wait)).map(({ ms }) => ms))
+    samples.set(begin.fault, [...(samples.get(begin.fault) ?? []), most])
+  }
+  return [...samples].map(([during, all]) => ({ during, count: all.length, median: median(all), most: longest(all) }))
 }
 
 /** A violation with the events around it. */
@@ -176,7 +161,7 @@ export const judge = (lines: readonly HistoryRecord[]): Verdict => {
     complete: index.end?.complete === true,
     seed: index.start.seed,
     seconds: (lines.at(-1)?.at ?? 0) / 1000,
-    rows: kinds.map((kind) => createRow(index, kind, violations)),
+    rows: (Object.keys(meanings) as ViolationKind[]).map((kind) => createRow(index, kind, violations)),
     counts: { ...countEvents(index), checks: sum(findings.map(({ checked }) => checked)) },
     excused,
     excusedShares: index.periods.measureExcused({ from: publishes[0]?.at ?? 0, to: publishes.at(-1)?.at ?? 0 }),

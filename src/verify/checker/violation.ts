@@ -2,24 +2,24 @@
 import type { Deliver } from './history.js'
 import type { HistoryIndex, PublishAttempt } from './history-index.js'
 
-export const kinds = [
-  'lost',
-  'unsignalled gap',
-  'doubled',
-  'out of order',
-  'phantom',
-  'altered',
-  'another id',
-  'wrong outcome',
-  'ready and deaf',
-  'ghost',
-  'false leave',
-  'node failed',
-  'stuck',
-] as const
+/** The kinds of violations and what each means, as the result table of `carillon verify` lists them. */
+export const meanings = {
+  lost: 'acknowledged, never delivered, and no gap reported',
+  'unsignalled gap': 'only others received it, and no gap reported',
+  doubled: 'delivered more than once',
+  'out of order': 'subscribers or the publisher disagree on the order',
+  phantom: 'delivered although refused or never published',
+  altered: 'content differs from the published message',
+  'another id': 'ids differ between subscribers',
+  'wrong outcome': 'a repeat was not recognised, or too few copies',
+  'ready and deaf': 'a node served polls, but lacked an old message',
+  ghost: 'a room member was listed long after it had left',
+  'false leave': 'a room member was present, but missing from a list',
+  'node failed': 'a node crashed',
+  stuck: 'the cluster or a subscriber did not recover',
+}
 
-/** The kinds of violations, as named in the result table of `carillon verify`. */
-export type ViolationKind = (typeof kinds)[number]
+export type ViolationKind = keyof typeof meanings
 
 /** A guarantee that was broken. */
 export interface Violation {
