@@ -22,17 +22,10 @@ export interface BenchResult {
   readonly runs: readonly Run[]
 }
 
-/** The machine and the software that generated the load. */
-export interface MachineInfo {
-  readonly cpu: string
-  readonly cores: number
-  readonly memoryGiB: number
-  readonly node: string
-  readonly version: string
-  readonly date: string
-}
+export type MachineInfo = Readonly<ReturnType<typeof readMachine>>
 
-export const readMachine = (): MachineInfo => ({
+/** Describes the machine and the software that generate the load. */
+export const readMachine = () => ({
   cpu: cpus()[0]?.model.trim() ?? 'unknown',
   cores: availableParallelism(),
   memoryGiB: Math.round(totalmem() / 2 ** 30),

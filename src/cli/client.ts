@@ -20,10 +20,7 @@ import { CommandError, say } from './terminal.js'
 export const tokenOfUser = (): string | undefined => process.env['CARILLON_TOKEN'] || undefined
 
 /** Creates the client for a command. */
-export const clientFor = (options: ConnectOptions): Client => {
-  const token = tokenOfUser()
-  return connect({ ...options, ...(token === undefined ? {} : { token }) })
-}
+export const clientFor = (options: ConnectOptions): Client => connect({ ...options, token: tokenOfUser() })
 
 /** Requests `/cluster` from each server in turn, and returns the first answer. */
 export const askCluster = (servers: readonly string[], timeoutMs: number): Promise<NodeAnswer> => {
@@ -59,9 +56,8 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
   const words = place === undefined ? (needsToken ? tokenHint : '') : ` (${place})`
   const isDown =
     error instanceof UnreachableError && error.why.split('; ').every((why) => why.includes('connection refused'))
-  return new CommandError(error.code === 'unreachable' ? 3 : 1, message + words + (isDown ? startHint : ''), {
-    cause: error,
-  })
+  const exitCode = error.code === 'unreachable' ? 3 : 1
+  return new CommandError(exitCode, message + words + (isDown ? startHint : ''), { cause: error })
 }
 
 /**

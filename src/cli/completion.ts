@@ -3,31 +3,20 @@ import { Argument, type Command } from 'commander'
 import { createCommand } from './flags.js'
 import { print } from './terminal.js'
 
-const shells = ['bash', 'zsh', 'fish'] as const
-type Shell = (typeof shells)[number]
-
-interface Words {
-  readonly name: string
-  /** The command's name and its aliases. */
-  readonly names: readonly string[]
-  readonly description: string
-  readonly options: readonly string[]
-  /** The values that the command's arguments may take, if there is a fixed list. */
-  readonly choices: readonly string[]
+const listWords = (command: Command) => {
+  const [summary = ''] = command.description().split('. ')
+  return {
+    name: command.name(),
+    /** The command's name and its aliases. */
+    names: [command.name(), ...command.aliases()],
+    description: summary.replace(/['`.:]/g, ''),
+    options: [...command.options.filter(({ hidden }) => !hidden).map(({ long }) => long ?? ''), '--help'],
+    /** The values that the command's arguments may take, if there is a fixed list. */
+    choices: command.registeredArguments.flatMap(({ argChoices = [] }) => argChoices),
+  }
 }
 
-const listWords = (root: Command): readonly Words[] =>
-  root.commands.map((command) => ({
-    name: command.name(),
-    names: [command.name(), ...command.aliases()],
-    description:
-      command
-        .description()
-        .split('. ')[0]
-        ?.replace(/['`.:]/g, '') ?? '',
-    options: [...command.options.filter(({ hidden }) => !hidden).map(({ long }) => long ?? ''), '--help'],
-    choices: command.registeredArguments.flatMap(({ argChoices = [] }) => argChoices),
-  }))
+type Words = ReturnType<typeof listWords>
 
 const bash = (commands: readonly Words[]): string => `_carillon() {
   local word=\${COMP_WORDS[COMP_CWORD]} words
@@ -53,14 +42,15 @@ const fish = (commands: readonly Words[]): string =>
     ),
   ].join('\n')
 
-const scripts: { readonly [Name in Shell]: (commands: readonly Words[]) => string } = {
-  bash,
-  zsh: (commands) => `autoload -U +X bashcompinit && bashcompinit\n${bash(commands)}`,
-  fish,
-}
+const zsh = (commands: readonly Words[]): string => `autoload -U +X bashcompinit && bashcompinit\n${bash(commands)}`
+
+const scripts = { bash, zsh, fish }
+
+const completion = (shell: keyof typeof scripts, _flags: object, self: Command): Promise<void> =>
+  print(scripts[shell]((self.parent ?? self).commands.map(listWords)))
 
 export const command = (): Command =>
   createCommand('completion', ['source <(carillon completion bash)', 'carillon completion fish | source'])
     .description('Print a script that completes commands and options in your shell.')
-    .addArgument(new Argument('<shell>').choices(shells))
-    .action((shell: Shell, _, self: Command) => print(scripts[shell](listWords(self.parent ?? self))))
+    .addArgument(new Argument('<shell>').choices(Object.keys(scripts)))
+    .action(completion)

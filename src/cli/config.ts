@@ -98,19 +98,9 @@ const formatOptionTable = (title: string, names: readonly OptionName[]): string 
 
 /** Returns the tables of docs/options.md: common options first, then the others by group. */
 export const optionTable = (): string => {
-  const others = optionGroups.map(({ title, names }) =>
-    formatOptionTable(
-      title,
-      names.filter((name) => !common.includes(name)),
-    ),
-  )
+  const isRare = (name: OptionName): boolean => !common.includes(name)
+  const others = optionGroups.map(({ title, names }) => formatOptionTable(title, names.filter(isRare)))
   return ['## Common options\n', formatOptionTable('Option', common), '## More options\n', ...others].join('\n')
-}
-
-interface Check {
-  readonly isMissing: (options: Options) => boolean
-  readonly problem: string
-  readonly remedy: string
 }
 
 const isOpen = (address: string): boolean => {
@@ -132,80 +122,36 @@ const secretFiles = [
 
 const isReadableByAll = (file: string): boolean => file !== '' && (statSync(file).mode & 0o004) !== 0
 
-const checks: readonly Check[] = [
-  {
-    isMissing: ({ auth }) => auth === 'none',
-    problem: 'everyone who reaches the node may publish and read',
-    remedy: 'require tokens with --auth jwt, or sessions of Tryton with --auth trytond=URL',
-  },
-  {
-    isMissing: ({ listen, tlsCert }) => isOpen(listen) && tlsCert === '',
-    problem: 'tokens and messages of clients can be read on the network',
-    remedy: 'give --tls-cert and --tls-key, or listen on 127.0.0.1 behind a proxy with TLS',
-  },
-  {
-    isMissing: ({ jetstream, peerListen, tlsCert }) => jetstream === '' && isOpen(peerListen) && tlsCert === '',
-    problem: 'data between nodes can be read and changed on the network',
-    remedy: 'give --tls-cert, --tls-key and --peer-ca, or use a private network between the nodes',
-  },
-  {
-    isMissing: ({ jetstream, join, observe }) => jetstream === '' && join.length + observe.length === 0,
-    problem: 'messages are lost if this node dies, unless others join it',
-    remedy: 'start at least two nodes, and name their peer addresses in --join',
-  },
-  {
-    isMissing: ({ name }) => name === '',
-    problem: 'the node has no name of its own',
-    remedy: 'give --name, the same after each restart',
-  },
-  {
-    isMissing: ({ jwksUrl }) => jwksUrl !== '' && isPlainRemote(jwksUrl),
-    problem: 'an attacker on the network can replace the keys that verify tokens',
-    remedy: 'use https:// in --jwks-url',
-  },
-  {
-    isMissing: ({ auth }) => isPlainRemote(parseTrytondUrl(auth) ?? ''),
-    problem: 'sessions of Tryton can be read on the network',
-    remedy: 'use https:// in --auth trytond=URL',
-  },
-  {
-    isMissing: ({ jwksUrl, jwtKeyFile, jwtAudience }) => (jwksUrl !== '' || jwtKeyFile !== '') && jwtAudience === '',
-    problem: 'tokens that the issuer made for other applications are accepted, too',
-    remedy: 'give --jwt-audience',
-  },
-  {
-    isMissing: ({ publishRate }) => publishRate === 0,
-    problem: 'one client may publish as fast as it can',
-    remedy: 'give --publish-rate',
-  },
-  {
-    isMissing: ({ adminListen }) => adminListen !== '' && isOpen(adminListen),
-    problem: 'everyone who reaches --admin-listen sees the state of the node',
-    remedy: 'let it listen on 127.0.0.1, or close the port for others by a firewall',
-  },
-  {
-    isMissing: ({ corsOrigin, allowHost }) => corsOrigin.includes('*') || allowHost.includes('*'),
-    problem: 'pages of every site may use the node',
-    remedy: 'name the sites in --cors-origin and --allow-host instead of *',
-  },
-  {
-    isMissing: (options) => secretFiles.some((name) => isReadableByAll(options[name])),
-    problem: 'every user of this machine can read a file with secrets',
-    remedy:
-      'run chmod 640 on the files of --secret-file, --jwt-secret-file, --api-key-file and --tls-key, and chgrp with the group of the service',
-  },
-]
-
-const expiring = ({ tlsCert, peerCa }: Options): readonly string[] => {
-  const [cert = '', ca] = [tlsCert, peerCa].map((file) => (file === '' ? '' : readTextSync(file)))
-  return certificateWarnings(certificateEnds({ cert, peerCa: ca }), Date.now())
+/** Checks the options for production use, and yields one text per problem, each with its remedy. */
+function* findProblems(options: Options): Generator<string> {
+  const { auth, listen, peerListen, adminListen, tlsCert, jetstream, join, observe, jwksUrl, jwtKeyFile } = options
+  if (auth === 'none')
+    yield 'everyone who reaches the node may publish and read: require tokens with --auth jwt, or sessions of Tryton with --auth trytond=URL'
+  if (isOpen(listen) && tlsCert === '')
+    yield 'tokens and messages of clients can be read on the network: give --tls-cert and --tls-key, or listen on 127.0.0.1 behind a proxy with TLS'
+  if (jetstream === '' && isOpen(peerListen) && tlsCert === '')
+    yield 'data between nodes can be read and changed on the network: give --tls-cert, --tls-key and --peer-ca, or use a private network between the nodes'
+  if (jetstream === '' && join.length + observe.length === 0)
+    yield 'messages are lost if this node dies, unless others join it: start at least two nodes, and name their peer addresses in --join'
+  if (options.name === '') yield 'the node has no name of its own: give --name, the same after each restart'
+  if (isPlainRemote(jwksUrl))
+    yield 'an attacker on the network can replace the keys that verify tokens: use https:// in --jwks-url'
+  if (isPlainRemote(parseTrytondUrl(auth) ?? ''))
+    yield 'sessions of Tryton can be read on the network: use https:// in --auth trytond=URL'
+  if ((jwksUrl !== '' || jwtKeyFile !== '') && options.jwtAudience === '')
+    yield 'tokens that the issuer made for other applications are accepted, too: give --jwt-audience'
+  if (options.publishRate === 0) yield 'one client may publish as fast as it can: give --publish-rate'
+  if (isOpen(adminListen))
+    yield 'everyone who reaches --admin-listen sees the state of the node: let it listen on 127.0.0.1, or close the port for others by a firewall'
+  if (options.corsOrigin.includes('*') || options.allowHost.includes('*'))
+    yield 'pages of every site may use the node: name the sites in --cors-origin and --allow-host instead of *'
+  if (secretFiles.some((name) => isReadableByAll(options[name])))
+    yield 'every user of this machine can read a file with secrets: run chmod 640 on the files of --secret-file, --jwt-secret-file, --api-key-file and --tls-key, and chgrp with the group of the service'
+  const [cert = '', peerCa] = [tlsCert, options.peerCa].map((file) => (file === '' ? '' : readTextSync(file)))
+  yield* certificateWarnings(certificateEnds({ cert, peerCa }), Date.now())
 }
 
-/** Checks the options for production use, and returns one text per problem, each with its remedy. */
-export const missingForProduction = (options: Options): readonly string[] => [
-  ...checks.filter(({ isMissing }) => isMissing(options)).map(({ problem, remedy }) => `${problem}: ${remedy}`),
-  ...expiring(options),
-]
+export const missingForProduction = (options: Options): readonly string[] => [...findProblems(options)]
 
 /** The `CARILLON_` variables that are not options of a node, and so must not be reported as unknown. */
 const otherVariables = ['CARILLON_SERVER', 'CARILLON_DATABASE', 'CARILLON_CONFIG', 'CARILLON_TOKEN']
@@ -228,8 +174,7 @@ const checkedOptions = async (flags: GivenFlags): Promise<Options> => {
     await readSecrets(options)
     return options
   } catch (error) {
-    const failure = asFailure(error)
-    throw failure instanceof CommandError ? new CommandError(2, failure.message) : failure
+    throw asFailure(error)
   }
 }
 
@@ -242,23 +187,15 @@ const checkForProduction = async (options: Options): Promise<void> => {
   const missing = missingForProduction(options)
   if (missing.length === 0) return
   await print(missing.map((each) => `- ${each}`).join('\n'))
-  throw new CommandError(
-    1,
-    `for production, ${missing.length} ${missing.length === 1 ? 'thing is' : 'things are'} missing`,
-  )
+  const things = missing.length === 1 ? 'thing is' : 'things are'
+  throw new CommandError(1, `for production, ${missing.length} ${things} missing`)
 }
 
 const config = async (what: string, flags: ConfigFlags): Promise<void> => {
-  if (what === 'default') {
-    await print((flags.markdown ? optionTable() : defaultConfig()).trimEnd())
-    return
-  }
+  if (what === 'default') return print((flags.markdown ? optionTable() : defaultConfig()).trimEnd())
   const options = await checkedOptions(flags)
   warnOfVariables(process.env)
-  if (what === 'show') {
-    await print(effectiveConfig(options, listSources(flags, process.env)).trimEnd())
-    return
-  }
+  if (what === 'show') return print(effectiveConfig(options, listSources(flags, process.env)).trimEnd())
   if (flags.production) await checkForProduction(options)
   say('carillon: this configuration is fine')
 }

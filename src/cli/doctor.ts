@@ -26,12 +26,6 @@ export interface DoctorReport extends NodeStatus {
 
 const wrong = (text: string): DoctorFinding => ({ state: 'wrong', text })
 
-interface EventsTarget {
-  readonly url: string
-  readonly database: string
-  readonly timeoutMs: number
-}
-
 /**
  * A node sends a stream's first event immediately. If the event takes longer than this, a proxy is buffering the
  * response.
@@ -54,27 +48,25 @@ const explainRefusal = (events: string): string => {
 }
 
 /** Opens an event stream, to detect a proxy that buffers responses until they are complete. */
-const checkEvents = async ({ url, database, timeoutMs }: EventsTarget): Promise<readonly DoctorFinding[]> => {
+const checkEvents = async (url: string, database: string, timeoutMs: number): Promise<DoctorFinding | undefined> => {
   const headers = { Accept: 'text/event-stream', ...headersFor(tokenOfUser()) }
   const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
   try {
     const path = `/${encodeURIComponent(database)}/bus/events?channel=carillon-doctor`
     const response = await fetch(url + path, { headers, signal })
     if (response.status === 401 || response.status === 403)
-      return [
-        check(`Event streams are refused (${response.status}). Set CARILLON_TOKEN to a token that may subscribe.`),
-      ]
-    if (await isAdminPort(response)) return []
-    if (!response.ok) return [wrong(`${url} refuses event streams with status ${response.status}.`)]
+      return check(`Event streams are refused (${response.status}). Set CARILLON_TOKEN to a token that may subscribe.`)
+    if (await isAdminPort(response)) return undefined
+    if (!response.ok) return wrong(`${url} refuses event streams with status ${response.status}.`)
     const first = new TextDecoder().decode((await response.body?.getReader().read())?.value)
     // A refusal has status 200, too: a node sends the event `end`, and the documented proxies send no event at all.
-    if (!/^event: ?position$/m.test(first)) return [wrong(`${url} ${explainRefusal(first)}.`)]
-    return [ok(`Events arrive without delay through ${url}.`)]
+    if (!/^event: ?position$/m.test(first)) return wrong(`${url} ${explainRefusal(first)}.`)
+    return ok(`Events arrive without delay through ${url}.`)
   } catch (error) {
     const { name, message, cause } = error as Error
     if (name !== 'TimeoutError')
-      return [wrong(`No event stream opens through ${url}: ${cause instanceof Error ? cause.message : message}.`)]
-    return [wrong(`Events do not arrive through ${url}. A proxy there holds them back: see docs/proxies.md.`)]
+      return wrong(`No event stream opens through ${url}: ${cause instanceof Error ? cause.message : message}.`)
+    return wrong(`Events do not arrive through ${url}. A proxy there holds them back: see docs/proxies.md.`)
   }
 }
 
@@ -310,11 +302,11 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
   const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size
   const isWell = count > 0 && found.every(({ state }) => state !== 'wrong')
   const subject = count === 2 ? 'Both nodes' : `All ${count} nodes`
-  const events = await Promise.all(answering.map((url) => checkEvents({ url, database, timeoutMs })))
+  const events = await Promise.all(answering.map((url) => checkEvents(url, database, timeoutMs)))
   const findings = [
     ...(isWell ? [ok(count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`)] : []),
     ...found,
-    ...events.flat(),
+    ...events.filter((finding) => finding !== undefined),
   ]
   return [...new Map(findings.map((finding) => [finding.text, finding])).values()]
 }

@@ -32,11 +32,8 @@ const list = async (user: string | undefined, flags: RevokeFlags): Promise<void>
   )
   const shown = total > rows.length ? `, ${rows.length} shown` : ''
   const lines = tableLines({ head: ['subject', 'database', 'refuses', 'until'], rows })
-  await print(
-    flags.json
-      ? JSON.stringify(answer)
-      : [...lines, `${node} has ${formatCount(total, 'revocation')}${shown}.`].join('\n'),
-  )
+  const summary = `${node} has ${formatCount(total, 'revocation')}${shown}.`
+  await print(flags.json ? JSON.stringify(answer) : [...lines, summary].join('\n'))
 }
 
 const describe = (user: string, { ban, lift }: RevokeFlags): string => {
@@ -54,16 +51,10 @@ const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<voi
   const call = lift ? client.liftBan(user, { timeoutMs }) : client.revoke(user, { ban, timeoutMs })
   const result = await awaitOutcome(call).finally(() => client.close())
   const where = database === allDatabases ? 'all databases' : `the database ${database}`
-  await print(
-    json
-      ? JSON.stringify(result)
-      : `${describe(user, flags)}, in ${where}.\nConfirmed by ${result.answered.join(', ')}.`,
-  )
+  const [answered, missing] = [result.answered.join(', '), result.missing.join(', ')]
+  await print(json ? JSON.stringify(result) : `${describe(user, flags)}, in ${where}.\nConfirmed by ${answered}.`)
   if (result.missing.length > 0)
-    throw new CommandError(
-      1,
-      `not confirmed by ${result.missing.join(', ')}. A node learns of it when it is back in the cluster.`,
-    )
+    throw new CommandError(1, `not confirmed by ${missing}. A node learns of it when it is back in the cluster.`)
 }
 
 export const command = (): Command =>

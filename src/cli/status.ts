@@ -2,7 +2,7 @@
 // changes nothing, and gives the same reason for an unready node as `/readyz`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
-import { duration } from '../admin/page/format.js'
+import { duration, formatCount } from '../admin/page/format.js'
 import type { NodeInfo } from '../core/peer-messages.js'
 import type { NodeStatus } from '../node/node.js'
 import { adminAdvice, adminAdviceFor, askCluster, awaitOutcome } from './client.js'
@@ -13,8 +13,6 @@ const titled = (head: readonly string[], rows: readonly Cells[]): readonly strin
   const [title = '', ...lines] = formatTable(head, rows)
   return rows.length > 0 ? [bold(title), ...lines, ''] : []
 }
-
-const count = (number: number, noun: string): string => `${number} ${noun}${number === 1 ? '' : 's'}`
 
 const describeState = (
   { state, ready, inView, self, heardMs }: NodeStatus['members'][number],
@@ -103,7 +101,7 @@ const catchUpLines = ({ members, observers = [], id: self }: NodeStatus): readon
   )
 
 const describePlace = ({ view, observer }: NodeStatus): string => {
-  if (!observer) return count(view.members.length, 'node')
+  if (!observer) return formatCount(view.members.length, 'node')
   return observer.source === '' ? 'an observer without a node to follow' : `an observer that follows ${observer.source}`
 }
 
@@ -136,26 +134,20 @@ interface StatusFlags extends ServerFlags {
   readonly watch?: number | true
 }
 
-/** The answer of one node to `/cluster`. */
-interface StatusAnswer {
-  readonly server: string
-  readonly text: string
-  readonly status: NodeStatus
-}
-
 const attemptMs = 2000
 
-const ask = async (servers: readonly string[]): Promise<StatusAnswer> => {
+/** Returns the first answer to `/cluster`, as text and parsed, and the server that gave it. */
+const ask = async (servers: readonly string[]) => {
   const { server, text } = await awaitOutcome(askCluster(servers, attemptMs), adminAdviceFor)
-  const json: unknown = JSON.parse(text)
+  const status: NodeStatus = JSON.parse(text)
   // Fail if the answer has no counters: the node then did not accept this client as an admin, and sent only a list of
   // node URLs.
-  if ((json as Partial<NodeStatus>).counters === undefined)
+  if (status.counters === undefined)
     throw new CommandError(
       1,
       `${server} shows its state to admins only: ${adminAdvice}. Without --auth, ask on the machine of the node`,
     )
-  return { server, text, status: json as NodeStatus }
+  return { server, text, status }
 }
 
 const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {

@@ -1,9 +1,9 @@
 // `carillon token`: signs a token on the command line, for trying out access control.
-import { createPrivateKey, type KeyObject } from 'node:crypto'
+import type { KeyObject } from 'node:crypto'
 import type { Command } from 'commander'
 import { signToken } from '../auth/sign-token.js'
-import { readText } from '../runtime/text-file.js'
-import { createCommand, objectFrom, secondsFrom } from './flags.js'
+import { privateKeyIn } from '../runtime/tls.js'
+import { createCommand, objectFrom, readGivenFile, secondsFrom } from './flags.js'
 import { CommandError, print, say } from './terminal.js'
 
 interface TokenFlags {
@@ -25,27 +25,16 @@ interface TokenFlags {
   readonly expires: number
 }
 
-const read = async (file: string): Promise<string> => {
-  try {
-    return await readText(file)
-  } catch (error) {
-    throw new CommandError(1, `the file ${file} can't be read (${(error as NodeJS.ErrnoException).code})`)
-  }
-}
-
 const secretIn = async (file: string): Promise<string> => {
-  const text = await read(file)
+  const text = await readGivenFile(file)
   if (text.trim() === '') throw new CommandError(1, `there is no secret in ${file}`)
   return text
 }
 
 const keyIn = async (file: string): Promise<KeyObject> => {
-  const text = await read(file)
-  try {
-    return createPrivateKey(text)
-  } catch {
-    throw new CommandError(1, `${file} holds no private key as PEM`)
-  }
+  const key = privateKeyIn(await readGivenFile(file))
+  if (!key) throw new CommandError(1, `${file} holds no private key as PEM`)
+  return key
 }
 
 const keyFor = ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject> => {
