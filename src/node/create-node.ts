@@ -9,8 +9,7 @@ import { readSecrets } from '../config/secrets.js'
 import { resolveOptions } from '../config/validate.js'
 import { loadPg } from '../protocols/tryton/database-bridge.js'
 import { parseAddress } from '../runtime/address.js'
-import type { NodeParts, ProcessRole } from './node.js'
-import { NodeRuntime } from './node.js'
+import { type NodeParts, NodeRuntime, type ProcessRole } from './node.js'
 
 export const meshOptionsFor = ({ cluster, join, observe, peerListen }: Options, limits: Limits): MeshOptions => ({
   cluster,
@@ -45,18 +44,13 @@ export const startWith = async (
   options: Options,
   parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange' | 'logger' | 'authenticate'>,
   overrides?: LimitOverrides,
-  secrets?: Secrets,
+  knownSecrets?: Secrets,
 ): Promise<NodeRuntime> => {
   if (options.trytonListen.length > 0) await loadPg()
   const limits = limitsFor(options, overrides)
   const createBackend = await backendFor(options, limits, parts.role)
-  const node = new NodeRuntime({
-    ...parts,
-    options,
-    limits,
-    secrets: secrets ?? (await readSecrets(options)),
-    createBackend,
-  })
+  const secrets = knownSecrets ?? (await readSecrets(options))
+  const node = new NodeRuntime({ ...parts, options, limits, secrets, createBackend })
   await node.start()
   return node
 }

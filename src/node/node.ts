@@ -84,24 +84,21 @@ export class NodeRuntime implements NodeHandle {
   readonly #self: Self
   readonly #loop: StepLoop
   #engine: Engine | undefined
-  #url = ''
+  /** Base URL for clients. It is known once the ports are open. */
+  url = ''
   readonly http: ClientPort
   readonly monitor: Monitor
-  readonly #siblings: Siblings | undefined
-  readonly #role: ProcessRole | undefined
-  readonly #hasOwnAuthentication: boolean
+  readonly #parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange' | 'authenticate'>
   #reloading: Promise<unknown> = Promise.resolve()
   #wasReady = false
-  readonly #onChange: NodeParts['onChange']
   /** The time until which a stopping node keeps serving, so that health checks can notice the stop. */
   #noticeEndMs: number | undefined
   #isDraining = false
   #closing: Promise<void> | undefined
 
-  constructor({ options, limits, secrets, createBackend, role, siblings, onChange, logger, authenticate }: NodeParts) {
-    this.#siblings = siblings
-    this.#onChange = onChange
-    this.#role = role
+  constructor({ options, limits, secrets, createBackend, logger, ...parts }: NodeParts) {
+    const { role, siblings, onChange, authenticate } = parts
+    this.#parts = parts
     this.config = new LiveConfig(options, secrets, onChange)
     this.#log = createLogger(options, logger)
     const report = (report: Report): void => this.report(report)
@@ -126,7 +123,6 @@ export class NodeRuntime implements NodeHandle {
       adminListen: parseAddress(options.adminListen),
       tls: secrets.tls,
     })
-    this.#hasOwnAuthentication = authenticate !== undefined
     this.monitor = new Monitor(this, limits.monitor, siblings?.move ?? ((moves) => this.http.server.move(moves)))
     const bridged = { bus: this, report, http, random }
     this.#bridges = createBridges(options.trytonListen, options.retentionSeconds * 1000, bridged)
@@ -172,22 +168,17 @@ export class NodeRuntime implements NodeHandle {
     return this.#self.address
   }
 
-  /** Base URL for clients. */
-  get url(): string {
-    return this.#url
-  }
-
   get ready(): boolean {
     return !this.hasFailed && this.#engine?.ready === true
   }
 
   /** True if the node can take requests. A worker cannot while its main process is not ready. */
   get serves(): boolean {
-    return this.#engine?.serves === true && this.#siblings?.unready?.code !== 'not_ready'
+    return this.#engine?.serves === true && this.#parts.siblings?.unready?.code !== 'not_ready'
   }
 
   get standing(): Standing {
-    return this.#siblings?.standing ?? this.monitor.standing
+    return this.#parts.siblings?.standing ?? this.monitor.standing
   }
 
   get draining(): boolean {
@@ -203,7 +194,7 @@ export class NodeRuntime implements NodeHandle {
   }
 
   get settings(): ReadonlyMap<string, number> {
-    return this.config.digest(this.http.isReachable && !this.#hasOwnAuthentication)
+    return this.config.digest(this.http.isReachable && !this.#parts.authenticate)
   }
 
   status(): NodeStatus {
@@ -250,8 +241,8 @@ export class NodeRuntime implements NodeHandle {
       const client = parseAddress(this.config.options.listen)
       const addresses = client ? await resolveAddresses(client.host) : []
       const given = client?.port ?? 0
-      const wanted = this.#role?.part === 'member' ? await reservePort(given, addresses[0]) : given
-      const { port } = await this.http.listen(this.#role ? [] : addresses, wanted)
+      const wanted = this.#parts.role?.part === 'member' ? await reservePort(given, addresses[0]) : given
+      const { port } = await this.http.listen(this.#parts.role ? [] : addresses, wanted)
       this.#setIdentity(client && { ...client, port }, await this.#backend.listen())
       this.#startEngine()
     } catch (error) {
@@ -277,7 +268,7 @@ export class NodeRuntime implements NodeHandle {
   applyConfig(options: Options, secrets: Secrets, { taken = [], left = [] }: Partial<Reload> = {}): void {
     const files = this.config.replace(options, secrets)
     this.monitor.reloadedMs = performance.now()
-    this.#onChange?.()
+    this.#parts.onChange?.()
     this.#log.level = options.logLevel
     this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
     this.#authenticator?.applyConfig(secrets)
@@ -303,7 +294,7 @@ export class NodeRuntime implements NodeHandle {
     const waitMs = admin.isChecked && this.ready ? Math.min(noticeMs, (this.config.options.drainTimeout * 1000) / 2) : 0
     this.#noticeEndMs ??= performance.now() + waitMs
     admin.isStopping = true
-    this.#onChange?.()
+    this.#parts.onChange?.()
     return this.#noticeEndMs - performance.now()
   }
 
@@ -336,34 +327,36 @@ export class NodeRuntime implements NodeHandle {
     this.#log.info('stopped')
   }
 
+  /**
+   * Sets the name, peer address and client URL that this node advertises. If the client port listens on a wildcard such
+   * as 0.0.0.0, the URL uses the host of the peer address.
+   */
   #setIdentity(client: Address | undefined, peer: Address | undefined): void {
-    const { name, address, url } = advertisedAddressOf(this.config.options, client, peer)
+    const { options } = this.config
+    const address = options.advertise || (peer ? formatAddress(peer) : '')
+    const isAnyHost = client && isWildcard(client.host) && address !== ''
+    const forClients = client ? formatAddress(isAnyHost ? { ...client, host: checkAddress(address).host } : client) : ''
+    const name = options.name || address || forClients
     Object.assign(this.#self, { name, address })
-    this.#url = url
+    this.url = options.url || (client ? `${options.tlsCert === '' ? 'http' : 'https'}://${forClients}` : '')
     this.#log = this.#log.child({ at: name })
   }
 
   #startEngine(): void {
-    const { name, address } = this.#self
-    const own = {
-      name,
-      address,
-      url: this.#url,
-      founder: this.#backend.founds,
-      isWorker: this.#role?.part === 'worker',
-    }
+    const { name, address, url } = this
+    const isWorker = this.#parts.role?.part === 'worker'
     const { limits, report } = this.#budget
-    const engine = this.#backend.engine({ ...limits.core, ...own })
+    const engine = this.#backend.engine({ ...limits.core, name, address, url, founder: this.#backend.founds, isWorker })
     this.#engine = engine
     this.#self.id = engine.id
     this.#authenticator?.enforce(engine.revocations)
-    this.#log.info({ id: engine.id, pid: process.pid, url: this.#url, address }, 'started')
+    this.#log.info({ id: engine.id, pid: process.pid, url, address }, 'started')
     if (report) this.report(report)
     this.#reportCertificates()
     this.#backend.begin()
     this.#loop.start(engine)
     // Workers run no monitor, because the main process reports and balances for the whole node.
-    if (!own.isWorker) this.monitor.start()
+    if (!isWorker) this.monitor.start()
     for (const bridge of this.#bridges) bridge.start()
   }
 
@@ -373,8 +366,8 @@ export class NodeRuntime implements NodeHandle {
     if (engine.ready === this.#wasReady) return
     this.#wasReady = engine.ready
     // A node must know its standing before it answers its first client.
-    if (engine.ready && this.#role?.part !== 'worker') this.monitor.announce()
-    this.#onChange?.()
+    if (engine.ready && this.#parts.role?.part !== 'worker') this.monitor.announce()
+    this.#parts.onChange?.()
   }
 
   #reportCertificates(): void {
@@ -386,23 +379,6 @@ export class NodeRuntime implements NodeHandle {
     const members = this.#engine?.status(clock.now()).members
     return members?.find((member) => member.id === id)?.name ?? id
   }
-}
-
-/**
- * Returns the name, peer address and client URL that this node advertises. If the client port listens on a wildcard
- * such as 0.0.0.0, the URL uses the host of the peer address.
- */
-const advertisedAddressOf = (
-  options: Options,
-  client: Address | undefined,
-  peer: Address | undefined,
-): { readonly name: string; readonly address: string; readonly url: string } => {
-  const address = options.advertise || (peer ? formatAddress(peer) : '')
-  if (!client) return { name: options.name || address, address, url: options.url }
-  const host = isWildcard(client.host) && address ? checkAddress(address).host : client.host
-  const scheme = options.tlsCert === '' ? 'http' : 'https'
-  const url = options.url || `${scheme}://${formatAddress({ host, port: client.port })}`
-  return { name: options.name || address || formatAddress({ host, port: client.port }), address, url }
 }
 
 const processGauges = (): Status['gauges'] => {

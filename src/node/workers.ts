@@ -238,12 +238,8 @@ export class Workers implements Siblings {
     const reports = [...reporting.map(({ report }) => report), ...(this.#past ? [this.#past] : [])]
     const own = http.snapshot()
     // The main process serves no clients, so it adds no room. Its memory counts, as it does in `memory_bytes`.
-    const traffic = {
-      ...own.traffic,
-      room: 0,
-      reached: [],
-      maxima: { memory: own.traffic.maxima['memory'] ?? missing() },
-    }
+    const maxima = { memory: own.traffic.maxima['memory'] ?? missing() }
+    const traffic = { ...own.traffic, room: 0, reached: [], maxima }
     const total = reports.reduce(plusWorker, { ...own, traffic })
     const node = { ...total, status: { ...total.status, ready, workers } }
     this.wholeNode = node

@@ -4,15 +4,11 @@ import { randomInt } from 'node:crypto'
 import { performance } from 'node:perf_hooks'
 import type { Now } from '../core/log/lamport-order.js'
 
-export interface Clock {
-  now(): Now
-}
-
 /**
  * The monotonic clock and the wall clock of this machine. The core never reads them: it gets the time as an argument.
  */
-export const clock: Clock = {
-  now: () => ({ ms: performance.now(), wall: Date.now() }),
+export const clock = {
+  now: (): Now => ({ ms: performance.now(), wall: Date.now() }),
 }
 
 const randomRange = 2 ** 47
@@ -30,14 +26,11 @@ const longestMs = 2 ** 31 - 1
  * again.
  */
 export class WakeTimer {
-  readonly #onWake: () => void
   #at = Number.POSITIVE_INFINITY
   #timer: NodeJS.Timeout | undefined
   #immediate: NodeJS.Immediate | undefined
 
-  constructor(onWake: () => void) {
-    this.#onWake = onWake
-  }
+  constructor(private readonly onWake: () => void) {}
 
   /** True if the timer will fire in this turn of the event loop. The caller then need not compute the next deadline. */
   get isDue(): boolean {
@@ -53,7 +46,7 @@ export class WakeTimer {
     if (at <= now) {
       this.#immediate = setImmediate(() => {
         this.#immediate = undefined
-        this.#onWake()
+        this.onWake()
       })
       return
     }
@@ -63,7 +56,7 @@ export class WakeTimer {
     this.#timer = setTimeout(
       () => {
         this.#at = Number.POSITIVE_INFINITY
-        this.#onWake()
+        this.onWake()
       },
       Math.min(longestMs, Math.ceil(at - now)),
     )

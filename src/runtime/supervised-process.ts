@@ -60,8 +60,6 @@ const stopMs = 3500
 
 /** A child process that is restarted with exponential back-off when it crashes, and that exits when its parent does. */
 export class SupervisedProcess {
-  readonly #plan: ProcessPlan | Launcher
-  readonly #events: ProcessEvents
   #process: ChildProcess | undefined
   #closed = Promise.resolve()
   #restart: NodeJS.Timeout | undefined
@@ -76,13 +74,13 @@ export class SupervisedProcess {
   #shouldRun = false
   #isOver = false
 
-  constructor(plan: ProcessPlan | Launcher, events: ProcessEvents) {
-    this.#plan = plan
-    this.#events = events
-  }
+  constructor(
+    private readonly plan: ProcessPlan | Launcher,
+    private readonly events: ProcessEvents,
+  ) {}
 
   get name(): string {
-    return this.#plan.name
+    return this.plan.name
   }
 
   get pid(): number | undefined {
@@ -92,7 +90,7 @@ export class SupervisedProcess {
   /** Starts the process, and resolves when the process is ready or has exited. Does nothing after `stop`. */
   start(): Promise<void> {
     if (this.#isOver) return Promise.resolve()
-    const { onLine } = this.#events
+    const { onLine } = this.events
     const startedAt = performance.now()
     const child = this.#launch()
     this.#process = child
@@ -112,9 +110,9 @@ export class SupervisedProcess {
     })
     const ready = new Promise<void>((resolve) => {
       child.on('message', (message) => {
-        if (typeof message === 'object') return this.#events.onMessage?.(message)
+        if (typeof message === 'object') return this.events.onMessage?.(message)
         this.#mayRestart = true
-        this.#events.onReady?.()
+        this.events.onReady?.()
         resolve()
       })
     })
@@ -158,9 +156,9 @@ export class SupervisedProcess {
   }
 
   #launch(): ChildProcess {
-    if ('launch' in this.#plan) return this.#plan.launch()
-    const { command, args, env } = this.#plan
-    const stderr = this.#events.onLine ? 'pipe' : 'inherit'
+    if ('launch' in this.plan) return this.plan.launch()
+    const { command, args, env } = this.plan
+    const stderr = this.events.onLine ? 'pipe' : 'inherit'
     return spawn(command, args, { env, stdio: ['ignore', 'inherit', stderr, 'ipc'], serialization: 'advanced' })
   }
 
@@ -168,6 +166,6 @@ export class SupervisedProcess {
     this.#crashes = ranMs >= steadyMs ? 1 : this.#crashes + 1
     const pauseMs = Math.min(backoffMs.max, backoffMs.first * 2 ** (this.#crashes - 1))
     if (this.#mayRestart) this.#restart = setTimeout(() => void this.start(), pauseMs)
-    this.#events.onCrash(how, this.#mayRestart ? pauseMs : undefined)
+    this.events.onCrash(how, this.#mayRestart ? pauseMs : undefined)
   }
 }

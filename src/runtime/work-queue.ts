@@ -42,8 +42,6 @@ const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks'
 const stepsPerCheck = 16
 
 export class WorkQueue {
-  readonly #options: { readonly turnMs: number }
-  readonly #now: () => number
   readonly #accounts = new Map<string, WorkAccount>()
   /**
    * The payers that have work waiting, in the order in which they will be served. The one being served, `#current`, is
@@ -63,10 +61,10 @@ export class WorkQueue {
    */
   #endedMs = Number.POSITIVE_INFINITY
 
-  constructor(options: { readonly turnMs: number }, now: () => number = () => performance.now()) {
-    this.#options = options
-    this.#now = now
-  }
+  constructor(
+    private readonly options: { readonly turnMs: number },
+    private readonly now = () => performance.now(),
+  ) {}
 
   /** True if work is waiting. */
   get isBusy(): boolean {
@@ -76,7 +74,7 @@ export class WorkQueue {
   /** Returns the time at which the work of this event-loop turn should end. */
   untilMs(): number {
     if (this.#untilMs === undefined) {
-      this.#untilMs = this.#now() + this.#options.turnMs
+      this.#untilMs = this.now() + this.options.turnMs
       setImmediate(this.#endTurn)
     }
     return this.#untilMs
@@ -92,7 +90,7 @@ export class WorkQueue {
   }
 
   isPast(untilMs: number): boolean {
-    return this.#now() >= untilMs
+    return this.now() >= untilMs
   }
 
   /**
@@ -103,9 +101,9 @@ export class WorkQueue {
     if (payer === this.#running) work()
     else if (this.#spentMs >= immediateMs || (this.isBusy && this.#accounts.has(payer))) return false
     else {
-      const startMs = this.#now()
+      const startMs = this.now()
       work()
-      this.#spentMs += this.#now() - startMs
+      this.#spentMs += this.now() - startMs
       // Schedule a reset of the time budget only once it is used up. Resetting it in every turn of the event loop would
       // cost a lightly loaded node an extra callback each time.
       if (this.#spentMs >= immediateMs) setImmediate(this.#refill)
@@ -133,7 +131,7 @@ export class WorkQueue {
   complete<Result>(task: Iterator<void, Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
       const runSlice = (): void => {
-        const untilMs = this.#now() + this.#options.turnMs
+        const untilMs = this.now() + this.options.turnMs
         try {
           let step = task.next()
           for (let i = 1; !step.done && (i % stepsPerCheck > 0 || !this.isPast(untilMs)); i++) step = task.next()
@@ -182,14 +180,14 @@ export class WorkQueue {
         this.#current = undefined
       }
     }
-    const endMs = this.#now()
+    const endMs = this.now()
     account.debtMs += endMs - startMs
     return endMs
   }
 
   readonly #run = (): void => {
-    const { turnMs } = this.#options
-    let nowMs = this.#now()
+    const { turnMs } = this.options
+    let nowMs = this.now()
     const untilMs = nowMs + Math.max(turnMs, Math.min(nowMs - this.#endedMs, stretchMax * turnMs))
     this.#untilMs = nowMs + turnMs
     // Schedule the next turn first, so that an exception in one task does not stop the others.

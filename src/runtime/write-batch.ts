@@ -27,13 +27,10 @@ const portionBytes = 2 ** 18
  * the CPU caches.
  */
 export class WriteBatch {
-  readonly #onError: (error: unknown) => void
   readonly #writes = new Queue<PendingWrite>()
   #lastMs = 0
 
-  constructor(onError: (error: unknown) => void) {
-    this.#onError = onError
-  }
+  constructor(private readonly onError: (error: unknown) => void) {}
 
   add(write: PendingWrite, nowMs: number): void {
     const isAlone = nowMs - this.#lastMs > batchGapMs
@@ -68,7 +65,7 @@ export class WriteBatch {
       try {
         write.write(nowMs)
       } catch (error) {
-        this.#onError(error)
+        this.onError(error)
       }
     }
   }
