@@ -134,11 +134,12 @@ interface StatusFlags extends ServerFlags {
   readonly watch?: number | true
 }
 
-const attemptMs = 2000
+/** The default of `--timeout`. It is short, because it applies to each node in turn. */
+const attemptSeconds = 2
 
 /** Returns the first answer to `/cluster`, as text and parsed, and the server that gave it. */
-const ask = async (servers: readonly string[]) => {
-  const { server, text } = await awaitOutcome(askCluster(servers, attemptMs), adminAdviceFor)
+const ask = async (flags: ServerFlags) => {
+  const { server, text } = await awaitOutcome(askCluster(flags.server, flags.timeout * 1000), adminAdviceFor)
   const status: NodeStatus = JSON.parse(text)
   // Fail if the answer has no counters: the node then did not accept this client as an admin, and sent only a list of
   // node URLs.
@@ -154,7 +155,7 @@ const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
   let lines: readonly string[] = []
   for (;;) {
     try {
-      const now = await ask(flags.server)
+      const now = await ask(flags)
       lines = statusLines(now.status, now.server)
       if (flags.json) await print(now.text.trim())
       else await showScreen(lines)
@@ -172,7 +173,7 @@ const status = async (flags: StatusFlags): Promise<void> => {
   const release = onInterrupt(() => {})
   try {
     if (flags.watch !== undefined) await watch(flags, (flags.watch === true ? 1 : flags.watch) * 1000)
-    const now = await ask(flags.server)
+    const now = await ask(flags)
     await print(flags.json ? now.text.trim() : statusLines(now.status, now.server).join('\n').trimEnd())
     if (!now.status.ready) throw new CommandError(3, `${now.status.name} is not ready`)
   } finally {
@@ -187,6 +188,7 @@ export const command = (): Command =>
       'carillon status --watch',
       'carillon status --json --server http://10.0.0.1:7400',
     ]),
+    attemptSeconds,
   )
     .description(
       'Show the nodes of a cluster and their subscribers. Exit status 3 if the node that answers is not ready.',

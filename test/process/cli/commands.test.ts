@@ -249,6 +249,12 @@ test('a final refusal is not repeated', async (t) => {
   t.match(await run(['status', '--server', page.url]), { code: 3, stderr: /403/ })
 })
 
+test('status waits for a silent node as long as --timeout says', async (t) => {
+  const { url } = await serve(t, () => 'hang')
+  t.match(await inside(['status', '--server', url, '--timeout', '0.1']), { code: 3, talk: /within 0\.1 s/ })
+  t.match(await inside(['status', '--server', url]), { code: 3, talk: /within 2 s/ })
+})
+
 test('status explains an answer for clients without admin rights', async (t) => {
   const body = JSON.stringify({ ready: true, observers: [], members: [{ url: nowhere, state: 'alive' }] })
   const server = await serve(t, () => ({ body }))
