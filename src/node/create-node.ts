@@ -1,6 +1,5 @@
 // Assembles a node from its options: chooses the backend (mesh, worker or JetStream), reads the secrets and starts the
 // node.
-import type { Secrets } from '../auth/secrets.js'
 import type { CreateBackend } from '../backend/backend.js'
 import { Mesh, type MeshOptions } from '../backend/mesh/mesh.js'
 import { type LimitOverrides, type Limits, limitsFor } from '../config/limits.js'
@@ -10,6 +9,14 @@ import { resolveOptions } from '../config/validate.js'
 import { loadPg } from '../protocols/tryton/database-bridge.js'
 import { parseAddress } from '../runtime/address.js'
 import { type NodeParts, NodeRuntime, type ProcessRole } from './node.js'
+
+/**
+ * The parts that a caller may give to a node. `secrets` is given only to a worker process, which gets them from the main
+ * process instead of reading files.
+ */
+interface GivenParts extends Partial<Omit<NodeParts, 'options' | 'limits' | 'createBackend'>> {
+  readonly overrides?: LimitOverrides | undefined
+}
 
 export const meshOptionsFor = ({ cluster, join, observe, peerListen }: Options, limits: Limits): MeshOptions => ({
   cluster,
@@ -40,28 +47,16 @@ const workerBackend =
   }
 
 /** Starts a node with options that have already been validated. An empty `listen` or `peerListen` opens no port. */
-export const startWith = async (
-  options: Options,
-  parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange' | 'logger' | 'authenticate'>,
-  overrides?: LimitOverrides,
-  knownSecrets?: Secrets,
-): Promise<NodeRuntime> => {
+export const startWith = async (options: Options, { overrides, ...parts }: GivenParts): Promise<NodeRuntime> => {
   if (options.trytonListen.length > 0) await loadPg()
   const limits = limitsFor(options, overrides)
   const createBackend = await backendFor(options, limits, parts.role)
-  const secrets = knownSecrets ?? (await readSecrets(options))
+  const secrets = parts.secrets ?? (await readSecrets(options))
   const node = new NodeRuntime({ ...parts, options, limits, secrets, createBackend })
   await node.start()
   return node
 }
 
-/**
- * Validates the options and starts a node, or one process of a node. `secrets` is passed only for a worker process,
- * which gets them from the main process instead of reading files.
- */
-export const startNode = async (
-  given: Partial<Options>,
-  parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange'> = {},
-  overrides?: LimitOverrides,
-  secrets?: Secrets,
-): Promise<NodeRuntime> => await startWith(resolveOptions(given), parts, overrides, secrets)
+/** Validates the options and starts a node, or one process of a node. */
+export const startNode = async (given: Partial<Options>, parts: GivenParts = {}): Promise<NodeRuntime> =>
+  await startWith(resolveOptions(given), parts)

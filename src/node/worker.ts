@@ -205,7 +205,7 @@ export const startWorker = async (): Promise<NodeRuntime> => {
   const [configuration] = (await once(process, 'message')) as [WorkerConfiguration]
   const main = new MainProcess()
   const parts = { role: configuration.role, siblings: main, onChange: () => main.report() }
-  const node = await startNode(configuration.options, parts, {}, await loadSecrets(configuration))
+  const node = await startNode(configuration.options, { ...parts, secrets: await loadSecrets(configuration) })
   await new Promise<void>((resolve) => main.follow(node, resolve))
   return node
 }

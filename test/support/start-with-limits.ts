@@ -8,5 +8,5 @@ const [limits = '{}', ...args] = process.argv.slice(2)
 
 await addNodeFlags(new Command('start'))
   .option('--tethered')
-  .action((flags) => start(flags, (given) => startNode(given, undefined, JSON.parse(limits))))
+  .action((flags) => start(flags, (given) => startNode(given, { overrides: JSON.parse(limits) })))
   .parseAsync(args, { from: 'user' })

@@ -20,7 +20,7 @@ const quiet = { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'sil
 
 /** Starts a node in this process on free ports. It closes when the test ends. */
 export const startNode = async (t: Teardown, { limits, ...options }: TestOptions = {}): Promise<NodeRuntime> => {
-  const node = await start({ ...quiet, ...options }, undefined, limits)
+  const node = await start({ ...quiet, ...options }, { overrides: limits })
   t.teardown(() => node.close())
   return node
 }
