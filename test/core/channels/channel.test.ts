@@ -1,9 +1,10 @@
 import fc from 'fast-check'
 import { test } from 'tap'
-import { Ring } from '../../../src/core/channels/channel.js'
+import { groupAudiences, Ring, WaitingSubscription } from '../../../src/core/channels/channel.js'
 import { byOrder } from '../../../src/core/log/lamport-order.js'
 import { type Entry, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
-import { entry, nodeId } from '../../support/single-node.js'
+import { entry, message, nodeId } from '../../support/single-node.js'
+import { TestStore, times } from './test-store.js'
 
 type Move = { readonly insert: number } | { readonly shift: true } | { readonly remove: number }
 
@@ -62,5 +63,81 @@ test('where a time begins', (t) => {
     [5, 20, 21].map((time) => ring.since(time)),
     [0, 0, 1],
   )
+  t.end()
+})
+
+test('a ring says whether a new record has become its newest', (t) => {
+  const records = new RecordStore()
+  const [ring, origin] = [new Ring(records), new OriginLog(nodeId(1), records)]
+  t.equal(ring.since(1), 0)
+  t.strictSame(
+    [10, 30, 20].map((time, i) => ring.insert(entry(origin, i + 1, time))),
+    [true, true, false],
+  )
+  t.end()
+})
+
+const subscribe = ({ channels }: TestStore, names: string): WaitingSubscription => {
+  const opened = channels.openAll({ database: 'main', channels: [...names] })
+  const subscription = new WaitingSubscription({}, opened, 1, 0, false, undefined)
+  subscription.join()
+  return subscription
+}
+
+test('subscribers may leave their channels in any order', (t) => {
+  const store = new TestStore()
+  const all = ['ab', 'ba', 'a', 'ab', 'b', 'ba'].map((names) => subscribe(store, names))
+  const listIn = (name: string) => store.channels.open('main', name).subscribers.map((each) => all.indexOf(each))
+  t.notOk(all[0]?.isCurrent, 'a poll is no current stream')
+  const remaining = [5, 0, 3, 1].map((index) => {
+    all[index]?.leave()
+    return `${listIn('a').sort()} and ${listIn('b').sort()}`
+  })
+  t.strictSame(remaining, ['0,1,2,3 and 0,1,3,4', '1,2,3 and 1,3,4', '1,2 and 1,4', '2 and 4'])
+  t.end()
+})
+
+test('subscribers of the same changed channels form one audience', (t) => {
+  const store = new TestStore()
+  for (const names of ['ab', 'a', 'bax', 'b', 'ab', 'ax']) subscribe(store, names)
+  const audiences = groupAudiences(store.channels.findAll({ database: 'main', channels: ['a', 'b'] }))
+  t.strictSame(
+    audiences.map(({ channels, subscriptions }) => `${channels.map(({ name }) => name)}: ${subscriptions.length}`),
+    ['a,b: 3', 'a: 2', 'b: 1'],
+  )
+  t.end()
+})
+
+test('the floor of each origin is merged when its latest eviction is old, and lowers nothing', (t) => {
+  const { channels, origin, other } = new TestStore()
+  const channel = channels.open('main', 'a')
+  const floors = () => Array.from(channel.floors.values(), ({ seq }) => seq)
+  channel.raise(origin, 5, 100)
+  channel.raise(other, 7, 300)
+  channel.raise(other, 6, 100)
+  t.strictSame(floors(), [5, 7])
+  origin.evictedUpTo = 9
+  channel.mergeFloors(200)
+  t.strictSame([floors(), origin.evictedUpTo, other.evictedUpTo], [[7], 9, 0])
+  t.end()
+})
+
+test('a value causes a gap for earlier cursors only once it is old', (t) => {
+  const store = new TestStore()
+  store.add(message('a', 0, { lasting: { untilMs: 9000 } }))
+  const marks = times(2, () => {
+    store.sweep(2000)
+    return store.origin.evictedUpTo
+  })
+  t.strictSame(marks, [0, 1])
+  t.end()
+})
+
+test('the eviction of a late message is no hole after the messages that are newer', (t) => {
+  const store = new TestStore({ retentionCount: 1 })
+  const [newer] = store.add(message('a', 0), { time: 10 })
+  store.add(message('a', 0), { origin: store.other, time: 5 })
+  t.equal(store.floorOf('a', store.other), 1)
+  t.notOk(store.channels.open('main', 'a').hasLostAfter(newer))
   t.end()
 })

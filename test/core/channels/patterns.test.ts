@@ -1,11 +1,14 @@
 import fc from 'fast-check'
 import { test } from 'tap'
+import type { Pattern } from '../../../src/core/channels/channel.js'
 import { NameIndex } from '../../../src/core/channels/name-index.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
+import { costs } from '../../../src/core/channels/usage.js'
 import { compare } from '../../support/compare.js'
 import { play } from '../../support/play.js'
 import { message, SingleNode } from '../../support/single-node.js'
 import * as all from './scenarios.js'
+import { blockOn, TestStore, times } from './test-store.js'
 
 const { readAll, ...scenarios } = all
 
@@ -70,5 +73,51 @@ test('last reads a limited number of channels', (t) => {
   node.publish([1, 2, 3].map((n) => message(`a${n}`, n)))
   t.equal(readAll(node, { last: 1 }, [patternName('a*')]), 'bad_request')
   t.equal(readAll(node, { last: 1 }, [patternName('*2'), 'a3']), '2 3')
+  t.end()
+})
+
+test('the search for a pattern looks only at names with its prefix, and advances even in a full step', (t) => {
+  const store = new TestStore()
+  const { channels } = store
+  store.add(blockOn(['a1', 'a3', ...times(100, (i) => `b${i}`)]))
+  const pattern = channels.open('main', patternName('a*')) as Pattern
+  channels.search(pattern, 0)
+  t.equal(pattern.channels.size, 1)
+  store.add(message('a4', 0))
+  compare(t, channels.search(pattern, 1000), '<', 20)
+  t.equal(pattern.heapBytes, costs.channel + 3 + 3 * costs.match, 'a channel that appears meanwhile is linked once')
+  t.end()
+})
+
+test('a removed pattern is not linked to any channel, and a removed channel not to any pattern', (t) => {
+  const store = new TestStore()
+  const { channels, usage } = store
+  store.add(message('a1', 0))
+  channels.takeBack(store.match('a*'))
+  store.add(message('a2', 0))
+  t.strictSame(channels.find('main', 'a2')?.patterns, [])
+  store.sweep()
+  t.strictSame(channels.find('main', 'a1')?.patterns, [])
+  store.wait('stays')
+  store.sweep(1000)
+  channels.takeBack(store.match('a*'))
+  store.sweep(3000)
+  t.equal(usage.memory.used, costs.channel + 'stays'.length)
+  t.equal(store.match('a*').channels.size, 0)
+  t.end()
+})
+
+test('the memory of a match is released once, whether its channel or its pattern goes first', (t) => {
+  const store = new TestStore()
+  const { channels, usage } = store
+  for (const name of ['a1', 'a2']) store.add(message(name, 0, { ttlMs: 1 }))
+  const pattern = store.match('a*')
+  channels.expire(1000)
+  channels.takeBack(channels.open('main', 'a1'))
+  t.equal(pattern.heapBytes, costs.channel + 3 + costs.match)
+  channels.takeBack(pattern)
+  channels.takeBack(channels.open('main', 'a2'))
+  store.wait('b')
+  t.strictSame([pattern.heapBytes, usage.memory.used], [0, costs.channel + 1])
   t.end()
 })
