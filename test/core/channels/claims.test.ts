@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import { earlyLimits } from '../../../src/core/admission.js'
-import { holdersMax } from '../../../src/core/channels/claims.js'
+import { completeClaims, holdersMax } from '../../../src/core/channels/claims.js'
+import { formatId } from '../../../src/core/log/cursor.js'
 import type { Owned } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Outcome } from '../../../src/core/step.js'
@@ -9,6 +10,7 @@ import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-ne
 import { message, SingleNode } from '../../support/single-node.js'
 import { numbered, retried, retrySkippedNumber, wakeOldAttempt } from '../mesh/key-scenarios.js'
 import { read, tipOf } from '../mesh/scenarios.js'
+import { blockOn, TestStore, times } from './test-store.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 
@@ -300,5 +302,64 @@ test('an early request continues in the step after its predecessor, and not at t
   node.publish(numbered(0, 1))
   node.pass(2)
   t.equal(node.outcomeOf(publisher)?.ok, true)
+  t.end()
+})
+
+test('a key that has long expired makes no duplicate at the commit, even if no sweep has removed it', (t) => {
+  const store = new TestStore()
+  for (const ms of [0, 10_500, 11_001]) {
+    store.nowMs = ms
+    store.add(withKey('k', 'same'))
+  }
+  t.strictSame(store.timesIn('a'), [1, 3])
+  t.end()
+})
+
+test('a settled number stays refused after a retry that says nothing about settled numbers', (t) => {
+  const store = new TestStore()
+  for (const each of [...numbered(0, 1), ...numbered(1, 1), ...retried(2)]) store.add(each)
+  t.match(store.channels.claims.find(retried(0)[0] as Owned, 0), { conflict: { reason: /settled/ } })
+  t.end()
+})
+
+test('a request needs one holder, and releases the holders of the requests that it settles', (t) => {
+  const store = new TestStore()
+  const holders = [numbered(0, 3), numbered(3, 3, 0), numbered(6, 3)].map((request) => {
+    for (const each of request) store.add(each)
+    return store.usage.budgets.producers.holders
+  })
+  t.strictSame(holders, [1, 2, 1])
+  t.end()
+})
+
+test('a repeat gets its own id although a message of another node has come between two of its request', (t) => {
+  const store = new TestStore()
+  const [first, second] = numbered(0, 2) as [Owned, Owned]
+  const id = formatId(store.add(first)[0])
+  store.add(message('a', 0), { origin: store.other, time: 1 })
+  store.add(second)
+  t.equal(store.channels.claims.find(first, 0)?.id, id)
+  t.end()
+})
+
+test('a key expires on time behind more retained messages than one step can pass', (t) => {
+  const store = new TestStore({ retentionMs: 300_000, stepWorkMax: 10 })
+  const { eviction, budgets } = store.usage
+  store.add(blockOn(times(100, () => 'a')))
+  store.sweep()
+  store.add(blockOn(times(25, () => 'a')))
+  store.add(message('a', 0, { claim: { subject: '', key: 'k', digest: 1, holdMs: 1000 } }))
+  for (let i = 0; i < 3; i++) store.sweep(12_000)
+  t.strictSame([budgets.keys.holders, eviction.isBehind], [0, false])
+  t.end()
+})
+
+test('the messages of one request still share their claim after the node has completed it', (t) => {
+  const complete = completeClaims(7, 1000)
+  const claim = { subject: 'ann', key: 'p', digest: undefined, settled: 3 }
+  const completed = complete(claim)
+  t.strictSame(completed, { ...claim, keyCheckedUpTo: 7, holdMs: 1000 })
+  t.equal(complete(claim), completed)
+  t.equal(complete(undefined), undefined)
   t.end()
 })

@@ -4,8 +4,8 @@ import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { compare } from '../../support/compare.js'
 import { type MessageFields, message, SingleNode } from '../../support/single-node.js'
+import { blockOn, TestStore, times } from './test-store.js'
 
-const times = <T>(count: number, make: (i: number) => T): T[] => Array.from({ length: count }, (_, i) => make(i))
 const eve = { publisher: 'eve' }
 const bob = { publisher: 'bob' }
 const now = { waitMs: 0 }
@@ -216,5 +216,72 @@ test('at a node that subscribers have half filled, channels from elsewhere leave
     node.pass(10)
   }
   t.equal(node.publish(times(10, (i) => message(`inbox:${i}`, i, bob)))?.ok, true)
+  t.end()
+})
+
+/** Gives a publisher this many channels. The messages of dead channels are evicted immediately. */
+const fill = (store: TestStore, publisher: string, count: number, state: 'live' | 'dead'): void => {
+  const names = times(count, (i) => `${publisher}:${state}:${i}`)
+  store.add(blockOn(names, { publisher }), { bornMs: state === 'dead' ? -5000 : 0 })
+  store.beginStep()
+}
+
+test('dead channels are removed over several steps', (t) => {
+  const store = new TestStore({ channelsMax: 100, stepWorkMax: 16 })
+  fill(store, 'eve', 90, 'dead')
+  store.usage.eviction.fitChannels()
+  t.strictSame([store.channels.size, store.usage.eviction.isBehind], [88, true])
+  t.end()
+})
+
+test('the largest publisher loses its dead channels and then its messages, while others keep a few dead ones', (t) => {
+  const store = new TestStore({ channelsMax: 100 })
+  fill(store, 'bob', 3, 'dead')
+  fill(store, 'eve', 1, 'dead')
+  fill(store, 'eve', 72, 'live')
+  store.usage.eviction.fitChannels()
+  t.strictSame(
+    store.names.filter((name) => name.includes('dead')),
+    times(3, (i) => `bob:dead:${i}`),
+  )
+  t.equal(store.channels.count, 69)
+  t.end()
+})
+
+test('a publisher with a third of the channels gives way only when almost none are left', (t) => {
+  const kept = [45, 55].map((pinned) => {
+    const store = new TestStore({ channelsMax: 100, databaseShare: 100 })
+    fill(store, 'eve', 40, 'live')
+    store.add(blockOn(times(pinned, (i) => `presence:${i}`)))
+    store.usage.eviction.fitChannels()
+    return store.channels.count
+  })
+  t.strictSame(kept, [40, 35])
+  t.end()
+})
+
+test('new channels ask for an early sweep only if they are scarce, and have grown since the last one', (t) => {
+  const store = new TestStore({ channelsMax: 200, databaseShare: 100 })
+  const { eviction } = store.usage
+  const add = (prefix: string, count: number): boolean => {
+    store.beginStep()
+    store.add(blockOn(times(count, (i) => `${prefix}${i}`)))
+    return eviction.isBehind
+  }
+  t.equal(add('a', 80), false)
+  add('presence:', 90)
+  eviction.fitChannels()
+  t.strictSame([add('b', 1), add('c', 5)], [false, true])
+  t.end()
+})
+
+test('evictions are reported at most once a minute', (t) => {
+  const store = new TestStore({ retentionBytes: 0 })
+  const reported: number[] = []
+  for (const nowMs of [0, 59_999, 60_000]) {
+    store.add(message('a', 0))
+    store.usage.eviction.report({ nowMs, report: () => reported.push(nowMs) })
+  }
+  t.strictSame(reported, [0, 60_000])
   t.end()
 })

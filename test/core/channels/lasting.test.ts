@@ -1,10 +1,13 @@
 import { test } from 'tap'
+import { copyValues } from '../../../src/core/channels/lasting.js'
+import { joinNames } from '../../../src/core/channels/names.js'
 import { parseRetentionRule } from '../../../src/core/channels/retention.js'
 import { compare } from '../../support/compare.js'
 import { play } from '../../support/play.js'
-import { message } from '../../support/single-node.js'
+import { message, SingleNode } from '../../support/single-node.js'
 import { LastingCluster, rollValues } from './lasting-cluster.js'
 import * as scenarios from './lasting-scenarios.js'
+import { blockOn, TestStore, times } from './test-store.js'
 
 for (const [name, scenario] of Object.entries(scenarios))
   test(name, (t) => {
@@ -90,5 +93,57 @@ test('the messages of a forgotten origin are removed over several steps, and nob
   cluster.net.pass(1000)
   compare(t, b.gauge('retained_messages'), '<', 10)
   t.equal(b.gauge('keys'), 0)
+  t.end()
+})
+
+const rule = { channelRetention: ['v:*=newest:1d'] }
+const lasting = { untilMs: 9000 }
+
+test('a value on several channels is refused, also by a node that knows the value but not its rule', (t) => {
+  const store = new TestStore()
+  store.add(message('v:1', 0, { lasting }))
+  t.match(store.channels.lasting.check([message(joinNames(['a', 'v:1']), 1)]), { code: 'bad_request' })
+  t.end()
+})
+
+test('beyond a full share, a value can still be replaced, also in one batch with ordinary messages', (t) => {
+  const store = new TestStore({ ...rule, channelsMax: 10 })
+  const check = (...channels: string[]) => store.channels.lasting.check([blockOn(channels)])?.limit
+  for (let i = 0; i < 5; i++) store.add(message(`v:${i}`, 0, { lasting }))
+  t.strictSame([check('v:1', 'a'), check('v:new', 'a')], [undefined, 'lasting_values'])
+  t.end()
+})
+
+test('a large value takes more of the share, and a value that shrinks makes no room before its commit', (t) => {
+  const store = new TestStore({ ...rule, retentionBytes: 20_000 })
+  const check = (...messages: ReturnType<typeof message>[]) => store.channels.lasting.check(messages)?.limit
+  const large = (channel: string) => message(channel, 'x'.repeat(9000))
+  store.add({ ...large('v:1'), lasting })
+  t.equal(check(large('v:2')), 'lasting_values')
+  t.equal(check(message('v:1', 0), message('v:2', 0)), 'lasting_values')
+  t.end()
+})
+
+test('a committed value counts once towards the share, however many publishes follow', (t) => {
+  const node = new SingleNode({ ...rule, retentionBytes: 25_000 })
+  const outcomes = times(40, (i) => node.publish(message(`v:${i}`, i))?.ok)
+  t.equal(outcomes.filter(Boolean).length, 10)
+  t.end()
+})
+
+test('the copy of a value has its attributes, and what is left of its time to live', (t) => {
+  const store = new TestStore()
+  const attributes = ',"traceparent":"1"'
+  for (const [i, more] of [{ attributes }, { ttlMs: 500 }, { ttlMs: 100 }].entries())
+    store.add(message(`v:${i}`, i, { lasting, ...more }))
+  const copies = [...copyValues([store.origin], 200)]
+  t.strictSame(
+    copies.map((copy) => [copy.attributes, copy.ttlMs]),
+    [
+      [attributes, undefined],
+      [undefined, 300],
+      [undefined, 0],
+    ],
+  )
   t.end()
 })
