@@ -157,3 +157,63 @@ test('borrowed bytes stay unchanged until the step ends, although their region i
   t.equal(borrowed.toString(), 'first')
   t.end()
 })
+
+test('up to four emptied regions are used again in later steps, and the others are given up', (t) => {
+  const store = new Store()
+  const text = 'x'.repeat(longMost)
+  const fill = () => Array.from({ length: 8 * (region / longMost) }, () => store.hold(text))
+  const regionsOf = (all: readonly Held[]) =>
+    new Set(all.map(({ slab, index }) => store.arena.borrow(slab, index).bytes))
+  const first = fill()
+  const used = regionsOf(first)
+  for (const each of first) {
+    store.release(each)
+    store.forget()
+  }
+  t.equal(store.arena.capacity, 0)
+  t.equal([...regionsOf(fill())].filter((bytes) => used.has(bytes)).length, 4)
+  t.end()
+})
+
+test('compaction begins when regions are mostly empty, and moves at most 256 payloads at a time', (t) => {
+  const store = new Store()
+  const small = Array.from({ length: 600 }, (_, n) => store.hold(textOf(n, 10)))
+  const text = 'x'.repeat(200_000)
+  const large = Array.from({ length: 50 }, () => store.hold(text))
+  const regionOf = ({ slab, index }: Held) => store.arena.borrow(slab, index).bytes
+  const home = regionOf(small[0] as Held)
+  const moved = new Set<number>()
+  for (const [n, each] of large.entries()) {
+    if (n % 5 !== 0 || n === 0) store.release(each)
+    const count = small.filter((held) => regionOf(held) !== home).length
+    if (n < 15) t.equal(count, 0, 'a little unused space is tolerated')
+    moved.add(count)
+  }
+  t.strictSame([...moved], [0, 256, 512, 600])
+  t.ok(small.every((each) => store.read(each) === each.text))
+  t.end()
+})
+
+test('the readers of one step share the copy of a long text, and that copy is not kept for later steps', (t) => {
+  const store = new Store()
+  const held = store.hold(textOf(1, 5000))
+  store.read(held)
+  // Equal strings cannot be told apart, so a change of the bytes shows whether they are copied again.
+  const { bytes, at } = store.arena.borrow(held.slab, held.index)
+  bytes.fill('x'.charCodeAt(0), at, at + 5000)
+  t.equal(store.read(held), held.text)
+  store.forget()
+  t.equal(store.read(held), 'x'.repeat(5000))
+  t.end()
+})
+
+test('neither the buffer nor a copy of a very long text is kept after its release', (t) => {
+  const store = new Store()
+  const held = store.hold('x'.repeat(longMost + 1))
+  const { slab, index } = held
+  const stale = { ...slab, regions: slab.regions.slice(), lengths: slab.lengths.slice(), cellOf: slab.cellOf }
+  t.equal(store.arena.read(stale, index).length, longMost + 1)
+  store.release(held)
+  t.throws(() => store.arena.read(stale, index), /use after free/)
+  t.end()
+})

@@ -256,3 +256,13 @@ test('a few large messages are charged to their publisher, although they are amo
   t.equal(node.poll('earliest', ['small'], { limit: 1000 }).texts.length, 500)
   t.end()
 })
+
+test('the messages of a split block have only the fields that the block had', (t) => {
+  const messages = batch(2)
+  const split = splitAll(joinMessages(messages, Number.POSITIVE_INFINITY))
+  t.strictSame(
+    split.map((each) => ({ ...each, tail: each.tail.toString() })),
+    messages,
+  )
+  t.end()
+})

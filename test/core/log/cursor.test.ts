@@ -3,11 +3,17 @@ import { test } from 'tap'
 import {
   type Cursor,
   formatCursor,
+  formatId,
+  formatIds,
   formatPosition,
+  idBefore,
   type OriginMark,
   parseCursor,
+  withReported,
 } from '../../../src/core/log/cursor.js'
-import { nodeId } from '../../support/single-node.js'
+import { alphabet } from '../../../src/core/log/node-id.js'
+import { OrderedLog } from '../../../src/core/log/ordered-log.js'
+import { entry, nodeId } from '../../support/single-node.js'
 
 const originsMax = 64
 const seed = 2
@@ -124,5 +130,67 @@ test('numbers sort as they are, and have one form each', (t) => {
   t.equal(base64(63), 'z')
   t.equal(base64(64), '0-')
   t.equal(base64(Number.MAX_SAFE_INTEGER).length, 9)
+  t.end()
+})
+
+/** Appends a correct checksum, as a client that forges a cursor would. */
+const seal = (text: string): string => {
+  const hash = [...text].reduce((sum, letter) => Math.imul(sum ^ letter.charCodeAt(0), 0x01000193), 0x811c9dc5)
+  return `${text}.${[18, 12, 6, 0].map((shift) => alphabet[((hash ^ (hash >>> 24)) >> shift) & 63]).join('')}`
+}
+
+test('a malformed cursor is refused although its checksum is correct', (t) => {
+  const id = nodeId(1)
+  const valid = seal(`1.4.${id}0`)
+  t.strictSame(parseCursor(valid, originsMax), { time: 5, origins: [id], seqs: [1], marks: [0] })
+  const malformed = {
+    'no time': seal(`1..${id}0`),
+    'nothing but a checksum': seal('1'),
+    'no sequence number': seal(`1.4.${id}`),
+    'a leading zero': seal(`1.-4.${id}0`),
+    'a number that is too long': seal(`1.${'0'.repeat(10)}`),
+    'another separator before an origin': seal(`1.4!${id}0`),
+    'another separator before the checksum': `${valid.slice(0, -5)}!${valid.slice(-4)}`,
+    'a damaged first part': `${valid}0..${valid}`,
+    'a damaged second part': `${valid}..${valid}0`,
+    'a damaged third part': `${valid}..${valid}..${valid}0`,
+    'an empty third part': `${valid}..${valid}..${seal('1.-')}`,
+    'a fourth part': `${valid}..${valid}..${valid}..${valid}`,
+  }
+  for (const [name, text] of Object.entries(malformed)) t.equal(parseCursor(text, originsMax), undefined, name)
+  t.end()
+})
+
+test('the optional parts of a cursor are present after parsing only if they were written', (t) => {
+  const cursor: Cursor = { time: 5, origins: [nodeId(1)], seqs: [1], marks: [0] }
+  const reported = { ...cursor, seqs: [9] }
+  const lastOrigin = nodeId(2)
+  const all: Partial<Cursor>[] = [{}, { lastOrigin }, { floorsHash: 7 }, { lastOrigin, floorsHash: 7 }]
+  for (const more of all) {
+    const text = withReported(formatCursor(cursor), reported, more.lastOrigin, more.floorsHash)
+    t.strictSame(parseCursor(text, originsMax), { ...cursor, reported, ...more })
+  }
+  t.end()
+})
+
+test('an id names only origins that have records, and exists only after the commit', (t) => {
+  const log = new OrderedLog()
+  const origin = log.add(nodeId(1))
+  log.add(nodeId(2))
+  const third = entry(origin, 3, 1)
+  t.strictSame([formatId(third), idBefore(third, 1)], ['', ''])
+  log.commit([third])
+  t.equal(formatId(third), formatCursor({ time: 1, origins: [origin.id], seqs: [3], marks: [] }))
+  t.equal(idBefore(third, 2), formatPosition({ time: 0, origins: [origin.id], seqs: [1] }), 'no time is negative')
+  t.end()
+})
+
+test('records that have positions of their own get those positions as ids', (t) => {
+  const log = new OrderedLog()
+  const origin = log.add(nodeId(1))
+  const run = [entry(origin, 1, 10), entry(origin, 2, 11)] as const
+  const positions = run.map(({ time, seq }) => ({ time, origins: [origin.id, nodeId(2)], seqs: [seq, 7 * seq] }))
+  for (const [i, each] of run.entries()) log.commit([each], positions[i])
+  t.strictSame(formatIds(run), positions.map(formatPosition))
   t.end()
 })

@@ -56,3 +56,20 @@ test('a ring of numbers behaves like a list, at both ends and in the middle', (t
   fc.assert(fc.property(moves, play), { numRuns: 400 })
   t.end()
 })
+
+test('a number is removed from any place, wherever the ring wraps around', (t) => {
+  const wrong: string[] = []
+  for (let head = 0; head < 8; head++)
+    for (let index = 0; index < 7; index++) {
+      const ring = new Int32Ring()
+      for (let n = 0; n < 7 + head; n++) {
+        ring.push(n - head)
+        if (n >= 7) ring.shift()
+      }
+      ring.remove(index)
+      const left = [0, 1, 2, 3, 4, 5, 6].filter((n) => n !== index)
+      if (left.some((n, i) => ring.at(i) !== n)) wrong.push(`${index} with the head at ${head}`)
+    }
+  t.strictSame(wrong, [])
+  t.end()
+})

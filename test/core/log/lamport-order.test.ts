@@ -1,6 +1,8 @@
 import { test } from 'tap'
-import { Lamport, ticksPerMs } from '../../../src/core/log/lamport-order.js'
+import { byPlace, Lamport, ticksPerMs } from '../../../src/core/log/lamport-order.js'
 import { makeNodeId, parseNodeId } from '../../../src/core/log/node-id.js'
+import { OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
+import { entry, nodeId } from '../../support/single-node.js'
 
 const hour = 3_600_000
 
@@ -51,5 +53,26 @@ test('identities sort by age, and only their own form is read', (t) => {
     makeNodeId(5, () => 0.1),
     makeNodeId(5, () => 0.2),
   )
+  t.end()
+})
+
+test('an earlier time from a peer does not set the Lamport time back', (t) => {
+  const lamport = new Lamport({ ms: 0, wall: 1000 })
+  const first = lamport.stamp(0, 10)
+  lamport.witness(first)
+  t.equal(lamport.stamp(0), first + 10)
+  t.end()
+})
+
+test('a wall clock in the far future still gives safe integers as Lamport times', (t) => {
+  t.ok(Number.isSafeInteger(new Lamport({ ms: 0, wall: 2 ** 50 }).stamp(0)))
+  t.end()
+})
+
+test('copies of one value sort in the order of the log', (t) => {
+  const origin = new OriginLog(nodeId(2), new RecordStore())
+  const lasting = { untilMs: 1, original: { time: 1, origin: { id: nodeId(1) }, seq: 1 } }
+  const [first, second] = [entry(origin, 1, 10, 'a', { lasting }), entry(origin, 2, 20, 'a', { lasting })]
+  t.strictSame([byPlace(first, second), byPlace(first, first), byPlace(second, first)], [-1, 0, 1])
   t.end()
 })

@@ -115,3 +115,40 @@ test('the oldest kept is found over holes and after drops', (t) => {
   t.equal(origin.oldest()?.seq, 2, 'what is kept later than its followers')
   t.end()
 })
+
+test('a record has its own time, and an evicted one the latest time that it can have had', (t) => {
+  const origin = new OriginLog(nodeId(1), new RecordStore())
+  for (const seq of [1, 2, 3]) entry(origin, seq, 10 * seq)
+  origin.drop(2)
+  origin.skip(5, 50, 0)
+  origin.skip(6, 0, 0)
+  t.strictSame(
+    [1, 2, 3, 4, 6].map((seq) => origin.timeAt(seq)),
+    [10, 29, 30, 50, 50],
+  )
+  t.end()
+})
+
+test('a log that is cut back to its committed records takes new records with the same numbers', (t) => {
+  const origin = new OriginLog(nodeId(1), new RecordStore())
+  for (const seq of [1, 2, 3, 4]) entry(origin, seq, 10 * seq)
+  origin.committed = 1
+  origin.cut()
+  t.strictSame([origin.received, origin.time, origin.records.count], [1, 10, 1])
+  for (const seq of [2, 3]) entry(origin, seq, 100 * seq)
+  t.strictSame(
+    [1, 2, 3, 4].map((seq) => origin.at(seq)?.time),
+    [10, 200, 300, undefined],
+  )
+  t.end()
+})
+
+test('an empty log keeps its time only if it restarts at its end', (t) => {
+  const origin = new OriginLog(nodeId(1), new RecordStore())
+  origin.skip(5, 50, 0)
+  origin.restart(5)
+  t.equal(origin.time, 50)
+  origin.restart(2)
+  t.strictSame([origin.received, origin.time], [2, 0])
+  t.end()
+})

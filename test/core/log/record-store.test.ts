@@ -1,9 +1,10 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import { slabCells } from '../../../src/core/log/arena.js'
-import { detachBlock } from '../../../src/core/log/block.js'
-import type { NewMessage } from '../../../src/core/log/record.js'
-import { type Entry, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
+import { detachBlock, joinMessages } from '../../../src/core/log/block.js'
+import { missing } from '../../../src/core/log/missing.js'
+import { type NewMessage, Piece, type StampedBlock } from '../../../src/core/log/record.js'
+import { type Entry, OriginLog, RecordStore, type Run } from '../../../src/core/log/record-store.js'
 import { message, nodeId } from '../../support/single-node.js'
 
 type Move = { readonly come: number; readonly to: number } | { readonly go: number; readonly count: number } | 'step'
@@ -108,5 +109,100 @@ test('of many that come and go, with a few that stay, there are no more slabs th
   }
   t.ok(twin.slabs.size <= twin.held.length / slabCells + 3, `${twin.slabs.size} for ${twin.held.length}`)
   t.equal(twin.wrong, undefined)
+  t.end()
+})
+
+const createLog = (): OriginLog => new OriginLog(nodeId(1), new RecordStore())
+
+const appendBlock = (origin: OriginLog, seq: number, texts: readonly unknown[]): Run => {
+  const messages = texts.map((text) => message('a', text))
+  return origin.append(joinMessages(messages, Number.POSITIVE_INFINITY)[0] ?? missing(), seq, seq, 0)
+}
+
+test('a slab is filled before the next one opens, and a released cell is used again after the step', (t) => {
+  const origin = createLog()
+  const { records } = origin
+  const [{ cell }] = appendBlock(origin, 1, new Array(slabCells).fill(0))
+  t.equal(records.size, 1)
+  origin.drop(1)
+  records.endStep()
+  t.equal(appendBlock(origin, slabCells + 1, [0])[0].cell, cell)
+  t.equal(records.size, 1)
+  t.throws(() => records.entry(slabCells), /the record was released/)
+  t.end()
+})
+
+test('a record comes out with the fields that it was stored with, and no others', (t) => {
+  const claim = { subject: '', key: 'producer' }
+  const variants: readonly Partial<StampedBlock>[] = [
+    {},
+    { head: '{"a":1,"message_id":', tail: '}' },
+    { publisher: 'ann', attributes: ',"k":1', ttlMs: 5, lasting: { untilMs: 9 }, batchRemaining: 2 },
+    { claim, number: 5 },
+    { claim, number: 5, since: 2, preceding: 1 },
+    { claim: { ...claim, digest: 1 } },
+    { tail: '' },
+  ]
+  for (const variant of variants) {
+    const block = { ...message('a', 1), seq: 1, time: 7, ...variant }
+    const [entry] = createLog().append(block, 1, 7, 100)
+    t.strictSame(detachBlock(entry.copy(130.5)), { ...block, ageMs: 30 })
+    t.strictSame([entry.head, entry.tail], [block.head, block.tail])
+    t.equal(entry.copy(90).ageMs, 0, 'no age is negative')
+  }
+  t.end()
+})
+
+test('a record without a payload takes no region', (t) => {
+  const origin = createLog()
+  origin.append({ ...message('a', 1), tail: '' }, 1, 1, 0)
+  t.equal(origin.records.arena.capacity, 0)
+  t.end()
+})
+
+test('a record whose claim has been released is copied without its deduplication state', (t) => {
+  const block = { ...message('a', 1), seq: 1, time: 1 }
+  const [entry] = createLog().append({ ...block, claim: { subject: '', key: 'p' }, number: 5, since: 2 }, 1, 1, 0)
+  entry.claim = undefined
+  t.strictSame(detachBlock(entry.copy(0)), { ...block, ageMs: 0 })
+  t.end()
+})
+
+test('a block whose payloads cannot be stored is reported, takes no memory, and forms no run', (t) => {
+  const origin = createLog()
+  const errors: unknown[] = []
+  origin.records.onFailure = (error) => errors.push(error)
+  const bytes = Object.assign(Buffer.alloc(4), { copy: missing })
+  const columns = { channels: ['a', 'a'], lengths: [2, 2] }
+  const run = origin.append({ ...message('a', 0), tail: new Piece(bytes, 0, 4), columns }, 1, 1, 0)
+  t.strictSame([errors.length, origin.failedSeq, origin.records.arena.bytes], [2, 2, 0])
+  t.equal(run[0].runWhile(Number.POSITIVE_INFINITY).length, 1)
+  t.equal(run[0].borrow(run).tail, '')
+  t.end()
+})
+
+test('a run ends at a record whose age or claim has changed', (t) => {
+  const lengthWith = (change: Partial<Entry>): number => {
+    const run = appendBlock(createLog(), 1, [1, 2, 3])
+    Object.assign(run[2] ?? missing(), change)
+    return run[0].runWhile(Number.POSITIVE_INFINITY).length
+  }
+  t.strictSame([{}, { bornMs: -5 }, { claim: { subject: '', key: 'p' } }].map(lengthWith), [3, 2, 2])
+  t.end()
+})
+
+test('records that compaction has made neighbours do not become a run', (t) => {
+  const one = createLog()
+  const two = new OriginLog(nodeId(2), one.records)
+  const [first, , third = missing()] = appendBlock(one, 1, [1, 2, 3])
+  const [, foreign = missing()] = appendBlock(two, 3, [3, 4])
+  one.drop(2)
+  two.drop(3)
+  const filler = message('a', 'x'.repeat(200_000))
+  for (let seq = 10; seq < 60; seq++) one.append(filler, seq, seq, 0)
+  for (let seq = 10; seq < 60; seq++) if (seq % 5 !== 0 || seq === 10) one.drop(seq)
+  const [start = 0, ...offsets] = [first, third, foreign].map((each) => (each.borrow().tail as Piece).at)
+  t.strictSame(offsets, [start + first.contentBytes, start + 2 * first.contentBytes], 'the payloads are adjacent')
+  t.strictSame([third.continues(first), foreign.continues(third)], [false, false])
   t.end()
 })
