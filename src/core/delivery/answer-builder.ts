@@ -187,7 +187,7 @@ export class AnswerBuilder {
     const reading = this.ofSubscription(poll, before)
     const found = unread(channels, reading, this.#page(poll.limit))
     const gap = poll.gap ?? findGap(channels, reading)
-    if (found.length === 0 && (gap === undefined || gap === poll.gap)) return []
+    if (found.length === 0 && gap === poll.gap) return []
     return [this.make(channels, reading, found, gap)]
   }
 

@@ -189,8 +189,6 @@ export const idBefore = (entry: Entry, distance: number): string => {
 
 const tilde = 0x7e
 const nought = alphabet.charCodeAt(0)
-/** The number of base-64 digits in the largest number that a cursor may contain. */
-const digitsMax = 9
 
 /** Reads the numbers of a cursor. */
 class CursorParser {
@@ -209,7 +207,7 @@ class CursorParser {
     for (let value = valueAt(text, at); value >= 0; value = valueAt(text, ++at)) number = number * 64 + value
     this.at = at
     const length = at - from
-    if (length < 1 || length > digitsMax || (length > 1 && text.charCodeAt(from) === nought)) return undefined
+    if (length < 1 || (length > 1 && text.charCodeAt(from) === nought)) return undefined
     return number <= Number.MAX_SAFE_INTEGER ? number : undefined
   }
 }
