@@ -638,10 +638,15 @@ export const mutants = {
     ],
     caughtBy: 'pagesAcrossCopies',
   },
-  /** That excuse ends for an origin that the cursor no longer names, or another node would repeat its values. */
+  /** That excuse ends for an origin that the serving node has forgotten, or another node would repeat its values. */
   lastingExcuseEnds: {
-    edits: [['if (hasValues) reading.dropStaleExcuses()', '']],
-    caughtBy: ['lastingsplits', 9067, 'lasting'],
+    edits: [['if (hasValues) reading.limitExcuses()', '']],
+    caughtBy: 'pagesAcrossForgottenOrigin',
+  },
+  /** It also ends for records that the serving node lacks, or another node would skip the values among them. */
+  lastingExcuseShrinks: {
+    edits: [['Math.min(this.#reportedOf(id), committed)', 'this.#reportedOf(id)']],
+    caughtBy: 'pagesAcrossUnknownCopy',
   },
   /** A cursor that lacks a carried original gets a gap. */
   lastingGap: {

@@ -218,7 +218,7 @@ export class AnswerBuilder {
     // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
     const hasValues = this.context.channels.lasting.count > 0
-    if (hasValues) reading.dropStaleExcuses()
+    if (hasValues) reading.limitExcuses()
     const needsHash = !gap && (reading.isFresh || reading.floorsHash > 0)
     if ((gap || reading.isFresh) && (hasValues || reading.hasMore))
       reading.reported = excusedLosses(channels, reading, { hasGap: gap !== undefined, hasValues })

@@ -178,15 +178,14 @@ export class ReadPosition {
   }
 
   /**
-   * Removes from `reported` the origins that the next cursor cannot name. A node that still knows such an origin would
-   * deliver its lasting values again from the start, so it must report a gap.
+   * Limits `reported` to the records that this node has committed. Beyond them, it would also excuse lasting values that
+   * only another node has. That node would then skip or repeat those values, because the subscriber has moved on here.
    */
-  dropStaleExcuses(): void {
+  limitExcuses(): void {
     if (!this.reported) return
-    const { time, origins, seqs } = this.reported
-    const isKept = (id: NodeId): boolean =>
-      this.orderedLog.has(id) || this.unknownOrigins.some((each) => each.id === id)
-    this.reported = { time, origins, seqs: origins.map((id, i) => (isKept(id) ? (seqs[i] ?? missing()) : 0)) }
+    const { origins, ids } = this.orderedLog
+    const seqs = origins.map(({ id, committed }) => Math.min(this.#reportedOf(id), committed))
+    this.reported = { time: this.reported.time, origins: ids, seqs }
   }
 
   #reportedOf(id: NodeId): number {

@@ -1,5 +1,6 @@
 // One scenario for each rule of lasting values in ARCHITECTURE.md. The mutants of those rules must fail them.
-import { message } from '../../support/single-node.js'
+import type { From } from '../../../src/core/step.js'
+import { message, textsOf } from '../../support/single-node.js'
 import type { Scenario } from '../mesh/scenarios.js'
 import { LastingCluster } from './lasting-cluster.js'
 
@@ -130,4 +131,56 @@ export const deletionIsMissed: Scenario = () => {
   cluster.publish('a', deletion('v:1'), message('v:2', 2))
   cluster.net.pass(5000)
   return expect(cluster.read('a', { cursor }), 'gap 2')
+}
+
+/** Reads one value at each of these nodes, and the rest at the last one. */
+const wander = (cluster: LastingCluster, names: string): string => {
+  const all: unknown[] = []
+  let from: From = { last: 1 }
+  for (const name of names.slice(0, -1)) {
+    const answer = cluster.page(name, from, 1)
+    all.push(...(answer.gap ? ['gap'] : []), ...textsOf(answer))
+    from = { cursor: answer.cursor }
+  }
+  return [...all, cluster.read(names.slice(-1), from)].join(' ')
+}
+
+/** A subscriber reads a page from a, then one from b, which has forgotten a during a split, and returns to a. */
+export const pagesAcrossForgottenOrigin: Scenario = () => {
+  const cluster = new LastingCluster('ab', { goneMs: 5000 })
+  const [a, b] = [cluster.node('a'), cluster.node('b')]
+  cluster.publish('a', ...[1, 2, 3].map((n) => message(`v:${n}`, n)))
+  cluster.publish('b', message('v:4', 4))
+  cluster.net.cut(a, b)
+  cluster.net.pass(15_000)
+  cluster.publish('b', message('other', 0))
+  cluster.forget('b', a)
+  return expect(wander(cluster, 'aba'), '1 2 gap 1 2 3 4')
+}
+
+/**
+ * During a split, a carries a value that c has never had. A subscriber reads a page from a, then a later message from
+ * c, and returns to a with a time beyond the place of the carried value. In one round, c has no lasting values at all.
+ */
+export const pagesAcrossUnknownCopy: Scenario = () => {
+  for (const hasValues of [true, false]) {
+    const cluster = new LastingCluster('ab', { goneMs: 5000 })
+    const { net } = cluster
+    const [a, b] = [cluster.node('a'), cluster.node('b')]
+    const c = net.add('c', { ...cluster.options, founder: false, ...(!hasValues && { channelRetention: [] }) })
+    net.link(a, c)
+    net.until(() => c.engine.ready)
+    cluster.publish('a', message('other', 0))
+    for (const other of [a, b]) net.cut(c, other)
+    cluster.publish('a', message('v:1', 1))
+    cluster.publish('b', message('v:2', 2))
+    net.kill(b)
+    net.until(() => a.view === 'a')
+    cluster.publish('a', message('other', 0))
+    cluster.forget('a', b)
+    cluster.publish('c', message('v:3', 3), message('v:4', 4))
+    const fault = expect(wander(cluster, 'aca'), '1 3 gap')
+    if (fault) return fault
+  }
+  return undefined
 }
