@@ -54,7 +54,7 @@ export const reportLevels = {
   duplicate_node_name: 'error',
   http_internal_error: 'error',
   invariant_broken: 'error',
-  majority_lost: 'error',
+  memory_lost: 'error',
   peer_frame_too_large: 'error',
   reload_failed: 'error',
   request_failed: 'error',

@@ -111,7 +111,7 @@ export const mutants = {
   /** R6: a joining node drops what it has copied if no member of the new view has committed it. */
   dropOrphans: {
     edits: [['if (this.#heldTarget) return', 'return']],
-    caughtBy: ['batches', 21, 'restart'],
+    caughtBy: 'orphansAreDropped',
   },
   /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
   keepTarget: {
@@ -311,10 +311,25 @@ export const mutants = {
     edits: [['roster.hasLoss ? time + 1 : 0', '0']],
     caughtBy: 'holderDiesToo',
   },
-  /** R11: the cursors of a dead cluster get a gap, even if a new node brings an incomplete copy of its messages. */
+  /** The cursors of a dead cluster get a gap, even if a joining node brings an incomplete copy of its messages. */
   gapAfterOrphans: {
-    edits: [['options.minMembers > 1 && proposal.hasOrphans', 'false']],
-    caughtBy: ['majorityrestarts', 9010, 'majority'],
+    edits: [['roster.hasLoss || proposal.hasOrphans', 'roster.hasLoss']],
+    caughtBy: 'orphansJoinNewMajority',
+  },
+  /** A node without `--join` is ready from its start, but does not vouch for the logs that it has copied. */
+  founderDoesNotVouch: {
+    edits: [['ready && view.ballot > 0', 'ready']],
+    caughtBy: 'founderKeepsOrphans',
+  },
+  /** Those cursors also get a gap if the node with the copy founds the next cluster. */
+  gapAfterFounding: {
+    edits: [['if (this.orderedLog.origins.some(({ received }) => received > 0)) this.viewChange.announceLoss()', '']],
+    caughtBy: 'orphansFoundCluster',
+  },
+  /** R11: a member that copies from a separately founded cluster owes the gap, even if that cluster dies meanwhile. */
+  gapAfterForeignCopy: {
+    edits: [['isForeignTo(leader.state.roster, { view: this.view.id, roster: this.roster })', 'false']],
+    caughtBy: 'memberCopiesOrphans',
   },
   /** R11: subscribers that are waiting get that gap, too. */
   gapForWaiting: {
@@ -323,8 +338,8 @@ export const mutants = {
   },
   /** R11: clusters that were founded separately report a gap when they meet. */
   foreignRoster: {
-    edits: [['|| voters.some(isForeign)', '']],
-    caughtBy: 'separateFoundersMeet',
+    edits: [['|| voters.some((voter) => isForeignTo(best, voter))', '']],
+    caughtBy: 'equalFoundersMeet',
   },
   /** R11: joining nodes form no view among themselves, which would count as another cluster. */
   noViewOfJoiners: {

@@ -4,6 +4,7 @@ import * as channels from '../core/channels/scenarios.js'
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
 import { retrySkippedNumber, useKeyAgain, wakeOldAttempt } from '../core/mesh/key-scenarios.js'
 import * as membership from '../core/mesh/membership-scenarios.js'
+import * as orphans from '../core/mesh/orphan-scenarios.js'
 import * as quorum from '../core/mesh/quorum-scenarios.js'
 import * as viewScenarios from '../core/mesh/scenarios.js'
 import * as observerScenarios from '../core/observer/scenarios.js'
@@ -21,6 +22,7 @@ export const scenarios = {
   ...lasting,
   ...presence,
   ...quorum,
+  ...orphans,
   ...membership,
   killInBatch,
   useKeyAgain,

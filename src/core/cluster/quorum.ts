@@ -43,14 +43,19 @@ const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): numbe
       nodes.some((node) => node.id === id) && (roster.founder === founder || roster.nodes.length === 0),
   ).length
 
+/** True if the voter has been a member of a cluster that was founded separately from the one with this roster. */
+export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, 'view' | 'roster'>): boolean =>
+  view.ballot > 0 && roster.nodes.length > 0 && roster.founder !== founder
+
 /**
  * Decides whether these nodes may form a view, and returns that view's roster (the nodes that may vote afterwards). The
  * first of `voters` must be the proposer, which is recorded as the cluster's founder if no voter has a roster yet.
  */
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
   const { minMembers, isHandedOver, isGone, silentMs } = rules
-  if (minMembers === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: false } }
   const rosters = voters.map(({ roster }) => roster)
+  const owesGap = rosters.some(({ hasLoss }) => hasLoss)
+  if (minMembers === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: owesGap } }
   const best = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
   const votes = countVotes(best, voters)
   const known = new Map([...rosters, best].flatMap(({ nodes }) => nodes.map((node) => [node.name, node])))
@@ -64,9 +69,7 @@ export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: Quorum
   // Check whether the whole cluster is present, in which case there is nobody to wait for. `minMembers` is meant to be
   // a majority, so the cluster has at most `2 * minMembers - 1` nodes.
   const isComplete = voters.length >= 2 * minMembers - 1
-  const isForeign = ({ view, roster }: Voter): boolean =>
-    view.ballot > 0 && roster.nodes.length > 0 && roster.founder !== best.founder
-  const hasLoss = !isSafe || voters.some(isForeign) || rosters.some((roster) => roster.hasLoss)
+  const hasLoss = !isSafe || owesGap || voters.some((voter) => isForeignTo(best, voter))
   const nodes = [...absent, ...voters].map(({ id, name }) => ({ id, name, silentMs: silentMs(id) }))
   return { awaited: isSafe || isComplete ? [] : absent, roster: { founder: best.founder, nodes, hasLoss } }
 }

@@ -49,7 +49,7 @@ const leaderSilences = 10
 
 type CatchUpContext = MemberContext & {
   /** Stops serving clients and leaves the current view, in order to copy the records of a greater one. */
-  stepOut(): void
+  stepOut(leader: PeerState): void
 }
 
 /** Decides whether this node lags behind another view, and copies the records that it lacks. */
@@ -100,7 +100,7 @@ export class CatchUp {
     const wasCopying = leader === this.leader && viewChange.isCopying
     this.leader = leader
     if (leader && !wasCopying) {
-      this.#mesh.stepOut()
+      this.#mesh.stepOut(leader)
       staging.drop()
       receiver.streams.clear()
     }

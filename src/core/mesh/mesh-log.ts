@@ -336,8 +336,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.gossip.checkProgress()
   }
 
-  stepOut(): void {
-    this.viewChange.stepOut()
+  stepOut(leader: PeerState): void {
+    this.viewChange.stepOut(leader)
     this.readiness.checkService()
     // This node will confirm nothing for a while, so let its publishers try another node.
     this.publishing.expire(Number.POSITIVE_INFINITY)
@@ -384,11 +384,17 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.gossip.checkProgress()
     viewChange.tick()
     if (!viewChange.hasSteppedOut) replication.resend()
-    if (this.readiness.check()) this.clocks.start()
+    if (this.readiness.check()) this.#found()
     this.clocks.check()
     if (!this.serves || viewChange.busy) return
     this.own.carryValues()
     replication.commit()
+  }
+
+  /** Founds a cluster. If this node has kept copies from a dead one, they may lack that cluster's last messages. */
+  #found(): void {
+    this.clocks.start()
+    if (this.orderedLog.origins.some(({ received }) => received > 0)) this.viewChange.announceLoss()
   }
 
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
@@ -459,7 +465,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.isCaughtUp ||= sync.ready
     const members = view.members.map((id) => this.#nameOf(id))
     this.results.report('view_installed', { view: viewText(view.id), members })
-    if (sync.roster.hasLoss) this.results.report('majority_lost', { effect: 'every subscriber receives a gap' })
+    if (sync.roster.hasLoss) this.results.report('memory_lost', { effect: 'every subscriber receives a gap' })
     this.readiness.checkService()
     this.publishing.release()
     this.replication.commit()

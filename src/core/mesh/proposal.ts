@@ -199,14 +199,16 @@ export class Proposal {
   }
 
   /**
-   * True if a node that was never in a view brings copies of a log that is unknown to all members that were. The copies
+   * True if a node brings copies of a log that is unknown to all nodes that are ready and have been in a view. The copies
    * come from a cluster that has died since, and may lack its last messages, yet its cursors would look valid here.
    */
   get hasOrphans(): boolean {
     const states = [...this.states.values()]
-    const known = states.flatMap(({ view, have, forgotten }) => (view.ballot > 0 ? [...have, ...forgotten] : []))
+    const known = states.flatMap(({ ready, view, have, forgotten }) =>
+      ready && view.ballot > 0 ? [...have, ...forgotten] : [],
+    )
     const ids = new Set([...this.members, ...known.map(([id]) => id)])
-    return states.some(({ have }) => have.some(([id]) => !ids.has(id)))
+    return states.some(({ have }) => have.some(([id, seq]) => seq > 0 && !ids.has(id)))
   }
 
   /**

@@ -7,7 +7,7 @@
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
-import { assessQuorum, type Quorum } from '../cluster/quorum.js'
+import { assessQuorum, isForeignTo, type Quorum } from '../cluster/quorum.js'
 import type { NodeId } from '../log/node-id.js'
 import {
   compareViews,
@@ -126,13 +126,25 @@ export class ViewChange {
   }
 
   /** Leaves the view and any view change. To the other nodes, this looks as if their messages were lost. */
-  stepOut(): void {
+  stepOut(leader: PeerState): void {
+    // The leader may die before a view change can notice that the copies come from a separately founded cluster.
+    if (isForeignTo(leader.state.roster, { view: this.view.id, roster: this.roster })) this.#noteLoss()
     this.frozen = true
     this.hasSteppedOut = true
     this.isCopying = true
     this.#proposal = undefined
     this.#sync = undefined
     this.#synced = false
+  }
+
+  /** Starts a view change that gives every cursor a gap. */
+  announceLoss(): void {
+    this.#noteLoss()
+    this.#propose(this.#wanted)
+  }
+
+  #noteLoss(): void {
+    this.#accepted = { ...this.#accepted, roster: { ...this.roster, hasLoss: true } }
   }
 
   /**
@@ -360,7 +372,7 @@ export class ViewChange {
       this.#abandon(holdMs)
       return
     }
-    const hasLoss = roster.hasLoss || (options.minMembers > 1 && proposal.hasOrphans)
+    const hasLoss = roster.hasLoss || proposal.hasOrphans
     const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], { ...roster, hasLoss })
     proposal.sentMs = this.#nowMs
     proposal.concludedMs = this.#nowMs

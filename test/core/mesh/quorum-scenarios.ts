@@ -81,6 +81,17 @@ export const separateFoundersMeet: Scenario = () => {
   return newB.answers.get(waiting)?.gap ? undefined : 'late messages may follow, but a waiting subscriber gets no gap'
 }
 
+/** Two clusters of the same size meet, so that neither steps out to copy the other. */
+export const equalFoundersMeet: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a', 'b'], majority) as Three
+  const [c] = net.start(['c', 'd'], majority) as Three
+  const cursor = tipOf(a)
+  net.link(a, c)
+  net.until(() => a.view === 'abcd')
+  return read(a, cursor).gap ? undefined : 'late messages may follow, but a subscriber gets no gap'
+}
+
 export const plannedRestartWhileOneIsDown: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three

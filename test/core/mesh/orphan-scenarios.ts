@@ -1,0 +1,161 @@
+// A cluster dies, and leaves an incomplete copy of its log at another node. The cursors of the dead cluster look valid
+// wherever that copy goes, so only a gap can tell their subscribers that acknowledged messages are missing.
+import type { CoreOptions } from '../../../src/core/options.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message } from '../../support/single-node.js'
+import { read, type Scenario, tipOf } from './scenarios.js'
+
+type Two = [SimulatedNode, SimulatedNode]
+type Options = Partial<CoreOptions>
+
+const majority = { minMembers: 2 }
+
+/** Starts a and b, which acknowledge a first message. The cursors lie before and after that message. */
+const startOldCluster = (options: Options) => {
+  const net = new SimulatedNetwork()
+  const members = net.start(['a', 'b'], options) as Two
+  const cursors = [tipOf(members[0])]
+  members[0].publish(message('a', 'copied'))
+  net.pass(100)
+  cursors.push(tipOf(members[0]))
+  /** Cuts `holder` off. The members then acknowledge two more messages, and die. */
+  const dieWithout = (holder: SimulatedNode): void => {
+    for (const member of members) net.cut(member, holder)
+    net.lose = () => false
+    net.pass(10_000)
+    for (const text of ['read', 'lost']) {
+      cursors.push(tipOf(members[0]))
+      const publisher = members[0].publish(message('a', text))
+      net.pass(100)
+      if (!members[0].outcomes.get(publisher)?.ok) throw new Error('the members do not go on')
+    }
+    for (const member of members) net.kill(member)
+  }
+  return { net, members, cursors, dieWithout }
+}
+
+/** c copies from a and b, and loses its links at the first frame of the type `lost`. */
+const leaveOrphans = (options: Options, lost: 'propose' | 'install', founder = false) => {
+  const { net, members, cursors, dieWithout } = startOldCluster(options)
+  const holder = net.add('c', { ...options, founder })
+  let isLost = false
+  net.lose = (from, to, { type }) => {
+    isLost ||= type === lost
+    return isLost && (from === holder || to === holder)
+  }
+  for (const member of members) net.link(member, holder)
+  net.until(() => isLost)
+  dieWithout(holder)
+  return { net, holder, cursors }
+}
+
+const join = (node: SimulatedNode, others: readonly SimulatedNode[]): void => {
+  for (const other of others) node.net.mend(node, other)
+  node.net.until(() => [node, ...others].every((each) => each.engine.ready && each.view.length > others.length))
+}
+
+const expectOneGap = (nodes: readonly SimulatedNode[], cursors: readonly string[]): string | undefined => {
+  nodes[0]?.net.pass(3000)
+  for (const node of nodes)
+    for (const [i, cursor] of cursors.entries()) {
+      const first = read(node, cursor)
+      if (!first.gap) return `at ${node.name}, cursor ${i} loses an acknowledged message without a gap`
+      if (nodes.some((other) => read(other, first.cursor).gap)) return `cursor ${i} gets its gap twice`
+    }
+  return undefined
+}
+
+/** Plays a scenario with a copy that its holder may drop, and with one that the members may have counted on. */
+const withEachCopy = (options: Options, play: (left: ReturnType<typeof leaveOrphans>) => string | undefined) =>
+  play(leaveOrphans(options, 'propose')) ?? play(leaveOrphans(options, 'install'))
+
+const joinNewCluster = (options: Options): string | undefined =>
+  withEachCopy(options, ({ net, holder, cursors }) => {
+    const members = net.start(['a', 'b'], options)
+    join(holder, members)
+    return expectOneGap([holder, ...members], cursors)
+  })
+
+export const orphansJoinNewMajority: Scenario = () => joinNewCluster(majority)
+
+export const orphansJoinNewCluster: Scenario = () => joinNewCluster({})
+
+export const orphansFoundCluster: Scenario = () =>
+  withEachCopy({}, ({ net, holder, cursors }) => {
+    net.until(() => holder.engine.ready)
+    return read(holder, cursors[0] ?? '').gap === undefined && holder.texts().length > 0
+      ? 'the founder serves its copy before it reports the gap'
+      : expectOneGap([holder], cursors)
+  })
+
+/** A node without `--join` is ready from its start, and so keeps whatever it has copied. */
+export const founderKeepsOrphans: Scenario = () => {
+  for (const options of [{}, majority]) {
+    const { net, holder, cursors } = leaveOrphans(options, 'propose', true)
+    const others = ['a', 'b'].map((name) => net.add(name, { ...options, founder: false }))
+    join(holder, others)
+    const fault = expectOneGap([holder, ...others], cursors)
+    if (fault) return fault
+  }
+  return undefined
+}
+
+/** Nobody has counted on the copy, so its holder drops it, and the subscribers of the new cluster are not disturbed. */
+export const orphansAreDropped: Scenario = () => {
+  const { net, holder } = leaveOrphans({}, 'propose')
+  const members = net.start(['a', 'b']) as Two
+  const cursor = tipOf(members[0])
+  join(holder, members)
+  return holder.texts().length > 0 || read(holder, cursor).gap ? 'the copy has entered the new cluster' : undefined
+}
+
+/** The holder and the restarted nodes meet before any of them is ready. */
+export const orphansMeetRestartedNodes: Scenario = () => {
+  for (const options of [{}, majority]) {
+    const fault = withEachCopy(options, ({ net, holder, cursors }) => {
+      const others = ['a', 'b'].map((name) => net.add(name, { ...options, founder: false }))
+      join(holder, others)
+      return expectOneGap([holder, ...others], cursors)
+    })
+    if (fault) return fault
+  }
+  return undefined
+}
+
+/** A member of a new majority is cut off, and copies from the last member of the old one. That member may then die. */
+export const memberCopiesOrphans: Scenario = () => {
+  for (const isKilled of [false, true]) {
+    const { net, members, cursors, dieWithout } = startOldCluster(majority)
+    const holder = net.add('c', { ...majority, founder: false })
+    join(holder, members)
+    dieWithout(holder)
+    const [a, b] = net.start(['a', 'b'], majority) as Two
+    for (const other of [a, holder]) net.cut(b, other)
+    net.pass(5000)
+    net.link(a, holder)
+    net.pass(2000)
+    if (isKilled) net.kill(holder)
+    const others = isKilled ? [a] : [a, holder]
+    join(b, others)
+    const fault = expectOneGap([b, ...others], cursors)
+    if (fault) return fault
+  }
+  return undefined
+}
+
+/** One observer holds the copy, and passes it on to a second one. Both then follow a new cluster. */
+export const observersHoldOrphans: Scenario = () => {
+  for (const options of [{}, majority, { isWorker: true }]) {
+    const { net, members, cursors, dieWithout } = startOldCluster(options)
+    const holder = net.observe('o', members, { ...options, observerLagMs: 60_000 })
+    net.until(() => holder.engine.ready)
+    dieWithout(holder)
+    const second = net.observe('p', [holder], { ...options, observerLagMs: 60_000 })
+    net.until(() => second.engine.ready)
+    const [a] = net.start(['a', 'b'], options) as Two
+    net.offer(holder, a)
+    const fault = expectOneGap([a, holder, second], cursors)
+    if (fault) return fault
+  }
+  return undefined
+}
