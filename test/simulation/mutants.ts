@@ -321,6 +321,11 @@ export const mutants = {
     edits: [['ready && view.ballot > 0', 'ready']],
     caughtBy: 'founderKeepsOrphans',
   },
+  /** A joining node that loses its links for a moment causes no gap. */
+  orphansAwaitFounder: {
+    edits: [['if (!states.some(({ ready }) => ready)) return false', '']],
+    caughtBy: 'copyIsInterrupted',
+  },
   /** Those cursors also get a gap if the node with the copy founds the next cluster. */
   gapAfterFounding: {
     edits: [['if (this.orderedLog.origins.some(({ received }) => received > 0)) this.viewChange.announceLoss()', '']],

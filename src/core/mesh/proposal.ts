@@ -208,6 +208,8 @@ export class Proposal {
       ready && view.ballot > 0 ? [...have, ...forgotten] : [],
     )
     const ids = new Set([...this.members, ...known.map(([id]) => id)])
+    // Joining nodes among themselves may still find their cluster again. Otherwise its next founder reports the gap.
+    if (!states.some(({ ready }) => ready)) return false
     return states.some(({ have }) => have.some(([id, seq]) => seq > 0 && !ids.has(id)))
   }
 

@@ -109,6 +109,18 @@ export const orphansAreDropped: Scenario = () => {
   return holder.texts().length > 0 || read(holder, cursor).gap ? 'the copy has entered the new cluster' : undefined
 }
 
+/** A joining node is alone with its copy for a while, but its cluster lives. */
+export const copyIsInterrupted: Scenario = () => {
+  const { net, members, cursors } = startOldCluster({})
+  const holder = net.add('c', { founder: false, bootstrapMs: 20_000 })
+  for (const member of members) net.link(member, holder)
+  net.pass(50)
+  for (const member of members) net.reject(member, holder)
+  net.pass(5000)
+  join(holder, members)
+  return cursors.some((cursor) => read(holder, cursor).gap) ? 'a gap where nothing is missing' : undefined
+}
+
 /** The holder and the restarted nodes meet before any of them is ready. */
 export const orphansMeetRestartedNodes: Scenario = () => {
   for (const options of [{}, majority]) {
