@@ -66,18 +66,19 @@ export class PeerState {
    * direct link.
    */
   wallAheadMs: number | undefined
-  readonly hears: Set<NodeId>
 
   constructor(
     public state: MemberState,
     /** When this node last learned of a newer heartbeat of the peer, directly or by gossip. */
     public aliveMs: number,
-  ) {
-    this.hears = new Set(state.hears)
-  }
+  ) {}
 
   get id(): NodeId {
     return this.state.id
+  }
+
+  hears(id: NodeId): boolean {
+    return this.state.hears.includes(id)
   }
 
   /**
@@ -90,8 +91,6 @@ export class PeerState {
     this.refusals = 0
     this.isRemoved = false
     this.reported = 'alive'
-    this.hears.clear()
-    for (const id of state.hears) this.hears.add(id)
     return true
   }
 
@@ -244,7 +243,7 @@ export class FailureDetector {
     for (const peer of this.#peers.values())
       if (peer.refusals > 0)
         peer.heardByOthers = [...this.#peers.values()].some(
-          (other) => other !== peer && other.linked && other.hears.has(peer.id),
+          (other) => other !== peer && other.linked && other.hears(peer.id),
         )
   }
 
@@ -361,7 +360,7 @@ export class FailureDetector {
    * back.
    */
   direct(peer: PeerState, nowMs: number): boolean {
-    return this.isAlive(peer, nowMs) && this.#hears(peer, nowMs) && peer.hears.has(this.self)
+    return this.isAlive(peer, nowMs) && this.#hears(peer, nowMs) && peer.hears(this.self)
   }
 
   /** Returns a neighbour that can relay between this node and the peer, preferably one that was heard recently. */
@@ -369,8 +368,7 @@ export class FailureDetector {
     if (!this.isAlive(peer, nowMs)) return undefined
     let quiet: PeerState | undefined
     for (const other of this.#peers.values()) {
-      if (other === peer || !other.hears.has(peer.id) || !peer.hears.has(other.id) || !this.direct(other, nowMs))
-        continue
+      if (other === peer || !other.hears(peer.id) || !peer.hears(other.id) || !this.direct(other, nowMs)) continue
       if (!this.#isQuiet(other, nowMs)) return other
       quiet ??= other
     }
@@ -455,7 +453,7 @@ export class FailureDetector {
    */
   hasBrokenLinks(nowMs: number): boolean {
     const living = this.living(nowMs)
-    return living.some((a) => !this.#hears(a, nowMs) || living.some((b) => a !== b && !a.hears.has(b.id)))
+    return living.some((a) => !this.#hears(a, nowMs) || living.some((b) => a !== b && !a.hears(b.id)))
   }
 
   reachable(nowMs: number): PeerState[] {
@@ -466,10 +464,10 @@ export class FailureDetector {
    * True if, according to their heartbeats, these two peers reach each other directly or through one live neighbour.
    */
   connected(a: PeerState, b: PeerState, nowMs: number): boolean {
-    if (a.hears.has(b.id) && b.hears.has(a.id)) return true
-    const both = (id: NodeId, hears: ReadonlySet<NodeId>) =>
-      a.hears.has(id) && b.hears.has(id) && hears.has(a.id) && hears.has(b.id)
-    if (both(this.self, new Set(this.heard(nowMs)))) return true
-    return [...this.#peers.values()].some((other) => this.isAlive(other, nowMs) && both(other.id, other.hears))
+    if (a.hears(b.id) && b.hears(a.id)) return true
+    const both = (id: NodeId, hears: readonly NodeId[]) =>
+      a.hears(id) && b.hears(id) && hears.includes(a.id) && hears.includes(b.id)
+    if (both(this.self, this.heard(nowMs))) return true
+    return [...this.#peers.values()].some((other) => this.isAlive(other, nowMs) && both(other.id, other.state.hears))
   }
 }

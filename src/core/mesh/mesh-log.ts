@@ -521,8 +521,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   #memberStatuses(nowMs: number): MemberStatus[] {
     const { self, detector, viewChange, replication, serves: ready, info } = this
     const alive = [self, ...detector.living(nowMs).map((peer) => peer.id)]
-    const unheardBy = (id: NodeId, hears: ReadonlySet<NodeId>): NodeId[] =>
-      alive.includes(id) ? alive.filter((other) => other !== id && !hears.has(other)) : []
+    const unheardBy = (id: NodeId, hears: readonly NodeId[]): NodeId[] =>
+      alive.includes(id) ? alive.filter((other) => other !== id && !hears.includes(other)) : []
     const others = [...detector.all()].filter((peer) => !peer.superseded && !detector.isForgotten(peer, nowMs))
     const statuses = others.map(
       (peer): MemberStatus => ({
@@ -534,10 +534,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         lag: replication.replicator.lag(peer.id),
         ...peer.state.info,
         heardMs: Math.round(nowMs - peer.aliveMs),
-        unheard: unheardBy(peer.id, peer.hears),
+        unheard: unheardBy(peer.id, peer.state.hears),
       }),
     )
-    const unheard = unheardBy(self, new Set(detector.heard(nowMs)))
+    const unheard = unheardBy(self, detector.heard(nowMs))
     const own = { ...knownMember(self, this.options), ...ownStatus, ready, ...info, unheard }
     // Also list the voting nodes that this node has never heard from, such as a node that crashed before this one
     // started. Operators need to see such a node in order to remove it.
