@@ -227,17 +227,12 @@ export abstract class ClusterLog {
     return auditOrigins(this.orderedLog)
   }
 
-  /** The observers that follow this node, directly or through others. Workers do not announce themselves. */
-  get otherObservers(): readonly ObserverState[] {
-    return this.followers.known
-  }
-
   /**
    * All observers of the cluster. An observer that has just switched to following another node may be reported by both
    * nodes, and is listed only once.
    */
   get allObservers(): readonly ObserverState[] {
-    return [...new Map([...this.reportedObservers, ...this.otherObservers].map((each) => [each.id, each])).values()]
+    return [...new Map([...this.reportedObservers, ...this.followers.known].map((each) => [each.id, each])).values()]
   }
 }
 

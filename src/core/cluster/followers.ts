@@ -71,7 +71,7 @@ export class Followers implements CommitListener {
 
   /**
    * All observers that follow this node, directly or through other observers. This node itself is never listed, even if
-   * observers follow each other in a cycle.
+   * observers follow each other in a cycle. Nor are workers, which do not announce themselves.
    */
   get known(): readonly ObserverState[] {
     const byId = new Map([...this.#announced.values()].flat().map((observer) => [observer.id, observer]))

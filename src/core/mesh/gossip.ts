@@ -100,7 +100,7 @@ const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: num
   const heldMs = mesh.isCaughtUp ? 0 : lamport.time / ticksPerMs
   const clocks = { wallMs: now.wall, clusterMs: Math.max(lamport.clockMs(now.ms), heldMs) }
   const copies = { have: collectLogEnds(mesh), isLagging, currentWith: catchUp.currentWith }
-  return { ...own, view, members, hears, ...copies, observers: mesh.otherObservers, clocks }
+  return { ...own, view, members, hears, ...copies, observers: mesh.followers.known, clocks }
 }
 
 /** Returns the median. Of two middle values it takes the greater, because the cluster's clock should never go back. */

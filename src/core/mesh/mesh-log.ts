@@ -512,7 +512,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         unacknowledged_bytes: this.own.uncommittedBytes,
         queued_bytes: publishing.queue.bytes,
         staged_bytes: this.staging.bytes,
-        observers: this.otherObservers.length,
+        observers: this.followers.known.length,
       },
     }
   }

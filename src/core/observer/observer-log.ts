@@ -299,7 +299,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   #present(): void {
     this.#presentMs = this.now.ms
-    const observers = this.options.isWorker ? [] : [this.#ownState, ...this.otherObservers]
+    const observers = this.options.isWorker ? [] : [this.#ownState, ...this.followers.known]
     this.sendToSource({ type: 'observers', observers })
     this.#ping([...this.source.candidates.keys()])
   }
@@ -424,7 +424,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         publishing: forwards.waiting,
         unacknowledged_bytes: forwards.bytes,
         staged_bytes: staging.bytes,
-        observers: this.otherObservers.length,
+        observers: this.followers.known.length,
       },
     }
   }
