@@ -328,8 +328,13 @@ export const mutants = {
   },
   /** Those cursors also get a gap if the node with the copy founds the next cluster. */
   gapAfterFounding: {
-    edits: [['if (this.orderedLog.origins.some(({ received }) => received > 0)) this.viewChange.announceLoss()', '']],
+    edits: [['if (orderedLog.origins.some(isOrphan)) viewChange.announceLoss()', '']],
     caughtBy: 'orphansFoundCluster',
+  },
+  /** The records of a founder's own view are no such copy. */
+  ownViewIsNoOrphan: {
+    edits: [['received > 0 && !viewChange.view.members.includes(id)', 'received > 0']],
+    caughtBy: ['dense', 24, 'gap'],
   },
   /** R11: a member that copies from a separately founded cluster owes the gap, even if that cluster dies meanwhile. */
   gapAfterForeignCopy: {

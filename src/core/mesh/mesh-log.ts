@@ -394,7 +394,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   /** Founds a cluster. If this node has kept copies from a dead one, they may lack that cluster's last messages. */
   #found(): void {
     this.clocks.start()
-    if (this.orderedLog.origins.some(({ received }) => received > 0)) this.viewChange.announceLoss()
+    const { orderedLog, viewChange } = this
+    const isOrphan = ({ id, received }: OriginLog): boolean => received > 0 && !viewChange.view.members.includes(id)
+    if (orderedLog.origins.some(isOrphan)) viewChange.announceLoss()
   }
 
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
