@@ -265,3 +265,31 @@ test('keeps a slice of a large request that is mostly message, and copies from o
   }
   t.end()
 })
+
+test('white space may precede the value', (t) => {
+  t.strictSame(built(new JsonReader(Buffer.from(' \n[1]'), limits)), [1])
+  t.end()
+})
+
+test('values and escapes count towards the limit on values', (t) => {
+  const skip = (text: string): void => new JsonReader(Buffer.from(text), { ...limits, jsonValues: 2 }).skip()
+  for (const text of ['[1,2]', '"\\n\\n"']) t.doesNotThrow(() => skip(text), text)
+  for (const text of ['[1,2,3]', '"\\n\\n\\n"']) t.throws(() => skip(text), { code: 'too_large' }, text)
+  t.end()
+})
+
+test('a string with invalid UTF-8 is refused as soon as it is decoded', (t) => {
+  t.throws(() => new JsonReader(Buffer.from([0x22, 0xff, 0x22]), limits).string(), { code: 'bad_json' })
+  t.end()
+})
+
+test('a key equals only the name that it spells, with or without escapes', (t) => {
+  const spells = (key: string): boolean => {
+    const reader = new JsonReader(Buffer.from(`{"${key}":1}`), limits)
+    reader.open()
+    return reader.nextMember() && reader.keyIs('ab')
+  }
+  const keys = ['ab', '\\u0061b', 'a\\u0062', 'abc', 'a', 'ac', '\\u0061c', '\\u0061bc', '\\n0061b']
+  t.strictSame(keys.filter(spells), keys.slice(0, 3))
+  t.end()
+})

@@ -20,3 +20,12 @@ test('the Latin-1 bytes of a string that was just read are not taken for that st
   t.throws(() => read([0xe9]), /not UTF-8/)
   t.end()
 })
+
+test('a string may hold the replacement character, but no invalid UTF-8, and must not be cut off', (t) => {
+  const read = (...bytes: number[]): string => new BinaryReader(Buffer.from(bytes)).text(100)
+  t.equal(read(3, 0xef, 0xbf, 0xbd), '\ufffd')
+  t.throws(() => read(1, 0xff), /not UTF-8/)
+  t.throws(() => read(3, 0x61, 0x62), /cut off/)
+  t.throws(() => read(0x80), /cut off/)
+  t.end()
+})

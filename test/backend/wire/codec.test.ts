@@ -1,6 +1,6 @@
 import { deepStrictEqual } from 'node:assert'
 import fc from 'fast-check'
-import { pack } from 'msgpackr'
+import { pack, unpack } from 'msgpackr'
 import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
@@ -220,5 +220,19 @@ test('a batch is held to its layout and ranges, also inside a relay', (t) => {
     t.equal(refusalOf(relay(bytes)).reason, reason, `${what}, relayed`)
   }
   t.equal(refusalOf(relay(relay(row))).reason, 'expected a batch')
+  t.end()
+})
+
+test('the outcome of a forwarded batch keeps the faults of its messages', (t) => {
+  const faults = [{ index: 1, code: 'key_conflict', message: 'another message has this key' }] as const
+  const outcome = { ok: true, ids: ['a', 'b'], copies: 1, duplicates: [false, true], faults } as const
+  const message = { type: 'forwarded', observer: idOf(1), number: 1, outcome } as const
+  t.strictSame(decode(encode(message)), message)
+  t.end()
+})
+
+test('a survey cannot be relayed', (t) => {
+  const survey = unpack(encode({ type: 'survey', asker: idOf(1), number: 1, isReply: false, text: '{}' }))
+  t.equal(refusalOf(pack([12, idOf(1), idOf(2), survey])).reason, 'a message survey in a relay')
   t.end()
 })
