@@ -1,7 +1,7 @@
 // How a node asks for pages, and what its subscribers get of them. The test plays the sender.
 import { test } from 'tap'
 import { losingMs } from '../../../src/core/cluster/page-receiver.js'
-import { queueMs } from '../../../src/core/cluster/page-sender.js'
+import { queueMs, windowLimits } from '../../../src/core/cluster/page-sender.js'
 import type { LogContext } from '../../../src/core/engine.js'
 import { formatPosition } from '../../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
@@ -295,5 +295,169 @@ test('a node that knows of fewer losses does not cancel a gap', (t) => {
   take([part(0, 5)], {}, true)
   for (const lost of [3, 1]) log.store.skip(orderedLog.add(origin), [], lost)
   t.equal(completeFrom('b'), 3)
+  t.end()
+})
+
+/** The same records, as a node sends them that has not committed them. */
+const undecided = (after: number, to: number): PagePart => {
+  const whole = part(after, to)
+  return { ...whole, records: whole.records.map(({ position: _position, ...record }) => record) }
+}
+
+test('records that are committed as they arrive never pass a staged batch of another origin', (t) => {
+  const { staging, orderedLog, take } = start()
+  take([part(0, 1)], {}, true)
+  staging.commit()
+  const half = { ...undecided(0, 1), origin: nodeId(3) }
+  take([{ ...half, records: half.records.map((each) => ({ ...each, batchRemaining: 1 })) }], {}, true)
+  take([part(1, 2)], {}, true)
+  t.equal(orderedLog.received(origin), 1)
+  t.end()
+})
+
+test('records that are committed as they arrive do not count as staged', (t) => {
+  const { node, staging, take, texts } = start()
+  for (const after of [0, 2]) {
+    take([part(after, after + 2)], {}, true)
+    staging.commit()
+  }
+  t.strictSame(texts(), [1, 2, 3, 4])
+  t.equal(node.gauge('staged_bytes'), 0)
+  t.equal(
+    staging.dropIf(origin, () => true),
+    false,
+  )
+  t.end()
+})
+
+test('a copy is committed to its end, even if its last records have been evicted', (t) => {
+  const { staging, take } = start()
+  take([part(0, 4, { records: part(0, 2).records })])
+  staging.commit()
+  t.equal(new Map(staging.logEnds(true)).get(origin), 4)
+  t.end()
+})
+
+test('moved records no longer count as staged, and their sender does not decide on later ones', (t) => {
+  const { node, staging, orderedLog, take } = start()
+  take([part(0, 4)])
+  const bytes = node.gauge('staged_bytes')
+  staging.move([[origin, 2]])
+  t.equal(node.gauge('staged_bytes'), bytes / 2)
+  staging.move([[origin, 1]])
+  staging.move([[origin, 9]])
+  t.equal(orderedLog.received(origin), 4)
+  const page = { type: 'page', stream: 9, number: 1, previous: 0, remaining: 0, isComplete: false } as const
+  staging.add({ ...page, parts: [part(4, 5)] }, nodeId(3), false)
+  t.equal(
+    staging.dropIf(origin, (senders) => senders.includes(peer)),
+    false,
+  )
+  t.end()
+})
+
+test('staged records that the log has passed or no longer reaches are not counted, and not moved', (t) => {
+  const { staging, orderedLog, take } = start()
+  take([undecided(0, 2)])
+  staging.move([[origin, 2]])
+  take([part(2, 3)])
+  t.equal(staging.reach(origin, 5), 5)
+  orderedLog.add(origin).cut()
+  t.equal(staging.reach(origin), 0)
+  staging.move([[origin, 3]])
+  t.equal(orderedLog.received(origin), 0)
+  staging.commit()
+  t.equal(orderedLog.add(origin).committed, 0)
+  t.end()
+})
+
+test('a copy that continues beyond the staged records replaces them', (t) => {
+  const { node, staging, orderedLog, take } = start()
+  take([part(0, 1)])
+  orderedLog.add(origin).skip(3, positionAt(3).time, node.ms)
+  take([part(3, 4)])
+  staging.commit()
+  t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [4])
+  t.end()
+})
+
+test('a stream that begins earlier than the one before it brings the floors of the earlier records', (t) => {
+  const { staging, open, take, completeFrom } = start()
+  take([part(0, 3)])
+  staging.commit()
+  staging.finish()
+  take([part(3, 3, { since: 3 })])
+  open()
+  take([part(3, 3, { since: 1, ...floorAt(2) })], { isComplete: true })
+  staging.finish()
+  t.equal(completeFrom('b'), 2)
+  t.end()
+})
+
+test('a node tells further receivers of the highest floor that it has not applied', (t) => {
+  const { staging, take, lostUpTo } = start()
+  take([part(0, 4)])
+  staging.commit()
+  take([part(4, 4, { floors: [...floorAt(3).floors, { database: 'main', channel: 'c', seq: 1 }] })])
+  t.equal(lostUpTo(), 3)
+  staging.commit()
+  t.equal(lostUpTo(), 0)
+  t.end()
+})
+
+test('a copy that is dropped before it has brought anything leaves no trace, and causes no gap', (t) => {
+  const { staging, take, completeFrom, lostUpTo } = start()
+  take([part(0, 2)])
+  staging.commit()
+  staging.finish()
+  take([part(2, 5, { since: 2, lost: 4, ...floorAt(4) })])
+  t.equal(lostUpTo(), 0)
+  staging.finish()
+  t.strictSame(['b', 'c'].map(completeFrom), [0, 0])
+  staging.drop()
+  t.strictSame(staging.ids, [])
+  t.end()
+})
+
+test('floors wait for the commit of records that have only been moved into the log', (t) => {
+  const { node, staging, take, completeFrom } = start()
+  take([part(0, 1)])
+  staging.commit()
+  take([part(1, 4, floorAt(3))])
+  staging.move([[origin, 4]])
+  staging.finish()
+  t.strictSame(node.engine.audit(), [])
+  t.equal(completeFrom('b'), 1)
+  t.end()
+})
+
+test('a copy of a log that this node does not know yet waits', (t) => {
+  const { staging, take, texts } = start()
+  take([part(0, 2, floorAt(1))])
+  staging.finish()
+  staging.commit()
+  t.strictSame(texts(), [1, 2])
+  t.end()
+})
+
+test('a later copy changes no record that is committed, or that lies before it', (t) => {
+  const { staging, take, texts } = start()
+  take([undecided(0, 2)])
+  staging.move([[origin, 2]])
+  take([part(2, 3)])
+  staging.commit()
+  t.strictSame(texts(), [1, 2, 3])
+  take([part(0, 4, { records: part(3, 4).records })])
+  staging.commit()
+  t.strictSame(texts(), [1, 2, 3, 4])
+  t.end()
+})
+
+test('staging is full beyond what a sender can retain and have in flight', (t) => {
+  const { staging } = start()
+  staging.bytes = coreDefaults.retentionBytes + windowLimits.most
+  t.equal(staging.isFull, false)
+  staging.bytes++
+  t.equal(staging.isFull, true)
   t.end()
 })

@@ -180,3 +180,89 @@ test('the large window of a view change does not shrink because there was little
   t.equal(seqsOf(fetch()).length, 300)
   t.end()
 })
+
+test('a stream of one log sends no floors of the others', (t) => {
+  const { fetch, collect, fill } = start({ retentionCount: 1, frameBytes: 1 })
+  fill(2)
+  const pages = fetch({ until: [[nodeId(7), 5]] })
+  t.match(pages, { length: 1, 0: { isComplete: true } })
+  fill(2)
+  t.match(fetch(), { length: 0 })
+  t.match([...collect(), ...fetch()], { length: 1, 0: { isComplete: true } })
+  t.end()
+})
+
+test('a page calls no record lost that lies beyond its own end', (t) => {
+  const { fetchAll, fill } = start({ retentionCount: 1, frameBytes: 1 })
+  fill(1, 'a')
+  fill(1, 'b')
+  fill(3, 'c')
+  t.strictSame(
+    partsOf(fetchAll())
+      .slice(0, 3)
+      .map(({ to, lost }) => [to, lost]),
+    [
+      [0, 0],
+      [1, 1],
+      [4, 4],
+    ],
+  )
+  t.end()
+})
+
+test('a range may end within a batch', (t) => {
+  const { node, id, fetchAll } = start()
+  node.publish([1, 2, 3, 4].map((text) => message('a', text)))
+  t.strictSame(seqsOf(fetchAll({ until: [[id, 2]] })), [1, 2])
+  t.end()
+})
+
+test('a page does not end within a batch that fits, even if its messages are stored one by one', (t) => {
+  const { node, fetchAll } = start({ frameBytes: 7000 })
+  for (const batch of 'ab') node.publish([1, 2, 3, 4, 5].map((n) => message('a', 'x'.repeat(1000), { key: batch + n })))
+  t.strictSame(countsOf(fetchAll()), [0, 5, 5])
+  t.end()
+})
+
+test('the batches of two origins that overlap in time are sent in Lamport order', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { frameBytes: 2500 }) as [SimulatedNode, SimulatedNode]
+  net.pass(20)
+  for (const node of [a, b]) node.publish([1, 2].map(() => message('a', 'x'.repeat(1000))))
+  net.pass(20)
+  const pages: Page[] = []
+  net.lose = (_, __, frame) => frame.type === 'page' && pages.push(frame) > 0
+  net.step(a, { type: 'received', from: b.id, message: request })
+  net.pass(20)
+  const times = pages.flatMap((page) =>
+    partsOf([page])
+      .flatMap(({ records }) => splitAll(records).map(({ time }) => time))
+      .sort((x, y) => x - y),
+  )
+  t.equal(times.length, 4)
+  t.strictSame(
+    times,
+    times.toSorted((x, y) => x - y),
+  )
+  t.end()
+})
+
+test('a node that stops sends no further pages to an observer that is still copying', (t) => {
+  const { node, fetch, collect, fill } = start({ frameBytes: 1 })
+  fill(10)
+  fetch({ purpose: 'follow' }, 0)
+  node.step({ type: 'drain' })
+  fetch({ purpose: 'follow' }, 0)
+  t.equal(collect().length, 0)
+  t.end()
+})
+
+test('floors come only after all records, even if a page has room for them earlier', (t) => {
+  const { node, fetchAll, fill } = start({ retentionCount: 4, frameBytes: 7000 })
+  fill(5, 'old')
+  for (const channel of 'ab') node.publish(Array(4).fill(message(channel, 'x'.repeat(1000))))
+  const pages = fetchAll()
+  t.strictSame(floorsOf(pages.slice(0, -1)), [])
+  t.strictSame(floorsOf(pages), ['old 1'])
+  t.end()
+})
