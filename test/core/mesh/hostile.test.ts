@@ -189,3 +189,92 @@ test('relays go one hop, and only for the neighbour that sends them', (t) => {
   t.strictSame(effects(b, { type: 'relay', from: b.id, to: nodeId(99), message: leave }), [], 'to nobody')
   t.end()
 })
+
+test('records of a former member, or of a stranger, are ignored', (t) => {
+  const { net, a, b } = pair()
+  b.publish(message('a', 'theirs'))
+  net.pass(10)
+  net.kill(b)
+  net.until(() => a.view === 'a' && a.state === 'ready')
+  for (const from of [b.id, nodeId(9)])
+    net.step(a, { type: 'received', from, message: batch(a, [record(net, 2)], [0]) })
+  t.equal(a.gauge('unacknowledged_bytes'), 0)
+  t.strictSame(a.texts(), ['mine', 'theirs'])
+  t.end()
+})
+
+test('a batch of another view with the same ballot is ignored', (t) => {
+  const { net, a, say } = pair()
+  const frame = batch(a, [record(net, 1)], [1, 1])
+  say({ ...frame, view: { ...frame.view, proposer: nodeId(9) } })
+  t.strictSame(a.texts(), ['mine'])
+  t.equal(a.gauge('unacknowledged_bytes'), 0)
+  t.end()
+})
+
+test('a lost frame of records is sent again, without a view change', (t) => {
+  const { net, a, b } = pair()
+  const { id } = a.status.view
+  let lost = 0
+  net.lose = (from, _, frame) => from === a && frame.type === 'batch' && frame.records.length > 0 && lost++ === 0
+  a.publish(message('a', 'again'))
+  net.pass(1000)
+  t.strictSame(b.texts(), ['mine', 'again'])
+  t.equal(lost, 2, 'a confirmed record is not sent a third time')
+  t.equal(a.status.view.id, id)
+  t.end()
+})
+
+test("an acknowledgement counts only once its sender's own earlier records have arrived", (t) => {
+  const { net, a, b } = pair()
+  net.pass(100)
+  net.lose = (from, _, frame) => from === b && frame.type === 'batch' && frame.records.length > 0
+  b.publish(message('a', 'earlier'))
+  net.pass(5)
+  a.publish(message('a', 'later'))
+  net.pass(50)
+  t.strictSame(a.texts(), ['mine'])
+  net.lose = () => false
+  net.pass(1000)
+  for (const node of [a, b]) t.strictSame(node.texts(), ['mine', 'earlier', 'later'])
+  t.end()
+})
+
+test('a member orders its next message after a record from a clock that is ahead', (t) => {
+  const { net, a, say } = pair()
+  const ahead = record(net, 1, 5000)
+  say(batch(a, [ahead], [0, 0]))
+  const times: number[] = []
+  net.lose = (from, _, frame) =>
+    from === a && frame.type === 'batch' && times.push(...frame.records.map(({ time }) => time)) >= 0
+  a.publish(message('a', 'next'))
+  net.pass(20)
+  t.equal(Math.min(...times) > ahead.time, true)
+  t.equal(times.length, 1)
+  t.end()
+})
+
+test('batches that two members accept together are committed in one order', (t) => {
+  const { net, a, b } = pair()
+  net.pass(100)
+  for (const node of [a, b]) node.publish([1, 2, 3].map((n) => message('a', node.name + n)))
+  net.pass(50)
+  t.equal(a.texts().length, 7)
+  t.strictSame(a.texts(), b.texts())
+  t.strictSame(
+    [a, b].flatMap(({ reports }) => reports.filter(({ event }) => event === 'invariant_broken')),
+    [],
+  )
+  t.end()
+})
+
+test('a node stops rather than commit a record that sorts before a committed one', (t) => {
+  const { net, a, b } = pair()
+  const message = batch(a, [record(net, 1, -1000)], [1, 1])
+  const effects = a.engine.step({ type: 'received', from: b.id, message }, a.now)
+  t.match(
+    effects.filter(({ type }) => type === 'report' || type === 'stop'),
+    [{ report: { event: 'invariant_broken' } }, { type: 'stop', reason: /I4/, isBroken: true }],
+  )
+  t.end()
+})

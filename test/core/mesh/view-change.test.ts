@@ -1,5 +1,7 @@
 // A view change advances only by the frames that belong to it, and survives the loss of any one of them.
 import { test } from 'tap'
+import { parseCursor } from '../../../src/core/log/cursor.js'
+import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
 import { missing } from '../../../src/core/log/missing.js'
 import type { Direct, PeerMessage, ViewId } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -9,10 +11,17 @@ type Step = Extract<Direct, { id: ViewId }>
 
 const stranger = nodeId(9)
 
-/** Kills one of three members, and withholds the first frame of this type in the view change of the other two. */
-const pauseAt = <Type extends Step['type']>(type: Type) => {
+/**
+ * Kills one of three members, and withholds the first frame of this type in the view change of the other two. What
+ * `prepare` publishes is committed before.
+ */
+const pauseAt = <Type extends Step['type']>(type: Type, prepare?: (net: SimulatedNetwork) => void) => {
   const net = new SimulatedNetwork()
   const [, , c] = net.start(['a', 'b', 'c'])
+  if (prepare) {
+    prepare(net)
+    net.pass(20)
+  }
   let held: { from: SimulatedNode; to: SimulatedNode; frame: Extract<Step, { type: Type }> } | undefined
   const sent: string[] = []
   net.lose = (from, to, frame) => {
@@ -120,5 +129,56 @@ test('a refused proposer pauses, and then outbids the ballot that it was told', 
   net.pass(200)
   t.equal(to.status.view.id, `51.${to.id}`)
   t.equal(to.view, 'ab')
+  t.end()
+})
+
+test('a member stops rather than install a view that lacks a record which it has committed', (t) => {
+  const { to, frame, say } = pauseAt('sync', ({ nodes }) => nodes[2]?.publish(message('a', 1)))
+  say({ ...frame, target: frame.target.map(([id]) => [id, 0]), decided: frame.decided.map(() => 0) })
+  say({ type: 'install', id: frame.id })
+  t.match(
+    to.reports.find(({ event }) => event === 'invariant_broken'),
+    { detail: { invariant: /^I2/ } },
+  )
+  t.end()
+})
+
+for (const field of ['time', 'horizon'] as const)
+  test(`the first message of a view is ordered after the view's ${field}`, (t) => {
+    const { net, to, frame, say } = pauseAt('sync')
+    const time = (net.now.wall + 5000) * ticksPerMs
+    say({ ...frame, [field]: time })
+    net.until(() => to.state === 'ready')
+    const publisher = to.publish(message('a', 1))
+    net.until(() => to.outcomes.has(publisher))
+    const outcome = to.outcomes.get(publisher)
+    const [id = ''] = outcome?.ok ? outcome.ids : []
+    t.equal((parseCursor(id, 10, [])?.time ?? 0) > time, true)
+    t.strictSame(to.engine.audit(), [])
+    t.end()
+  })
+
+for (const field of ['forget', 'returned'] as const)
+  test(`a member discards the messages of a log that its new view lists in ${field}`, (t) => {
+    const { net, to, frame, say } = pauseAt('sync', ({ nodes }) => {
+      for (const node of nodes) node.publish(message(node.name, 1))
+    })
+    say({ ...frame, [field]: [[net.nodes[2]?.id, 1]] })
+    say({ type: 'install', id: frame.id })
+    net.pass(300)
+    t.strictSame(
+      ['a', 'b', 'c'].map((channel) => to.texts(channel).length),
+      [1, 1, 0],
+    )
+    t.end()
+  })
+
+test('a member never discards the log of a member of its new view', (t) => {
+  const { net, from, to, frame, say } = pauseAt('sync', ({ nodes }) => {
+    for (const node of nodes) node.publish(message(node.name, 1))
+  })
+  say({ ...frame, forget: [[from.id, 1]] })
+  net.pass(300)
+  t.strictSame(to.texts(from.name), [1])
   t.end()
 })

@@ -153,3 +153,64 @@ test('a publish does not circle among observers that follow each other', (t) => 
   )
   t.end()
 })
+
+test('small messages that are stored one by one still share a frame', (t) => {
+  const { observer, intercept } = start()
+  const frames = intercept()
+  observer.publish([...'abc'].map((key) => message('a', 1, { key })))
+  t.equal(frames.length, 1)
+  t.end()
+})
+
+test('an answered publish is no longer pending, and gets no second outcome', (t) => {
+  const { net, observer } = start({ publishTimeoutMs: 100 })
+  const publisher = observer.publish(message('a', 1))
+  net.pass(50)
+  t.equal(observer.outcomes.delete(publisher), true)
+  net.pass(200)
+  t.equal(observer.outcomes.size, 0)
+  t.equal(observer.gauge('unacknowledged_bytes'), 0)
+  t.end()
+})
+
+test('a publish that a stopping member may have stored is never sent to another member', (t) => {
+  const { net, a, observer, intercept } = start()
+  intercept()
+  const publisher = observer.publish(message('a', 1))
+  const outcome = { ok: false, code: 'draining', reason: '', unknown: true } as const
+  const forwarded = { type: 'forwarded', observer: observer.id, number: 1, outcome } as const
+  net.step(observer, { type: 'received', from: a.id, message: forwarded })
+  t.strictSame(observer.outcomes.get(publisher), outcome)
+  t.end()
+})
+
+test('after a change of source, a publish goes to the new one only when the old one has refused it', (t) => {
+  const { net, a, b, observer, intercept } = start()
+  const frames = intercept()
+  observer.publish(message('a', 1))
+  net.offer(observer, b)
+  net.step(a, { type: 'drain' })
+  net.until(() => observer.status.observer?.source === 'b')
+  net.pass(50)
+  t.equal(frames.length, 1)
+  const outcome = { ok: false, code: 'draining', reason: '', unknown: false } as const
+  const forwarded = { type: 'forwarded', observer: observer.id, number: 1, outcome } as const
+  net.step(observer, { type: 'received', from: a.id, message: forwarded })
+  t.equal(frames.length, 2)
+  t.end()
+})
+
+test('an observer passes on the outcome for another observer without waiting for the message', (t) => {
+  const { net, a, observer } = start()
+  const second = net.observe('second', [observer])
+  net.until(() => second.engine.ready)
+  let isPassed = false
+  net.lose = (from, to, { type }) => {
+    isPassed ||= to === second && type === 'forwarded'
+    return from === a && to === observer && type === 'committed'
+  }
+  second.publish(message('a', 1))
+  net.pass(30)
+  t.equal(isPassed, true)
+  t.end()
+})
