@@ -1,6 +1,6 @@
 // A node opens only the databases of its clients, and says so when it cannot serve one.
 import { test } from 'tap'
-import { leaseDatabaseOf } from '../../../src/core/channels/names.js'
+import { leaseDatabaseOf, patternName } from '../../../src/core/channels/names.js'
 import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
 import type { Announcement } from '../../../src/core/jetstream-messages.js'
@@ -478,5 +478,121 @@ test('the limit on unconfirmed messages applies to all databases together', (t) 
   t.equal(gaugesOf(node).unacknowledged_bytes, 2 * sizeOf(message('a', 1)))
   node.listen()
   t.equal(gaugesOf(node).unacknowledged_bytes, 0)
+  t.end()
+})
+
+test('trusted clients create and open any number of databases', (t) => {
+  const node = new SimulatedCluster().seat('one')
+  for (let i = 0; i <= databaseLimits.createdPerPayer; i++) t.equal(publish(node, `own-${i}`)?.ok, true)
+  for (let i = 0; i <= databaseLimits.openPerPayer; i++) node.poll('now', ['a'], { database: `read-${i}` })
+  t.equal(node.refusals.size, 0)
+  t.end()
+})
+
+test('a subject at its limit may still join rooms in the databases that it has created', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  for (let i = 0; i < databaseLimits.createdPerPayer; i++) publish(node, `own-${i}`, 'eve')
+  const member = join(node, 'eve', { database: 'own-0', subscriber: { payer: 'eve' } })
+  site.pass(2000, 250)
+  t.strictSame(countsIn(node.told.get(member)), [1])
+  t.end()
+})
+
+test('no leases are opened for a database that cannot be opened', (t) => {
+  const node = new SimulatedCluster().seat('one')
+  node.cut()
+  t.match(node.refusals.get(join(node, 'ann')), { code: 'not_ready', reason: /NATS is unreachable: the line is cut/ })
+  t.strictSame(node.databases, [])
+  t.end()
+})
+
+test('a pattern, too, gets no member whose lease has ended while the database was closed', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.seat('one'), site.seat('two')]
+  join(one, 'ann')
+  site.pass(2000)
+  site.kill(one)
+  site.pass(90_000, 1000)
+  const watcher = two.poll({ last: 1 }, [patternName('*')])
+  const other = two.poll('now', ['a'])
+  site.pass(300)
+  t.strictSame([two.answers.has(other), two.answers.has(watcher)], [true, false], 'other channels do not wait')
+  site.pass(2000)
+  t.strictSame(countsIn([two.answers.get(watcher)]), [0])
+  t.end()
+})
+
+test('a node announces a new stream, and answers a new node, without waiting for its next announcement', (t) => {
+  const site = new SimulatedCluster()
+  const one = site.seat('one')
+  site.pass(1100)
+  const deliver = site.log.onAnnouncement
+  let count = 0
+  site.log.onAnnouncement = (announcement) => {
+    if (announcement.name === 'one') count++
+    deliver(announcement)
+  }
+  const countAfter = (cause: () => unknown): number => {
+    count = 0
+    cause()
+    one.listen()
+    if (one.engine.wakeAt <= site.ms) one.hear({ type: 'tick' })
+    return count
+  }
+  const causes = [() => site.seat('two'), () => publish(one, 'main'), () => publish(one, 'main')]
+  t.strictSame([...causes, () => site.seats[1]?.mend()].map(countAfter), [1, 1, 0, 0])
+  t.end()
+})
+
+test('a database stays open while one of its publishes has no outcome', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one', { publishTimeoutMs: 2 * databaseLimits.idleMs })
+  publish(node, 'main')
+  site.log.refusals.store.set('main', 'no room')
+  const publisher = node.publish(message('a', 2))
+  site.pass(databaseLimits.idleMs + 5000, 1000)
+  site.log.refusals.store.clear()
+  site.pass(1000)
+  t.equal(node.outcomes.get(publisher)?.ok, true)
+  t.end()
+})
+
+test('a node asks for a tick when a poll ends, in whichever database it waits', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.start('one')
+  site.pass(1000, 250)
+  node.poll('now', ['a'], { waitMs: 40 })
+  t.equal(node.engine.wakeAt, site.ms + 40)
+  t.end()
+})
+
+test('a subscriber that polls twice while its database opens gets only the answer to its second poll', (t) => {
+  const site = new SimulatedCluster()
+  publish(site.seat('other'), 'main')
+  const node = site.seat('one')
+  const subscriber = node.poll('earliest', ['a'])
+  node.poll('now', ['a'], { subscriber, waitMs: 60_000 })
+  site.pass(1000)
+  t.equal(node.answers.get(subscriber), undefined)
+  t.equal(gaugesOf(node)['subscribers'], 1)
+  t.end()
+})
+
+test('a waiting subscriber that joins a room counts once while the leases are opened', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  publish(node, 'main')
+  join(node, 'ann', { subscriber: node.poll('now', ['a'], forever) })
+  t.equal(gaugesOf(node)['subscribers'], 1)
+  t.end()
+})
+
+test('the status of the log has a reason only while the node is not ready', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  t.match(node.engine.status(node.now).log, { reason: /asking the other nodes/ })
+  site.pass(1000)
+  t.equal('reason' in node.engine.status(node.now).log, false)
   t.end()
 })

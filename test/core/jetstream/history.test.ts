@@ -8,7 +8,7 @@ import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Answer, From } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
-import { message, textsOf } from '../../support/single-node.js'
+import { type MessageFields, message, SingleNode, textsOf } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
 const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i)
@@ -413,5 +413,192 @@ test('a node that has loaded only recent messages reads the stream for last unle
   t.equal(fetchesOf(late), 0)
   t.strictSame(readAll(late, { last: 2 }, ['a']), [1, 2])
   t.strictSame(readAll(late, { last: 1 }, ['a', 'old']), ['old', 2])
+  t.end()
+})
+
+test('a message on several channels stays in an answer as long as it is among the last of one of them', (t) => {
+  const { node, send } = begin()
+  for (const [n, channel] of [joinNames(['a', 'b']), 'a', 'a'].entries()) send(message(channel, n))
+  t.strictSame(readAll(node, { last: 1 }, ['a', 'b']), [0, 2])
+  t.end()
+})
+
+test('last stops searching when it has enough, and counts each message once over all windows', (t) => {
+  const { site, node, send } = begin()
+  site.log.pageSize = 1000
+  for (const n of range(330)) send(message([0, 1, 100, 300, 329].includes(n) ? 'a' : 'b', n))
+  t.strictSame(readAll(node, { last: 2 }, ['a']), [300, 329])
+  t.equal(fetchesOf(node), 1)
+  t.strictSame(readAll(node, { last: 4 }, ['a']), [1, 100, 300, 329])
+  t.end()
+})
+
+test('last finds a state that lies before the first window', (t) => {
+  const { node, send } = begin({ retentionBytes: 1, channelRetention: ['state=newest'] })
+  send(message('state', 'old'))
+  for (const n of range(historyLimits.window.first + 1)) send(message('a', n))
+  t.strictSame(readAll(node, { last: 1 }, ['state']), ['old'])
+  t.end()
+})
+
+test('a full answer still takes a state that replaces one of its own', (t) => {
+  const { node, send } = begin({ retentionBytes: 1, channelRetention: ['state=newest'] })
+  for (const n of range(3)) send(message('state', n))
+  t.strictSame(readAll(node, 'earliest', ['state'], 1), [2])
+  t.end()
+})
+
+test('last on a pattern answers early when it has collected too much', (t) => {
+  const { site, node, send } = begin()
+  site.log.pageSize = 1
+  for (const n of range(4)) send(message(`a${n}`, 'x'.repeat(historyLimits.heldBytes / 2)))
+  node.ask({ last: 1 }, [patternName('a*')])
+  t.equal(fetchesOf(node), 2)
+  t.end()
+})
+
+test('a poll whose time has passed during its read is answered immediately', (t) => {
+  const { site, node, send, cursor } = withOld(0)
+  send(message('a', 'expired', { ttlMs: 10 }))
+  site.pass(100)
+  site.pageMs = 500
+  t.strictSame(node.ask({ cursor }, ['a'], { waitMs: 100 })?.messages, [])
+  t.end()
+})
+
+test('a cursor of another log gets its own reason, and then the oldest messages that the stream has', (t) => {
+  const { node, stream } = withOld(6)
+  stream.remove(2)
+  stream.purge(1)
+  const { cursor } = new SingleNode().poll('now', ['a'], { waitMs: 0 })
+  t.strictSame(readAll(node, { cursor }, ['a']), ['gap', 2, 3, 4, 5])
+  t.equal(node.ask({ cursor }, ['a'])?.gap?.reason, 'other_log')
+  t.end()
+})
+
+test('a read continues in the rings if the stream has meanwhile deleted all that they lack', (t) => {
+  for (const from of ['earliest', { last: 5 }] as const) {
+    const { node, stream } = withOld(6, { retentionCount: 3 })
+    stream.purge(5)
+    t.strictSame(
+      readAll(node, from, ['a']).filter((text) => text !== 'gap'),
+      [3, 4, 5],
+    )
+    t.equal(fetchesOf(node), 1)
+  }
+  t.end()
+})
+
+test('a message that arrives while a read finds nothing is not missed, and does not end the wait early', (t) => {
+  for (const from of ['earliest', { last: 1 }] as const) {
+    const { site, node, send } = withOld(0, { retentionCount: 1 })
+    for (const n of range(12)) send(message('a', n, { ttlMs: 10 }))
+    site.pass(100)
+    const poll = node.poll(from, ['a'], { waitMs: 60_000 })
+    node.listen()
+    t.equal(node.answers.get(poll), undefined)
+    send(message('a', 'new'))
+    t.match(node.answers.get(poll), { messages: { length: 1 } })
+  }
+  t.end()
+})
+
+test('a read from a time leaves out a repeat whose original lies before that time', (t) => {
+  const { site, node, send } = begin()
+  const behind = site.start('behind')
+  site.kill(behind)
+  send(message('a', 'first', { key: 'k' }))
+  site.pass(1000)
+  behind.publish(message('a', 'first', { key: 'k' }))
+  send(message('a', 'end'))
+  t.strictSame(readAll(node, { recentMs: 500 }, ['a']), ['end'])
+  t.end()
+})
+
+test('a read fetches no page twice for keys that their nodes have checked against the whole stream', (t) => {
+  const { node, send } = begin()
+  for (const n of range(8)) send(message(n % 2 === 0 ? 'a' : 'b', n, { key: `${n}` }))
+  t.strictSame(readAll(node, 'earliest', ['a']), [0, 2, 4, 6])
+  t.equal(fetchesOf(node), 1)
+  t.end()
+})
+
+test("a read fetches other channels only for a key, and not for a producer's number, that may be a repeat", (t) => {
+  const fetchesFor = (more: MessageFields): number => {
+    const { site, node, send } = begin()
+    const behind = site.start('behind')
+    for (const n of range(6)) send(message(n < 5 ? 'a' : 'b', n))
+    behind.publish(message('a', 'late', more))
+    node.listen()
+    t.strictSame(readAll(node, 'earliest', ['a']), [...range(5), 'late'])
+    return fetchesOf(node)
+  }
+  t.equal(fetchesFor({ claim: { subject: '', key: 'producer' }, number: 1 }), fetchesFor({}))
+  compare(t, fetchesFor({ key: 'k' }), '>', fetchesFor({}))
+  t.end()
+})
+
+test('a repeat is left out if its original is on a channel that an earlier page has skipped', (t) => {
+  const { site, node, send } = begin()
+  const behind = site.start('behind')
+  send(message('b', 'keyed', { key: 'k' }))
+  behind.publish(message('a', 'conflict', { key: 'k' }))
+  send(message('a', 'end'))
+  t.strictSame(readAll(node, 'earliest', ['a']), ['end'])
+  t.end()
+})
+
+test('a recent time is served from the rings if they have all of it, and otherwise from the stream', (t) => {
+  const { site, node, send } = begin({ retentionCount: 2 })
+  for (const n of range(5)) {
+    send(message('a', n))
+    site.pass(1000, 500)
+  }
+  t.strictSame(readAll(node, { recentMs: 1500 }, ['a']), [4])
+  t.equal(fetchesOf(node), 0)
+  t.strictSame(readAll(node, { recentMs: 3500 }, ['a']), [2, 3, 4])
+  t.end()
+})
+
+test('a time beyond the retention time is served from the stream, even if the channel has been removed', (t) => {
+  const { site, send } = withOld(1)
+  site.pass(70_000, 1000)
+  send(message('b', 1))
+  t.strictSame(readAll(site.start('late', { retentionMs: 5000 }), { recentMs: 80_000 }, ['a']), [0])
+  t.end()
+})
+
+test('a channel that was removed for lack of room is read from the stream', (t) => {
+  const { site, node, send, cursor } = withOld(1, { channelsMax: 10 })
+  for (const n of range(30)) {
+    send(message(`other:${n}`, n))
+    site.pass(500, 250)
+  }
+  for (const from of [{ cursor }, { recentMs: 60_000 }]) t.strictSame(readAll(node, from, ['a']), [0])
+  t.end()
+})
+
+test('last takes no page for a short channel that has lost nothing, beside one that has enough', (t) => {
+  const { node, send } = withOld(5, { retentionCount: 3 })
+  send(message('short', 'only'))
+  t.strictSame(readAll(node, { last: 2 }, ['a', 'short']), [3, 4, 'only'])
+  t.equal(fetchesOf(node), 0)
+  t.end()
+})
+
+test('a poll from now takes no page, even at a node that has only the newest messages', (t) => {
+  const { node } = withOld(3)
+  t.strictSame(readAll(node, 'now', ['a']), [])
+  t.equal(fetchesOf(node), 0)
+  t.end()
+})
+
+test('an unfinished search for the last messages is continued by a node whose rings have everything', (t) => {
+  const { site, node, send } = begin()
+  const whole = site.start('whole')
+  for (const [n, channel] of ['a', 'b', 'b', 'b'].entries()) send(message(channel, n))
+  whole.listen()
+  const cursor = node.ask({ last: 1 }, ['a', 'b'], { limit: 1 })?.cursor ?? ''
+  t.strictSame(readAll(whole, { cursor }, ['a', 'b']), [3])
   t.end()
 })

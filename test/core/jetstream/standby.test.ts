@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs, slowLoadMs } from '../../../src/core/jetstream/stream-reader.js'
+import type { Announcement } from '../../../src/core/jetstream-messages.js'
 import { noInfo } from '../../../src/core/status.js'
 import { message } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
@@ -148,5 +149,36 @@ test('a node stays ready while it loads a database only for another node', (t) =
   passWithoutMessages(site, two, 6000 + slowLoadMs)
   t.strictSame(two.databases, ['main'])
   t.equal(two.engine.ready, true)
+  t.end()
+})
+
+test('a node that cannot reach NATS does not finish its start, and stands by for nobody', (t) => {
+  const { site } = busySite()
+  const two = site.seat('two')
+  two.cut()
+  const announcements: Announcement[] = []
+  site.log.onAnnouncement = (announcement) => announcements.push(announcement)
+  site.pass(1500)
+  for (const announcement of announcements) two.hear({ type: 'log', event: { type: 'heard', announcement } })
+  t.strictSame([announcements.length > 0, two.databases, two.engine.ready], [true, [], false])
+  t.end()
+})
+
+test('a node announces as used only the databases of its own clients', (t) => {
+  const { site } = busySite(['main', 'other'])
+  const two = site.seat('two')
+  site.pass(2000)
+  two.poll('now', ['a'])
+  let used: unknown[] = []
+  const deliver = site.log.onAnnouncement
+  site.log.onAnnouncement = (announcement) => {
+    if (announcement.name === 'two') used = announcement.databases.map(({ name, isUsed }) => [name, isUsed])
+    deliver(announcement)
+  }
+  site.pass(3000)
+  t.strictSame(used, [
+    ['main', true],
+    ['other', false],
+  ])
   t.end()
 })
