@@ -262,3 +262,28 @@ test('a stream that starts without a cursor gets the current list, but no other 
   )
   t.end()
 })
+
+test('a node that is stopping writes no leases', (t) => {
+  const [node] = withAnn()
+  const writes = countWrites(node)
+  node.step({ type: 'drain', share: 0 })
+  node.pass(30_000)
+  t.strictSame(writes, {})
+  t.end()
+})
+
+test('a lease that another node has shortened is renewed immediately, if its member is connected here', (t) => {
+  const [node] = withAnn()
+  node.publish(leaseOf('ann', 2000))
+  t.equal(leastDuring(node, 5000), 1)
+  t.end()
+})
+
+test('a disconnect shortens a lease only once, so that another node can keep the member', (t) => {
+  const [node, subscriber] = withAnn()
+  node.step({ type: 'cancel', subscriber })
+  node.pass(260)
+  node.publish(leaseOf('ann', 60_000))
+  t.equal(leastDuring(node, 30_000), 1)
+  t.end()
+})
