@@ -106,7 +106,9 @@ test('after a long pause, a node refuses presence messages, but no others', (t) 
 test('a node that is not ready reserves no channels for the requests that it refuses', (t) => {
   const node = new SimulatedNetwork().add('a', { founder: false })
   const memberships = [{ channel: 'presence:a', id: 'ann', entry: '{}' }]
-  t.equal(node.refusals.get(node.poll('now', ['presence:a'], { memberships })), 'not_ready')
+  const subscriber = { payer: 'ann' }
+  node.poll('now', ['presence:a'], { subscriber, memberships })
+  t.equal(node.refusals.get(subscriber), 'not_ready')
   t.equal(node.gauge('channels'), 0)
   t.end()
 })
@@ -116,5 +118,41 @@ test('the patterns of the largest payer give way, too', (t) => {
   for (let n = 0; n < 200; n++) node.poll('now', [patternName(`${n}*`)], { subscriber: { payer: 'eve' }, waitMs: 0 })
   for (let n = 0; n < 20; n++) t.equal(wait(node, `user${n}`, 'news').refusal, undefined)
   t.strictSame(node.engine.audit(), [])
+  t.end()
+})
+
+test('a bug in the checks of a publish fails only that publish, and is reported', (t) => {
+  const node = new SingleNode()
+  const claim = {
+    subject: '',
+    get key(): string {
+      throw new Error('a bug')
+    },
+  }
+  t.match(node.publish(message('a', 1, { claim })), { code: 'internal', unknown: false })
+  t.match(
+    node.effects.find((each) => each.type === 'report' && each.report.event === 'request_failed'),
+    { report: { detail: { error: /a bug/ } } },
+  )
+  t.equal(node.publish(message('a', 2))?.ok, true)
+  t.end()
+})
+
+test('a node without room for channels still takes the leases and lists that are forwarded to it', (t) => {
+  const node = new SingleNode({ channelsMax: 10, databaseShare: 100 })
+  for (let n = 0; n < 20; n++) node.publish(message(`${n}`, n), { payer: `user${n}` })
+  const messages = [
+    message('new', 1),
+    message('presence:a', 1),
+    message('a\0ann\0\0lease', 1, { database: leaseDatabaseOf('main'), ttlMs: 1000 }),
+  ]
+  const forward = { type: 'forward', observer: nodeId(1), ageMs: 0, ack: 'all', minCopies: 1, more: false } as const
+  const effects = messages.flatMap((each, number) => node.received(nodeId(1), { ...forward, number, messages: [each] }))
+  t.strictSame(
+    effects.flatMap((each) =>
+      each.type === 'send' && each.message.type === 'forwarded' ? each.message.outcome.ok : [],
+    ),
+    [false, true, true],
+  )
   t.end()
 })

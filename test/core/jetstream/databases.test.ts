@@ -596,3 +596,53 @@ test('the status of the log has a reason only while the node is not ready', (t) 
   t.equal('reason' in node.engine.status(node.now).log, false)
   t.end()
 })
+
+test('a node is ready immediately after a brief reconnection', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  publish(node, 'main')
+  site.pass(1000, 250)
+  node.cut()
+  site.pass(100)
+  node.mend()
+  t.equal(node.engine.ready, true)
+  t.end()
+})
+
+test('a node does not look for a stream that another node has not found either', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.start('one'), site.start('two')]
+  site.pass(2000)
+  two.mend()
+  one.listen(one.line.events.length)
+  t.strictSame(one.line.events, [])
+  t.end()
+})
+
+test('a dead node with subscribers is no sign that a proxy routes clients by database', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = ['one', 'two'].map((database) => {
+    const node = site.seat(database)
+    node.poll('now', ['a'], { ...forever, database })
+    node.hear({ type: 'info', info: { ...noInfo, subscribers: 1, weight: 1 } })
+    return node
+  }) as [SimulatedNode, SimulatedNode]
+  const weight = () => one.engine.status(one.now).members.find(({ self }) => self)?.weight
+  site.pass(2000, 250)
+  t.equal(weight(), 0)
+  site.kill(two)
+  site.pass(4000, 250)
+  t.equal(weight(), 1)
+  t.end()
+})
+
+test('a node is not ready if its only database fails, even if it can still read the leases', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  join(node, 'ann')
+  site.pass(2000, 250)
+  site.log.leaderless.add('main')
+  site.pass(outageMs + 10_000, 500)
+  t.equal(node.engine.ready, false)
+  t.end()
+})

@@ -1,9 +1,11 @@
 // What clients see when NATS refuses, loses, repeats or deletes messages, and when nodes stop.
 import { test } from 'tap'
+import { JetStreamLog } from '../../../src/core/jetstream/jetstream-log.js'
 import { endOf } from '../../../src/core/jetstream/stream-log.js'
 import type { LogEvent } from '../../../src/core/jetstream-messages.js'
 import { formatPosition } from '../../../src/core/log/cursor.js'
 import { missing } from '../../../src/core/log/missing.js'
+import type { MeshLog } from '../../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import { noInfo } from '../../../src/core/status.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
@@ -428,5 +430,14 @@ test('a Tryton client with a cursor of another log gets only the messages of the
   t.strictSame(read(cursor, 5000), ['new'])
   t.strictSame(read(cursor), ['old', 'new'])
   t.strictSame(read(own, 5000), ['old', 'new'])
+  t.end()
+})
+
+test('a node serves nobody before its first connection, and ignores the inputs of a mesh', (t) => {
+  const node = new SingleNode({}, 1000, JetStreamLog as unknown as typeof MeshLog)
+  t.strictSame(node.step({ type: 'linked', peer: node.engine.id }), [])
+  t.equal(node.engine.serves, false)
+  node.step({ type: 'log', event: { type: 'connected' } })
+  t.equal(node.engine.serves, true)
   t.end()
 })

@@ -602,3 +602,10 @@ test('an unfinished search for the last messages is continued by a node whose ri
   t.strictSame(readAll(whole, { cursor }, ['a', 'b']), [3])
   t.end()
 })
+
+test('last reads the stream if a pattern matches more channels than the rings may be searched for', (t) => {
+  const { node, send } = begin({ retentionCount: 1, lastChannelsMax: 2 })
+  for (const [n, channel] of ['a', 'a', 'b', 'c'].entries()) send(message(channel, n))
+  t.strictSame(readAll(node, { last: 1 }, ['a', patternName('*')]), [1, 2, 3])
+  t.end()
+})
