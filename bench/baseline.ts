@@ -29,7 +29,10 @@ export const runsMin = 2
 const ratios = {
   /** Even many runs may agree by chance, so the noise is taken to be at least this. */
   noiseMin: 1.08,
-  /** If every new run is this much worse than every old run, the result is slower whatever their spread is. */
+  /**
+   * If every new run is this much worse than every old run, the result is slower whatever their spread is. This needs
+   * three runs on each side, because two pairs of runs lie apart by chance in one of six comparisons.
+   */
   apart: 1.25,
   /** Runs that could hide a slowdown of this size are too noisy to compare. */
   hiddenMax: 2,
@@ -60,10 +63,11 @@ const estimateError = (values: readonly number[]): number =>
 const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick<Comparison, 'noise' | 'verdict'> => {
   const rise = average(later) - average(earlier)
   const error = Math.sqrt(estimateError(earlier) + estimateError(later))
-  const floor = Math.max(ratios.noiseMin, 1 + drift / Math.min(earlier.length, later.length))
+  const runs = Math.min(earlier.length, later.length)
+  const floor = Math.max(ratios.noiseMin, 1 + drift / runs)
   const noise = Math.max(floor, Math.exp((2.4 + 4 / (earlier.length + later.length - 3)) * error))
   const distance = Math.min(...later) - Math.max(...earlier)
-  if (Math.exp(Math.abs(rise)) > noise || Math.exp(distance) >= ratios.apart)
+  if (Math.exp(Math.abs(rise)) > noise || (runs > runsMin && Math.exp(distance) >= ratios.apart))
     return { noise, verdict: rise > 0 ? 'slower' : 'faster' }
   const mayHide = Math.exp(rise + 2 * error) >= Math.max(ratios.hiddenMax, 1 + threshold / 100)
   return { noise, verdict: mayHide ? 'too noisy to compare' : 'within the noise' }

@@ -18,7 +18,7 @@ import type { LocalCluster } from '../src/node/local-cluster.js'
 import { type Comparison, compareResults, findBaseline, readBaseline, runsMin } from './baseline.js'
 import { renderPage } from './html.js'
 import { historyLength, type Settings, transports, type Workload, workloads } from './plan.js'
-import { alignStep, describeTitle, formatResult, formatSteps, type Judged, stepTitles, summarize } from './report.js'
+import { alignStep, describeTitle, formatResult, formatSteps, type Judged, listTitles, summarize } from './report.js'
 import {
   type BenchReport,
   type BenchResult,
@@ -198,7 +198,7 @@ const measureAll = async (plans: readonly Settings[], repeat: number): Promise<r
       const { server, rate, maxP99 } = settings
       const goal = rate === 'search' ? `: searching for the highest rate with p99 below ${maxP99} ms` : ''
       say(wrapped(`${describeTitle(settings)}${repeat > 1 ? `, run ${round} of ${repeat}` : ''}${goal}`))
-      say(alignStep(stepTitles))
+      say(alignStep(listTitles(settings)))
       try {
         line.show('starting the nodes')
         cluster = server.length > 0 ? undefined : await startNodes(settings)

@@ -66,7 +66,12 @@ export const describeSetup = (settings: Settings, { machine, variables }: BenchR
 }
 
 const figureNames = Object.keys(figures) as readonly Figure[]
-export const stepTitles = [...figureNames, 'result']
+
+/** The workload `connect` delivers no messages, so its throughput counts users. */
+const nameFigure = (figure: Figure, { workload }: Settings): string =>
+  workload === 'connect' && figure === 'messages/s' ? 'users/s' : figure
+
+export const listTitles = (settings: Settings) => [...figureNames.map((each) => nameFigure(each, settings)), 'result']
 
 /** Returns the cells for one step, or the medians for the same step of several runs. */
 export const formatSteps = (steps: readonly Step[]): readonly string[] => {
@@ -82,7 +87,7 @@ export const tabulateResult = (result: BenchResult): Table => {
     const cells = spreads.map((spread) => (spread === '0%' ? '' : `±${spread}`))
     return steps.length > 1 ? [formatSteps(steps), [...cells, `over ${steps.length} runs`]] : [formatSteps(steps)]
   })
-  return rows.length > 0 ? [stepTitles, ...rows] : []
+  return rows.length > 0 ? [listTitles(result.settings), ...rows] : []
 }
 
 /** Shows how the load spread over the nodes. Empty if no node has shown its metrics. */
@@ -98,9 +103,9 @@ export const tabulateNodes = (result: BenchResult): Table => {
   return nodes.some(({ memoryMiB }) => memoryMiB > 0) ? [titles, ...rows] : []
 }
 
-export const tabulateComparisons = ({ comparisons }: Judged): Table => {
+export const tabulateComparisons = ({ comparisons, settings }: Judged): Table => {
   const rows = comparisons.map(({ rate, figure, before, now, change, noise, verdict }) => [
-    rate === undefined ? figure : `${figure} at ${formatFigure(rate)}/s`,
+    nameFigure(figure, settings) + (rate === undefined ? '' : ` at ${formatFigure(rate)}/s`),
     ...[before, now].map(formatFigure),
     `${change >= 0.005 ? '+' : ''}${formatPercent(change)}`,
     `×${noise.toFixed(2)}`,

@@ -79,7 +79,7 @@ export class Admin {
   get clientPortRoutes(): readonly Route[] {
     return [
       ...this.#routes((request) => this.#isAdminByClientPort(request), knowsReason),
-      route('/example', ({ headers }) => (this.stopNode ? trialExample() : example()).answer(headers)),
+      route('/example', (request) => this.#example(request)),
       route('/example/stop', (request) => this.#stop(request), ['POST']),
     ]
   }
@@ -211,6 +211,11 @@ export class Admin {
       headers: ['Content-Type', this.metrics.contentType, 'Cache-Control', 'no-store'],
       body: toByteString(text),
     }
+  }
+
+  /** The page has buttons that stop nodes only if `#stop` would accept their requests. */
+  #example(request: HttpRequest): PageView {
+    return (this.stopNode && isLocal(request) ? trialExample() : example()).answer(request.headers)
   }
 
   /**

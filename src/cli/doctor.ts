@@ -270,7 +270,11 @@ const checkReach = (
     ...failures.flatMap((each) => (each instanceof CarillonError && !isHidden(each) ? wrong(describe(each)) : [])),
     ...(all.includes(withheld) ? [check(withheld.message)] : []),
     ...(all.some((answer) => answer !== withheld && isHidden(answer))
-      ? [check(`${hidden} Run this on the machine of a node, or set CARILLON_TOKEN to an admin token.`)]
+      ? [
+          check(
+            `${hidden} Ask a node directly, on its machine and without a proxy, or set CARILLON_TOKEN to an admin token.`,
+          ),
+        ]
       : []),
   ]
 }

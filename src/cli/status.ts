@@ -146,7 +146,7 @@ const ask = async (flags: ServerFlags) => {
   if (status.counters === undefined)
     throw new CommandError(
       1,
-      `${server} shows its state to admins only: ${adminAdvice}. Without --auth, ask on the machine of the node`,
+      `${server} shows its state to admins only: ${adminAdvice}. Without --auth, ask the node directly, on its machine and without a proxy`,
     )
   return { server, text, status }
 }

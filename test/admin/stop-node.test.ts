@@ -11,7 +11,8 @@ test('only pages of the node itself can stop nodes, and only in a trial cluster'
     return (await connection.reply()).status
   }
   const own = [`Host: 127.0.0.1:${server.port}`, `Origin: http://127.0.0.1:${server.port}`]
-  const hasButton = async (): Promise<boolean> => (await server.ask('GET', '/example')).body.includes('class="trial"')
+  const hasButton = async (...headers: readonly string[]): Promise<boolean> =>
+    (await server.ask('GET', '/example', undefined, headers)).body.includes('class="trial"')
 
   t.equal(await ask(...own), 404, 'a usual node has no such path')
   t.equal(await hasButton(), false)
@@ -19,6 +20,7 @@ test('only pages of the node itself can stop nodes, and only in a trial cluster'
   const stopped: string[] = []
   server.server.admin.stopNode = (name) => stopped.push(name)
   t.equal(await hasButton(), true)
+  t.equal(await hasButton('X-Forwarded-For: 10.0.0.1'), false, 'the buttons would not work through a proxy')
   const strangers = {
     'no page': [own[0] ?? ''],
     'a page of another port': [own[0] ?? '', 'Origin: http://127.0.0.1:1'],

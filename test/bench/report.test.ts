@@ -74,6 +74,13 @@ test('the sentence says how much, how fast, and what the limit was', (t) => {
   t.end()
 })
 
+test('the workload connect counts users, not messages', (t) => {
+  const text = formatResult(compare({ ...baseline, settings: { ...settings, workload: 'connect' } }, baseline), report)
+  t.match(text, /rate\/s +users\/s/)
+  t.notMatch(text, 'messages/s')
+  t.end()
+})
+
 test('a change counts only beyond the spread of both results', (t) => {
   const verdict = (rates: readonly number[], cpu?: number): string => judge(compare(createSearch(rates, cpu), baseline))
   t.equal(verdict([15_000, 15_500, 16_000]), 'slower')
@@ -99,6 +106,7 @@ test('a wide spread does not let a regression through', (t) => {
     judge({ ...withP50(now), comparisons: compareResults(withP50(now), withP50(before), threshold) })
   t.equal(verdict([116, 304, 916]), 'slower')
   t.equal(verdict([24, 32, 4000]), 'slower', 'every run is far worse')
+  t.equal(verdict([32, 66], [17, 24]), 'too noisy to compare', 'two runs often lie apart by chance')
   t.equal(verdict([15, 16, 17], [24, 32, 4000]), 'too noisy to compare', 'a disturbed baseline proves no gain')
   t.equal(verdict([20, 20.5, 21]), 'slower', 'a small change shows if the runs agree')
   t.equal(verdict([17.5, 18, 20]), 'within the noise', 'every run is a little worse in one of twenty comparisons')
