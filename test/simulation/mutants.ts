@@ -326,7 +326,22 @@ export const mutants = {
     edits: [['if (!states.some(({ ready }) => ready)) return false', '']],
     caughtBy: 'copyIsInterrupted',
   },
-  /** Those cursors also get a gap if the node with the copy founds the next cluster. */
+  /** Nor does a node without `--join`, because it waits for its leader. */
+  founderAwaitsLeader: {
+    edits: [['if (isCaughtUp && viewChange.view.id.ballot === 0) return true', '']],
+    caughtBy: 'founderCopyIsInterrupted',
+  },
+  /** R11: a restarted node without `--join` does not count as a separately founded cluster. */
+  leaderNeedsRoster: {
+    edits: [['state.ready && mayLead(state)', 'state.ready']],
+    caughtBy: 'staleMemberMeetsFounder',
+  },
+  /** A node that has announced its leaving proposes no view, not even to report a gap. */
+  leaverAnnouncesNothing: {
+    edits: [['if (!this.isOut) this.#propose(this.#wanted)', 'this.#propose(this.#wanted)']],
+    caughtBy: 'leavingHolderProposesNothing',
+  },
+  /** The cursors of a dead cluster also get a gap if the node with the copy founds the next cluster. */
   gapAfterFounding: {
     edits: [['if (orderedLog.origins.some(isOrphan)) viewChange.announceLoss()', '']],
     caughtBy: 'orphansFoundCluster',

@@ -11,7 +11,7 @@ import type { PeerState } from '../cluster/failure-detector.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
-import { type Page, type Sync, sameView, type View } from '../peer-messages.js'
+import { type MemberState, type Page, type Sync, sameView, type View } from '../peer-messages.js'
 import { isMate } from './proposal.js'
 
 /** What a view change has decided about the log of one origin, from the point of view of this node. */
@@ -114,23 +114,35 @@ export class CatchUp {
 
   /** Returns the ready node whose view this node must join before it may serve clients, if there is one. */
   #chooseLeader(outsiders: readonly PeerState[]): PeerState | undefined {
-    const { isCaughtUp, serves, viewChange, detector, options, self, now } = this.#mesh
+    const { isCaughtUp, serves, viewChange, self, now } = this.#mesh
     const { leader } = this
-    const ready = outsiders.filter(({ state }) => state.ready)
+    // A node without `--join` is ready from its start. Until it has a roster, it is no leader for a node that has one,
+    // which would take it for a separately founded cluster and report a gap.
+    const mayLead = ({ roster }: MemberState): boolean =>
+      roster.nodes.length > 0 || viewChange.roster.nodes.length === 0
+    const ready = outsiders.filter(({ state }) => state.ready && mayLead(state))
     ready.sort((a, b) => this.#countSide(b) - this.#countSide(a))
     const isRival = ({ state }: PeerState): boolean => !state.members.includes(leader?.id ?? self)
     // Change the leader only for a larger view on the other side of a split.
     if (leader && ready.includes(leader))
       return ready.find((peer) => isRival(peer) && this.#countSide(peer) > this.#countSide(leader)) ?? leader
-    // Wait for a silent leader while its link is open, because its heartbeats may be queued behind a large message.
-    const mayReturn =
-      leader?.linked && leader.state.ready && detector.showsLife(leader, now.ms, leaderSilences * options.suspectMs)
-    if (leader || !isCaughtUp) return ready[0] ?? (mayReturn && !detector.isAlive(leader, now.ms) ? leader : undefined)
+    if (leader || !isCaughtUp) return ready[0] ?? (leader && this.#awaits(leader) ? leader : undefined)
     const greater = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
     this.#lesserSinceMs = greater && (this.#lesserSinceMs ?? now.ms)
     // A node that its own members have left behind can commit nothing, so it has no reason to wait.
     const isStuck = !serves || (greater !== undefined && viewChange.view.members.includes(greater.id))
     return isStuck || now.ms - (this.#lesserSinceMs ?? now.ms) >= graceMs ? greater : undefined
+  }
+
+  /** True if this node keeps waiting for a leader that it cannot reach. */
+  #awaits(leader: PeerState): boolean {
+    const { isCaughtUp, viewChange, detector, options, now } = this.#mesh
+    if (!leader.state.ready || !detector.showsLife(leader, now.ms, leaderSilences * options.suspectMs)) return false
+    // A node without `--join` cannot drop its first copy. If it went on alone, it would have to report a gap, which
+    // would reach every subscriber of the cluster when the connection returns.
+    if (isCaughtUp && viewChange.view.id.ballot === 0) return true
+    // Wait for a silent leader while its link is open, because its heartbeats may be queued behind a large message.
+    return leader.linked && !detector.isAlive(leader, now.ms)
   }
 
   /** Returns how many live nodes are ready in the same view as this peer. */

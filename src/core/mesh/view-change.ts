@@ -140,7 +140,7 @@ export class ViewChange {
   /** Starts a view change that gives every cursor a gap. */
   announceLoss(): void {
     this.#noteLoss()
-    this.#propose(this.#wanted)
+    if (!this.isOut) this.#propose(this.#wanted)
   }
 
   #noteLoss(): void {

@@ -121,6 +121,65 @@ export const copyIsInterrupted: Scenario = () => {
   return cursors.some((cursor) => read(holder, cursor).gap) ? 'a gap where nothing is missing' : undefined
 }
 
+const hasReportedLoss = ({ nodes }: SimulatedNetwork): boolean =>
+  nodes.some(({ reports }) => reports.some(({ event }) => event === 'memory_lost'))
+
+/** The connections of a node without `--join` are reset while it copies, and return after a moment or a while. */
+export const founderCopyIsInterrupted: Scenario = () => {
+  for (const awayMs of [20, 10_000]) {
+    const { net, members, cursors } = startOldCluster({})
+    const holder = net.add('c', { founder: true })
+    // The members never learn that the holder is current, so its copy lasts.
+    net.lose = (from, _to, sent) =>
+      from === holder && sent.type === 'heartbeat' && sent.states[0]?.currentWith.length !== 0
+    for (const member of members) net.link(member, holder)
+    net.pass(2800)
+    if (holder.engine.ready) return 'the holder has not stepped out'
+    for (const member of members) {
+      net.cut(member, holder)
+      net.step(holder, { type: 'unlinked', peer: member.id })
+    }
+    net.lose = () => false
+    net.pass(awayMs)
+    join(holder, members)
+    if (cursors.some((cursor) => read(members[0], cursor).gap)) return 'a gap where nothing is missing'
+  }
+  return undefined
+}
+
+/** A member that was cut off meets a restarted node without `--join`, which has copied more of their cluster's log. */
+export const staleMemberMeetsFounder: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as [...Two, SimulatedNode]
+  for (const other of [a, c]) net.cut(b, other)
+  net.pass(5000)
+  c.publish(message('a', 'news'))
+  net.pass(100)
+  net.kill(a)
+  const restarted = net.add('a', { ...majority, founder: true })
+  net.cut(restarted, b)
+  net.lose = (_from, _to, { type }) => type === 'propose'
+  net.link(restarted, c)
+  net.pass(1500)
+  net.reject(restarted, c)
+  net.lose = () => false
+  net.pass(3000)
+  net.mend(restarted, b)
+  net.pass(1000)
+  join(c, [restarted, b])
+  return hasReportedLoss(net) ? 'a loss is reported, although c has every message' : undefined
+}
+
+/** The holder is stopped just before it would found a cluster. Other nodes rely on it to enter no further view. */
+export const leavingHolderProposesNothing: Scenario = () => {
+  const { net, holder } = leaveOrphans({}, 'install')
+  for (const member of net.nodes) if (member !== holder) net.step(holder, { type: 'unlinked', peer: member.id })
+  net.until(() => holder.status.counters['views'] === 1)
+  net.step(holder, { type: 'leave' })
+  net.pass(30_000)
+  return holder.status.counters['views'] === 1 ? undefined : 'a node installs a view after it has left'
+}
+
 /** The holder and the restarted nodes meet before any of them is ready. */
 export const orphansMeetRestartedNodes: Scenario = () => {
   for (const options of [{}, majority]) {
