@@ -54,6 +54,7 @@ export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, '
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
   const { minMembers, isHandedOver, isGone, silentMs } = rules
   const rosters = voters.map(({ roster }) => roster)
+  // A voter may know of a loss that no installed view has reported to the subscribers yet.
   const owesGap = rosters.some(({ hasLoss }) => hasLoss)
   if (minMembers === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: owesGap } }
   const best = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))

@@ -178,8 +178,9 @@ export class ReadPosition {
   }
 
   /**
-   * Limits `reported` to the records that this node has committed. Beyond them, it would also excuse lasting values that
-   * only another node has. That node would then skip or repeat those values, because the subscriber has moved on here.
+   * Limits `reported`, the losses for which the subscriber gets no further gap, to the records that this node has
+   * committed. This page may move the cursor past lasting values that only another node has. That node must then report
+   * a gap, or it would skip or repeat those values silently.
    */
   limitExcuses(): void {
     if (!this.reported) return

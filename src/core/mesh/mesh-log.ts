@@ -391,7 +391,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     replication.commit()
   }
 
-  /** Founds a cluster. If this node has kept copies from a dead one, they may lack that cluster's last messages. */
+  /**
+   * Founds a cluster. If this node still holds records that it has copied from an earlier cluster, every cursor gets a
+   * gap, because the copy may lack that cluster's last messages.
+   */
   #found(): void {
     this.clocks.start()
     const { orderedLog, viewChange } = this

@@ -199,17 +199,19 @@ export class Proposal {
   }
 
   /**
-   * True if a node brings copies of a log that is unknown to all nodes that are ready and have been in a view. The copies
-   * come from a cluster that has died since, and may lack its last messages, yet its cursors would look valid here.
+   * True if a proposed member brings orphans: records that it has copied from a cluster that is not part of this view.
+   * The copy may lack that cluster's last messages, yet it would make that cluster's cursors look valid here. A log is no
+   * orphan if its origin is a proposed member, or if it is known to a ready member that has already been in a view.
    */
   get hasOrphans(): boolean {
     const states = [...this.states.values()]
+    // If all members are still joining, they may yet find their cluster again. If they do not, one of them founds a new
+    // cluster, and reports the gap then.
+    if (!states.some(({ ready }) => ready)) return false
     const known = states.flatMap(({ ready, view, have, forgotten }) =>
       ready && view.ballot > 0 ? [...have, ...forgotten] : [],
     )
     const ids = new Set([...this.members, ...known.map(([id]) => id)])
-    // Joining nodes among themselves may still find their cluster again. Otherwise its next founder reports the gap.
-    if (!states.some(({ ready }) => ready)) return false
     return states.some(({ have }) => have.some(([id, seq]) => seq > 0 && !ids.has(id)))
   }
 

@@ -127,7 +127,8 @@ export class ViewChange {
 
   /** Leaves the view and any view change. To the other nodes, this looks as if their messages were lost. */
   stepOut(leader: PeerState): void {
-    // The leader may die before a view change can notice that the copies come from a separately founded cluster.
+    // Copying from a separately founded cluster requires a gap (rule R11). Note that now, because the leader may die
+    // before the next view change, which could then no longer tell where the copies came from.
     if (isForeignTo(leader.state.roster, { view: this.view.id, roster: this.roster })) this.#noteLoss()
     this.frozen = true
     this.hasSteppedOut = true
