@@ -25,7 +25,7 @@ export class Views {
   readonly former = new Set<NodeId>()
   readonly #dead: NodeId[] = []
   installs = 0
-  /** The Lamport time before which every cursor gets a gap, because a majority has lost its memory. */
+  /** The Lamport time before which every cursor gets a gap, because a majority or the whole cluster has died. */
   lossTime = 0
   /** With `minMembers`, the only excuse for a second order: since the cluster was last whole, a majority lost its memory. */
   #hasLostMajority = false
@@ -119,6 +119,8 @@ export class Views {
   stepped(life: Life, effects: readonly Effect[]): void {
     if (life.host.isObserver) return
     for (const effect of effects) if (effect.type === 'send') this.#hear(effect.message)
+    if (effects.some((effect) => effect.type === 'report' && effect.report.event === 'memory_lost'))
+      this.#outlived(life)
     if (life.leaving && !this.#isApart) this.#checkMajority(life)
     const ready = life.engine.ready
     const installed = effects.some((effect) => effect.type === 'report' && effect.report.event === 'view_installed')
@@ -147,6 +149,15 @@ export class Views {
       if (!this.split) throw new Violation('majority', 'a view reports a loss, although a majority has kept its memory')
       this.lossTime = Math.max(this.lossTime, message.horizon)
     }
+  }
+
+  /**
+   * A view of one node sends no `sync` that would show its gap. That gap is justified only if every other node that has
+   * ever been ready is dead, because nobody can then tell what the survivor's copy lacks.
+   */
+  #outlived(life: Life): void {
+    if ([...this.#holders].some((other) => other !== life)) return
+    this.lossTime = Math.max(this.lossTime, ...life.engine.channels.map(({ orderedLog }) => orderedLog.horizon))
   }
 
   #installed(life: Life): void {
