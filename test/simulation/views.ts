@@ -1,4 +1,6 @@
+import { missing } from '../../src/core/log/missing.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
+import type { OrderedLog } from '../../src/core/log/ordered-log.js'
 import { type PeerMessage, viewText } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/step.js'
 import type { Life } from './life.js'
@@ -152,12 +154,14 @@ export class Views {
   }
 
   /**
-   * A view of one node sends no `sync` that would show its gap. That gap is justified only if every other node that has
-   * ever been ready is dead, because nobody can then tell what the survivor's copy lacks.
+   * A view of one node sends no `sync` that would show its gap. That gap is justified only if no other ready node that
+   * knows the survivor's logs is alive, because nobody can then tell what the survivor's copy lacks.
    */
   #outlived(life: Life): void {
-    if ([...this.#holders].some((other) => other !== life)) return
-    this.lossTime = Math.max(this.lossTime, ...life.engine.channels.map(({ orderedLog }) => orderedLog.horizon))
+    const logOf = ({ engine }: Life): OrderedLog => engine.channels[0]?.orderedLog ?? missing()
+    const knowsLogs = (other: Life): boolean => logOf(life).ids.some((id) => logOf(other).received(id) > 0)
+    if ([...this.#holders].some((other) => other !== life && knowsLogs(other))) return
+    this.lossTime = Math.max(this.lossTime, logOf(life).horizon)
   }
 
   #installed(life: Life): void {
