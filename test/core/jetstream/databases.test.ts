@@ -442,6 +442,18 @@ test('subscribers are refused when their stream fails after that of the leases',
   t.end()
 })
 
+test('a member whose lease cannot be stored is refused before a short presence timeout removes it', (t) => {
+  const site = new SimulatedCluster()
+  const presenceTimeoutMs = 12_000
+  const node = site.seat('one', { presenceTimeoutMs })
+  const member = join(node, 'ann')
+  site.pass(1000)
+  site.log.refusals.store.set(leaseDatabaseOf('main'), 'the disk is full')
+  site.pass(presenceTimeoutMs - 1000)
+  t.match(node.refusals.get(member), { code: 'not_ready', reason: /cannot store presence leases/ })
+  t.end()
+})
+
 for (const isFull of [false, true])
   test(`a publish looks at no other database, ${isFull ? 'also if the memory is full' : 'if there is room'}`, (t) => {
     const node = new SimulatedCluster().seat('one', isFull ? { retentionBytes: 100 * sizeOf(message('a', 1)) } : {})

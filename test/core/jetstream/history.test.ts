@@ -4,6 +4,7 @@ import { test } from 'tap'
 import { joinNames, namesIn, patternName } from '../../../src/core/channels/names.js'
 import { historyLimits } from '../../../src/core/jetstream/history.js'
 import { parseCursor, withReported } from '../../../src/core/log/cursor.js'
+import { missing } from '../../../src/core/log/missing.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Answer, From } from '../../../src/core/step.js'
@@ -445,6 +446,14 @@ test('a full answer still takes a state that replaces one of its own', (t) => {
   const { node, send } = begin({ retentionBytes: 1, channelRetention: ['state=newest'] })
   for (const n of range(3)) send(message('state', n))
   t.strictSame(readAll(node, 'earliest', ['state'], 1), [2])
+  t.end()
+})
+
+test('states that have been replaced take no room in an answer', (t) => {
+  const { node, send } = begin({ retentionBytes: 1, answerBytes: 2500, channelRetention: ['state=newest'] })
+  for (const text of ['x', 'y', 'z']) send(message('state', text.repeat(1000)))
+  send(message('a', 'after'))
+  t.strictSame(textsOf(node.ask('earliest', ['state', 'a']) ?? missing()), ['z'.repeat(1000), 'after'])
   t.end()
 })
 
