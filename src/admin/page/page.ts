@@ -130,11 +130,15 @@ const sample = (): void => {
   elementById('charts').replaceChildren(...charts.map((chart) => drawChart(chart, dotsOf(chart.key), seconds)))
 }
 
-const refreshChannels = async (): Promise<void> => {
+/**
+ * Refreshes the table of channels, again and again. The pause grows after two slow answers in a row, so that a large
+ * cluster does not spend all its time on counting. A single slow answer may only mean that the browser froze the tab.
+ */
+const refreshChannels = async (previousMs = 0): Promise<void> => {
   const startMs = performance.now()
   if (!document.hidden) await channels.refresh()
-  // Pause for longer if the answer was slow, so that a large cluster does not spend all its time on counting.
-  setTimeout(refreshChannels, Math.max(channelsMs, 2 * (performance.now() - startMs)))
+  const tookMs = performance.now() - startMs
+  setTimeout(() => refreshChannels(tookMs), Math.max(channelsMs, 2 * Math.min(tookMs, previousMs)))
 }
 
 document.addEventListener('visibilitychange', () => {

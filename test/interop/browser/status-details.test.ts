@@ -1,6 +1,8 @@
 // The controls of the status page, and how it shows states that are rare in a real cluster.
+import type { Route } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import { publish, startNode } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
 import { launch, View } from './view.js'
 
 tap.setTimeout(120_000)
@@ -54,6 +56,32 @@ test('a channel keeps the focus and its button while the figures change', async 
   await view.shows('#channel-rows tr:first-child button', /^c$/)
   await page.keyboard.press('Enter')
   t.equal(await page.textContent('#tail-head'), 'b')
+})
+
+test('the list of channels asks less often while answers are slow, but not after a single stall', async (t) => {
+  const { node, view, page } = await open(t)
+  const questions: Route[] = []
+  await page.goto('about:blank')
+  await page.clock.install({ time: 0 })
+  await page.clock.pauseAt(3_600_000)
+  await page.route('**/top?*', (route) => void questions.push(route))
+  await page.goto(node.url)
+  const answerAfterTenSeconds = async (channel: string) => {
+    const question = await until(`the page asks before it shows ${channel}`, () => questions.shift())
+    await publish(node, channel, {})
+    await page.clock.fastForward(10_000)
+    await question.continue()
+    await view.shows('#channel-rows th', new RegExp(`^${channel}$`))
+  }
+  await answerAfterTenSeconds('a')
+  await page.clock.fastForward(2000)
+  await answerAfterTenSeconds('b')
+  await page.clock.fastForward(19_000)
+  // A question that the page has already sent reaches the test before this request returns.
+  await page.evaluate('fetch("cluster").then(() => {})')
+  t.equal(questions.length, 0)
+  await page.clock.fastForward(1000)
+  await answerAfterTenSeconds('c')
 })
 
 test('the page shows warnings, workers, broken links and the loss of all nodes', async (t) => {
