@@ -20,9 +20,27 @@ interface Parcel {
   readonly input: Input
 }
 
-/** One node of a `Net`. */
+/**
+ * An engine that remembers its view until its next step. Tests ask for the view in every simulated millisecond, and
+ * building the whole status each time would take most of their time.
+ */
+class WatchedEngine extends Engine {
+  #view: string | undefined
+
+  override step(input: Input, now: Now): readonly Effect[] {
+    this.#view = undefined
+    return super.step(input, now)
+  }
+
+  viewAt(now: Now): string {
+    this.#view ??= [...this.status(now).view.members].sort().join('')
+    return this.#view
+  }
+}
+
+/** One node of a `SimulatedNetwork`. */
 export class SimulatedNode {
-  readonly engine: Engine
+  readonly engine: WatchedEngine
   readonly outcomes = new Map<object, Outcome>()
   readonly answers = new Map<object, Answer>()
   readonly refusals = new Map<object, string>()
@@ -43,7 +61,7 @@ export class SimulatedNode {
   ) {
     const own = { name, address: `${name}:1`, url: `http://${name}` }
     const random = net.random
-    this.engine = new Engine({
+    this.engine = new WatchedEngine({
       options: { ...coreDefaults, ...own, ...options },
       random,
       now: this.now,
@@ -65,7 +83,7 @@ export class SimulatedNode {
   }
 
   get view(): string {
-    return [...this.status.view.members].sort().join('')
+    return this.engine.viewAt(this.now)
   }
 
   get state(): string {
