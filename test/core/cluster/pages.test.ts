@@ -79,12 +79,13 @@ for (const [kind, start] of Object.entries(kinds)) {
     const [a] = net.start(['a', 'b']) as Three
     for (let i = 0; i < 4; i++) a.publish(message('large', text.repeat(1000)))
     net.pass(50)
-    let [freeMs, carried] = [0, 0]
+    let [freeMs, carried, longestWaitMs] = [0, 0, 0]
     net.lose = (_, to, sent) => {
       const frame = sent.type === 'relay' ? sent.message : sent
       if (to.name !== 'new' || frame.type !== 'page') return false
       carried += countRecords([frame])
       freeMs = Math.max(freeMs, net.ms) + 5000 * countRecords([frame])
+      longestWaitMs = Math.max(longestWaitMs, freeMs - net.ms)
       return false
     }
     net.delay = (from, to) => (from === a && to.name === 'new' ? Math.max(0, freeMs - net.ms) : 0)
@@ -94,6 +95,7 @@ for (const [kind, start] of Object.entries(kinds)) {
       return node.engine.ready
     })
     t.equal(carried, 4)
+    t.equal(longestWaitMs, 5000, 'heartbeats never wait behind two such pages')
     t.end()
   })
 
