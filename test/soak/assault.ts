@@ -116,7 +116,10 @@ const slowloris = ({ port }: Target, counts: Counts): readonly Assault[] =>
       }),
   )
 
-/** Asks for much data and never reads it. */
+/**
+ * Asks for much data and never reads it. Each transport has its own address, because the unread polls of one address
+ * would pause its streams before their sockets are full.
+ */
 const slowSubscribers = ({ port }: Target): readonly Assault[] => {
   const wanted = post('/main/bus/poll', '{"channels":["large"],"cursor":"earliest","limit":100}')
   const begin = [
@@ -125,8 +128,8 @@ const slowSubscribers = ({ port }: Target): readonly Assault[] => {
     socketUpgrade('?channel=large&from=earliest'),
   ]
   return begin.map(
-    (bytes) =>
-      new Crowd(port, '127.0.0.8', 20, (socket) => {
+    (bytes, i) =>
+      new Crowd(port, `127.0.1.${i + 1}`, 20, (socket) => {
         socket.write(bytes)
         socket.pause()
       }),

@@ -14,8 +14,8 @@ export interface SecureTarget {
 }
 
 interface Attack {
-  /** The node must name one of these limits in its refusal. None: it does not read the input, so it refuses nothing. */
-  readonly limits: readonly Limit[]
+  /** One of these counters must grow. None: the node does not read the input, so it refuses nothing. */
+  readonly counters: readonly (`limit_${Limit}` | 'keys_evicted')[]
   readonly connections: number
   /** Gets each connection after its handshake, and a header with the token. Without it, no handshake begins. */
   readonly begin?: (socket: Socket, header: string) => void
@@ -65,9 +65,9 @@ const fragments = Buffer.concat(Array.from({ length: 4000 }, (_, i) => frame(i =
 
 /** Subscribers use the database of the normal client, so only the quota of their subject protects it. */
 export const limitAttacks = {
-  'silent TLS connections': { limits: ['connections_per_address'], connections: 2400 },
+  'silent TLS connections': { counters: ['limit_connections_per_address'], connections: 2400 },
   'requests behind streams': {
-    limits: [],
+    counters: [],
     connections: 300,
     begin: (socket, header) => {
       socket.write(`GET /main/bus/events?channel=a HTTP/1.1\r\nHost: h\r\n${header}\r\n`)
@@ -75,7 +75,7 @@ export const limitAttacks = {
     },
   },
   'WebSockets on many channels': {
-    limits: ['subscriptions', 'budget'],
+    counters: ['limit_subscriptions', 'limit_budget'],
     connections: 150,
     begin: (socket, header) => {
       socket.write(socketUpgrade('').replace('\r\n', `\r\n${header}`))
@@ -84,16 +84,17 @@ export const limitAttacks = {
     },
   },
   'incomplete WebSocket messages': {
-    limits: ['request_memory'],
+    counters: ['limit_request_memory'],
     connections: 1000,
     begin: (socket, header) => {
       socket.write(socketUpgrade('').replace('\r\n', `\r\n${header}`))
       socket.once('data', () => socket.write(fragments))
     },
   },
-  'polls that end in the same moment': { limits: [], connections: 1800, begin: pollTogether },
+  'polls that end in the same moment': { counters: [], connections: 1800, begin: pollTogether },
+  // Old channels and keys give way, so these publishes need not be refused.
   'new channels and keys': {
-    limits: ['budget'],
+    counters: ['keys_evicted'],
     connections: 1,
     begin: fill((name) => ({ channel: name, key: name })),
   },

@@ -14,7 +14,7 @@ const heapMib = 64
 const sentBytes = 1.25 * heapMib * 2 ** 20
 const port = await freePort()
 const url = `http://${host}:${port}`
-const args = ['start', '--listen', `${host}:${port}`, '--peer-listen', `${host}:0`]
+const args = ['start', '--tethered', '--listen', `${host}:${port}`, '--peer-listen', `${host}:0`]
 const cli = new Cli(args, { NODE_OPTIONS: `--max-old-space-size=${heapMib}` }, 'tethered')
 await until('ready', async () => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200, 120_000)
 

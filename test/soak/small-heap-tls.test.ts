@@ -90,7 +90,7 @@ test('one subject leaves polls to others in its database', async (t) => {
   for (const connection of wires) connection.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
   await eventually(
     'all are taken or refused',
-    async () => (await count('subscribers')) + (await count('limit_subscribers')) === 100,
+    async () => (await count('subscribers')) + (await count('limit_budget')) === 100,
   )
   t.equal(await count('subscribers'), 81)
   await serves(t)

@@ -120,14 +120,14 @@ test('polls that end in the same moment are taken up to a limit, and all are ans
   await eventually('the memory returns', async () => (await gauge('memory_bytes')) < bytes + 65_536)
 })
 
-test('channels: one database leaves room for others', async (t) => {
-  let channels = 0
-  const fill = async (): Promise<number> => {
-    const messages = names(500).map(() => ({ channel: `c${channels++}`, message: {} }))
-    return (await send('/greedy/bus/publish', { messages })).status
+test('channels: a database that creates ever new ones loses its own, and leaves room for others', async (t) => {
+  t.equal((await send('/modest/bus/publish', { channel: 'old', message: { is: 'kept' } })).status, 200)
+  for (let batch = 0; batch < 100; batch++) {
+    const messages = names(500, `${batch}`).map((channel) => ({ channel, message: {} }))
+    t.equal((await send('/greedy/bus/publish', { messages })).status, 200)
   }
-  while ((await fill()) === 200);
-  compare(t, await refusals('channels'), '>', 0)
+  compare(t, await gauge('channels'), '<=', 5000)
+  t.match((await send('/modest/bus/poll', { channels: ['old'], cursor: 'earliest', timeout: 0 })).text, /kept/)
   t.equal((await send('/modest/bus/publish', { channel: 'new', message: {} })).status, 200)
   await serves(t)
 })

@@ -3,7 +3,7 @@ import { soakSmallNode } from './small-node.js'
 
 tap.setTimeout(600_000)
 
-test('a small node refuses each attack by name, serves others, and gets its memory back', async (t) => {
+test('a small node counts each attack by its limit, serves others, and gets its memory back', async (t) => {
   // A slow machine must fill the memory before the first keys expire, so the budget is small.
   const flags = ['--max-memory', '4MiB', '--retention-seconds', '3']
   for (const [name, samples] of await soakSmallNode({ scale: 0.025, seconds: 0, flags }))

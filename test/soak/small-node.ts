@@ -15,7 +15,7 @@ import { AttackedNode, bytesInUse, countsAfter, order, program } from './soak.js
 export interface SmallPlan {
   /** Scales the attacks and the limits, up to 1. */
   readonly scale: number
-  /** An attack goes on for this long after the first refusal. */
+  /** An attack goes on for this long after it has reached its limit. */
   readonly seconds: number
   readonly flags: readonly string[]
 }
@@ -77,19 +77,19 @@ const drive = async (node: AttackedNode, target: SecureTarget, seconds: number):
   const attackers = fork(program('./attackers'))
   try {
     for (const name of Object.keys(limitAttacks) as LimitAttack[]) {
-      const { limits, connections } = limitAttacks[name]
-      const refusals = async (): Promise<number> => {
+      const { counters: names, connections } = limitAttacks[name]
+      const countDefences = async (): Promise<number> => {
         const { counters } = await node.status()
-        return sum(limits.map((limit) => counters[`limit_${limit}`] ?? 0))
+        return sum(names.map((counter) => counters[counter] ?? 0))
       }
-      const earlier = await refusals()
+      const earlier = await countDefences()
       const samples = await sampleDuring(target, async () => {
         order(attackers, { type: 'limit', name, target })
         const hasBegun = async (): Promise<boolean> =>
-          limits.length > 0
-            ? (await refusals()) > earlier
+          names.length > 0
+            ? (await countDefences()) > earlier
             : Number((await node.status()).counters.http_connections) >= connections * target.scale
-        await until(`${name}: refused by ${limits.join(' or ') || 'nothing'}`, hasBegun, patienceMs)
+        await until(`${name}: counted by ${names.join(' or ') || 'nothing'}`, hasBegun, patienceMs)
         await pause(seconds * 1000)
       })
       results.set(name, samples)
@@ -104,7 +104,7 @@ const drive = async (node: AttackedNode, target: SecureTarget, seconds: number):
 
 /**
  * Drives a node with TLS, tokens and a heap of 192 MiB into one limit after the other. Returns the requests of a normal
- * client by attack. Rejects if the node does not refuse by name, or if its memory does not return.
+ * client by attack. Rejects if the node does not count the limit by name, or if its memory does not return.
  */
 export const soakSmallNode = async ({ scale, seconds, flags }: SmallPlan): Promise<Map<string, Sample[]>> => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-'))

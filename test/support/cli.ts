@@ -53,7 +53,8 @@ export class Cli {
 
   /** Runs `carillon start` with other fixed limits. It has no workers. */
   static start(limits: LimitOverrides, args: readonly string[], env?: NodeJS.ProcessEnv, manner?: 'tethered'): Cli {
-    return new Cli([JSON.stringify(limits), ...args], env, manner, 'test/support/start-with-limits.ts')
+    const all = [JSON.stringify(limits), ...args, ...(manner ? ['--tethered'] : [])]
+    return new Cli(all, env, manner, 'test/support/start-with-limits.ts')
   }
 
   get stdout(): string {
