@@ -11,7 +11,7 @@ import { posix, sep } from 'node:path'
 import { buildForTests } from '../build.mjs'
 
 /** A process that has not ended by then is stuck. tap ends it sooner, unless its event loop is blocked. */
-const processMs = 20 * 60_000
+const processMsOf = ([file]) => (file.startsWith('test/soak/') ? 90 : 20) * 60_000
 
 /** Runs the tests in a new process after each change, because a build error must not end the watch. Never returns. */
 const watchTests = async (names) => {
@@ -86,7 +86,7 @@ const runProcess = (files, env) =>
     const child = spawn(process.execPath, ['--enable-source-maps', scriptFor(files)], {
       env: { TAP_TIMEOUT: '180', ...process.env, ...env },
       stdio: ['ignore', 'pipe', 'pipe'],
-      timeout: processMs,
+      timeout: processMsOf(files),
       killSignal: 'SIGKILL',
     })
     let output = ''
