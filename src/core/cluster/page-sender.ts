@@ -327,7 +327,8 @@ class SendWindow {
     for (const { bytes } of taken) this.#inFlight -= bytes
     const roundTripMs = nowMs - last.sentMs
     this.#shortestMs = Math.min(this.#shortestMs, roundTripMs)
-    // An empty page says nothing about the rate. It may have been sent when a large page had almost arrived.
+    // Do not resize the window by the round trip of an empty page. If it was sent when a large page had almost arrived,
+    // the line would seem to have carried all bytes in flight in that short time, and the window would grow too large.
     if (last.bytes === 0) return true
     const gain = Math.min(2, (1.5 * this.#shortestMs + queueMs) / roundTripMs)
     // Without a queue, few bytes in flight only mean that there was little to send, so the window does not shrink.
