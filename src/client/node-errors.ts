@@ -23,16 +23,18 @@ const notSent: ReadonlyMap<string, string | undefined> = new Map([
   ['DEPTH_ZERO_SELF_SIGNED_CERT', unknownAuthority],
   ['CERT_HAS_EXPIRED', undefined],
   ['ERR_TLS_CERT_ALTNAME_INVALID', undefined],
+  ['bad port', 'fetch and browsers never connect to this port; start the node on another one'],
 ])
 
 const causeOf = (error: unknown): unknown => (error instanceof Error && error.cause) || error
 
+/** Returns the code of an error, or its message if it has no code, as with the errors that `fetch` raises itself. */
 const codeOf = (error: unknown): string => {
   const cause = causeOf(error)
   // Use the first attempt's error if there are several: a host name with multiple addresses fails with an
   // AggregateError.
   const first = cause instanceof AggregateError ? cause.errors[0] : cause
-  return first instanceof Error && 'code' in first ? String(first.code) : ''
+  return first instanceof Error ? String('code' in first ? first.code : first.message) : ''
 }
 
 /**

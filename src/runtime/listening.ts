@@ -66,10 +66,11 @@ export const listenToo = async (
 }
 
 /**
- * The range in which free ports are sought. It ends below the ephemeral range, where an outgoing connection could take
- * the port before the node listens on it.
+ * The range in which free ports are sought. It begins above 10080, the highest port to which `fetch` and browsers
+ * refuse to connect (https://fetch.spec.whatwg.org/#port-blocking). It ends below the ephemeral range, where an outgoing
+ * connection could take the port before the node listens on it.
  */
-const freePorts = { first: 10_000, end: 32_768 }
+export const freePorts = { first: 10_081, end: 32_768 }
 let nextPort = randomInt(freePorts.first, freePorts.end)
 
 /**

@@ -125,6 +125,12 @@ test('a question that fails says why', async (t) => {
   })
 })
 
+test('a port that fetch blocks is explained, and the request counts as never sent', async (t) => {
+  const url = 'http://127.0.0.1:10080'
+  const failure = describeNetworkError(url, await fetch(url).catch((error) => error))
+  t.match(failure, { why: /never connect to this port; start the node on another one/, inDoubt: false })
+})
+
 test('a connection that is closed unread suggests https, unless it used https', (t) => {
   const unread = Object.assign(new Error('closed'), { socket: { bytesRead: 0 } })
   for (const error of [new Error('socket hang up'), new Error('fetch failed', { cause: unread })]) {
