@@ -4,6 +4,7 @@ import { leaseDatabaseOf, patternName } from '../../src/core/channels/names.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { Poll } from '../../src/core/step.js'
+import { compare } from '../support/compare.js'
 import { SimulatedNetwork } from '../support/simulated-network.js'
 import { message, nodeId, type PollResult, SingleNode } from '../support/single-node.js'
 
@@ -154,5 +155,16 @@ test('a node without room for channels still takes the leases and lists that are
     ),
     [false, true, true],
   )
+  t.end()
+})
+
+test('an eviction that does not fit into one step continues at once, without waiting for the next sweep', (t) => {
+  const node = new SingleNode({ retentionBytes: 5000, stepWorkMax: 10 })
+  node.pass(1)
+  node.publish(Array.from({ length: 200 }, (_, n) => message(`${n}`, n)))
+  let steps = 0
+  for (; node.engine.wakeAt <= node.ms && steps < 1000; steps++) node.step({ type: 'tick' })
+  compare(t, steps, '>', 1)
+  compare(t, node.gauge('retained_bytes'), '<=', 5000)
   t.end()
 })

@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import { patternName } from '../../../src/core/channels/names.js'
 import { windowLimits } from '../../../src/core/cluster/page-sender.js'
-import { splitAll } from '../../../src/core/log/block.js'
+import { countOf, splitAll } from '../../../src/core/log/block.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { Fetch, Page } from '../../../src/core/peer-messages.js'
 import { compare } from '../../support/compare.js'
@@ -243,6 +243,24 @@ test('the batches of two origins that overlap in time are sent in Lamport order'
   t.strictSame(
     times,
     times.toSorted((x, y) => x - y),
+  )
+  t.end()
+})
+
+test('a page takes a whole batch in one piece, although another origin has later records', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  for (const node of [a, b]) {
+    node.publish([1, 2, 3].map((n) => message('a', n)))
+    net.pass(20)
+  }
+  const pages: Page[] = []
+  net.lose = (_, __, frame) => frame.type === 'page' && pages.push(frame) > 0
+  net.step(a, { type: 'received', from: b.id, message: request })
+  net.pass(20)
+  t.strictSame(
+    partsOf(pages).flatMap(({ records }) => records.map(countOf)),
+    [3, 3],
   )
   t.end()
 })

@@ -5,6 +5,7 @@ import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
 import type { Announcement } from '../../../src/core/jetstream-messages.js'
 import { sizeOf } from '../../../src/core/log/block.js'
+import type { NodeId } from '../../../src/core/log/node-id.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { noInfo } from '../../../src/core/status.js'
 import type { Answer, Poll, Subscriber } from '../../../src/core/step.js'
@@ -554,6 +555,25 @@ test('a node announces a new stream, and answers a new node, without waiting for
   }
   const causes = [() => site.seat('two'), () => publish(one, 'main'), () => publish(one, 'main')]
   t.strictSame([...causes, () => site.seats[1]?.mend()].map(countAfter), [1, 1, 0, 0])
+  t.end()
+})
+
+test('a node remembers at most 4,096 others, and still hears those that it knows', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.seat('one')
+  const announcements: Announcement[] = []
+  site.log.onAnnouncement = (announcement) => announcements.push(announcement)
+  site.pass(2000)
+  const hear = (i: number, ready: boolean): void => {
+    const name = `other-${i}`
+    const announcement = { ...(announcements[0] as Announcement), id: name as NodeId, name, ready }
+    node.hear({ type: 'log', event: { type: 'heard', announcement } })
+  }
+  for (let i = 0; i <= 4096; i++) hear(i, false)
+  hear(0, true)
+  const others = node.engine.status(node.now).members.filter(({ self }) => !self)
+  t.equal(others.length, 4096)
+  t.match(others[0], { name: 'other-0', ready: true })
   t.end()
 })
 

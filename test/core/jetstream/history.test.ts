@@ -340,6 +340,15 @@ test('messages that the stream has deleted are one gap, at the place where they 
   t.end()
 })
 
+test('a node that finds the stream emptied gives the same cursor as a node that has read it', (t) => {
+  const { site, node, send } = begin({})
+  for (const n of range(3)) send(message('a', n))
+  site.log.stream('main').purge(3)
+  const timeAt = (each: SimulatedNode) => parseCursor(each.ask('now', ['a'])?.cursor ?? '', 1)?.time
+  t.equal(timeAt(site.start('two')), timeAt(node) ?? missing())
+  t.end()
+})
+
 test('the rings serve what the stream has deleted', (t) => {
   for (const deleted of [
     [1, 2, 3, 4, 5],

@@ -240,6 +240,20 @@ test("an acknowledgement counts only once its sender's own earlier records have 
   t.end()
 })
 
+test('an acknowledgement that arrives late does not take back a newer one', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  net.lose = (from) => from === c
+  const publisher = a.publish(message('a', 1))
+  net.pass(20)
+  t.notOk(a.outcomes.has(publisher), 'only b has acknowledged the message')
+  net.lose = (from) => from === b
+  net.step(a, { type: 'received', from: b.id, message: batch(a, [], [0, 0, 0]) })
+  net.pass(500)
+  t.match(a.outcomes.get(publisher), { ok: true, copies: 3 })
+  t.end()
+})
+
 test('a member orders its next message after a record from a clock that is ahead', (t) => {
   const { net, a, say } = pair()
   const ahead = record(net, 1, 5000)

@@ -2,6 +2,7 @@ import { type Test, test } from 'tap'
 import type { Report } from '../../../src/core/report.js'
 import { httpDefaults } from '../../../src/http/limits.js'
 import {
+  createBridges,
   DatabaseBridge,
   type DatabaseBridgeOptions,
   databaseBridgeDefaults,
@@ -130,6 +131,27 @@ test('after a long silence nothing is believed to be new', async (t) => {
   t.equal(feed.status.heard, 0)
   t.equal(feed.status.lastLoss, 'its waiting notifications may be outdated')
 })
+
+for (const [retentionMs, silenceMs, isOutdated] of [
+  [1_200_000, 400_000, false],
+  [1_200_000, 601_000, true],
+  // With a short retention, the usual pause between two checks of the connection must not count as a silence.
+  [2000, databaseBridgeDefaults.checkMs, false],
+] as const) {
+  test(`with a retention of ${retentionMs} ms, a notification after a silence of ${silenceMs} ms`, async (t) => {
+    const postgres = await FakePostgres.start(t)
+    const dependencies = { bus: new FakeBus(), report: () => {}, http: httpDefaults, random: () => 0.5 }
+    const feed = createBridges([postgres.url('site')], retentionMs, dependencies)[0] as DatabaseBridge
+    t.teardown(() => feed.close())
+    feed.start()
+    await until('it listens', () => feed.status.state === 'listening')
+    const now = performance.now.bind(performance)
+    t.capture(performance, 'now', () => now() + silenceMs)
+    postgres.notify('a', { message_id: 'm-1' })
+    await until('it has decided', () => feed.status.heard + feed.status.losses > 0)
+    t.equal(feed.status.heard, isOutdated ? 0 : 1, isOutdated ? 'is dropped' : 'is published')
+  })
+}
 
 test('after close() there is no connection, and none is made', async (t) => {
   const all = await scene(t)
