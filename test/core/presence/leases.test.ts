@@ -1,6 +1,7 @@
 // When leases, states and lists are written, and who stays listed while a node cannot see renewals.
 import { test } from 'tap'
 import { isLeaseDatabase, joinPresenceName, splitPresenceName } from '../../../src/core/channels/names.js'
+import { Leases } from '../../../src/core/presence/leases.js'
 import { OwnPublishes } from '../../../src/core/presence/own-publishes.js'
 import type { Subscriber } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
@@ -58,6 +59,22 @@ test('a disconnect costs one lease and one list, and an empty room costs nothing
   t.strictSame(writes, { lease: 1, list: 1 })
   t.end()
 })
+
+for (const [how, leave] of Object.entries({
+  disconnects: (node: SingleNode) => node.step({ type: 'cancel', subscriber: openTab(node, 'tab') }),
+  'stops polling': (node: SingleNode) => pollAs(node, 'ann'),
+  leaves: (node: SingleNode) => openTab(node, 'tab') && node.publish(leaveOf('ann', 'tab')),
+}))
+  test(`a node forgets a member who ${how}`, (t) => {
+    const node = new SingleNode()
+    leave(node)
+    node.pass(200_000)
+    // A node asks this about each member that it remembers, whenever that member's lease is due.
+    const calls = t.capture(Leases.prototype, 'hasLeft', Leases.prototype.hasLeft)
+    node.pass(200_000)
+    t.equal(calls().length, 0)
+    t.end()
+  })
 
 test('a leave also ends the lease, which could otherwise outlast it', (t) => {
   const node = new SingleNode()
