@@ -1,5 +1,6 @@
 // What a port does with the identity of a request: who pays, who may pose as a member, and how a refusal is told.
 import { type Test, test } from 'tap'
+import { invalidToken, refusing } from '../../src/auth/bearer.js'
 import { secretKeys } from '../../src/auth/keys.js'
 import { signToken } from '../../src/auth/sign-token.js'
 import { deferred } from '../../src/client/subscription.js'
@@ -82,6 +83,15 @@ test('an outvoted node sends a client to another node only if it does not recogn
     [publish(await tokenOf('ann', { publish: 'b' })), / 403 /],
   ] as const
   for (const [request, response] of cases) t.match((await connect().send(request)).text, response)
+})
+
+test('an outvoted node refuses a revoked token itself, because no other node would accept it', async (t) => {
+  const { bus, connect, guard } = openGuarded(t)
+  bus.standing = { isOutvoted: true }
+  t.capture(guard, 'admit', () => {
+    throw refusing(anonymous, invalidToken('the token was revoked'))
+  })
+  t.match((await connect().send(publish(ann))).text, / 401 .*the token was revoked/s)
 })
 
 test('bad publishes count towards the rate, but neither bad polls nor publishes that wait for the rate', async (t) => {
