@@ -40,6 +40,16 @@ const start = (options: Partial<CoreOptions> = {}) => {
   return { node, id: node.engine.id, collect, fetch, fetchAll, fill }
 }
 
+/** Asks one member of a cluster for a copy in the name of another, and intercepts the pages that it sends. */
+const fetchPages = (sender: SimulatedNode, receiver: SimulatedNode): Page[] => {
+  const { net } = sender
+  const pages: Page[] = []
+  net.lose = (_, __, frame) => frame.type === 'page' && pages.push(frame) > 0
+  net.step(sender, { type: 'received', from: receiver.id, message: request })
+  net.pass(20)
+  return pages
+}
+
 const partsOf = (pages: readonly Page[]) => pages.flatMap(({ parts }) => parts)
 const seqsOf = (pages: readonly Page[]) =>
   partsOf(pages).flatMap(({ records }) => splitAll(records).map(({ seq }) => seq))
@@ -148,10 +158,7 @@ test('the records of several origins are sent in Lamport order', (t) => {
     node.publish(message(`${i}`, i))
     net.pass(20)
   }
-  const pages: Page[] = []
-  net.lose = (_, __, frame) => frame.type === 'page' && pages.push(frame) > 0
-  net.step(a, { type: 'received', from: b.id, message: request })
-  net.pass(20)
+  const pages = fetchPages(a, b)
   t.equal(
     partsOf(pages)
       .flatMap(({ records }) => splitAll(records).map(({ channel }) => channel))
@@ -230,10 +237,7 @@ test('the batches of two origins that overlap in time are sent in Lamport order'
   net.pass(20)
   for (const node of [a, b]) node.publish([1, 2].map(() => message('a', 'x'.repeat(1000))))
   net.pass(20)
-  const pages: Page[] = []
-  net.lose = (_, __, frame) => frame.type === 'page' && pages.push(frame) > 0
-  net.step(a, { type: 'received', from: b.id, message: request })
-  net.pass(20)
+  const pages = fetchPages(a, b)
   const times = pages.flatMap((page) =>
     partsOf([page])
       .flatMap(({ records }) => splitAll(records).map(({ time }) => time))
@@ -254,10 +258,7 @@ test('a page takes a whole batch in one piece, although another origin has later
     node.publish([1, 2, 3].map((n) => message('a', n)))
     net.pass(20)
   }
-  const pages: Page[] = []
-  net.lose = (_, __, frame) => frame.type === 'page' && pages.push(frame) > 0
-  net.step(a, { type: 'received', from: b.id, message: request })
-  net.pass(20)
+  const pages = fetchPages(a, b)
   t.strictSame(
     partsOf(pages).flatMap(({ records }) => records.map(countOf)),
     [3, 3],
