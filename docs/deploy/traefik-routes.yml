@@ -5,25 +5,25 @@ http:
     event-source:
       priority: 5
       rule: Method(`GET`) && PathRegexp(`/bus/events$`)
-      middlewares: [no-error, repeat]
+      middlewares: [no-error, shed, repeat]
       service: carillon
     # The library opens its streams with POST. No stream is compressed.
     streams:
       priority: 4
       rule: PathRegexp(`/bus/events$`)
-      middlewares: [repeat]
+      middlewares: [shed, repeat]
       service: carillon
     # These change nothing, so Traefik may repeat them.
     reads:
       priority: 3
       rule: Method(`GET`) || PathRegexp(`/bus(/poll)?$`)
-      middlewares: [compress, repeat]
+      middlewares: [compress, shed, repeat]
       service: carillon
     # With a key a message is published once, however often Traefik repeats the request.
     keyed:
       priority: 2
       rule: HeaderRegexp(`Idempotency-Key`, `.`)
-      middlewares: [compress, repeat-publish]
+      middlewares: [compress, shed, repeat-publish]
       service: carillon
     rest:
       priority: 1
@@ -34,6 +34,9 @@ http:
   middlewares:
     compress:
       compress: {}
+    # An overloaded node then answers 429 in place of 503, so that Traefik does not pass the excess on to the others.
+    shed:
+      headers: { customRequestHeaders: { X-Carillon-Shed-Status: "429" } }
     # Repeats a request only if no node has received it.
     connect:
       retry: { attempts: 10 }

@@ -45,6 +45,7 @@ const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
   refusals: plusMap(a.refusals, b.refusals),
   cuts: plusMap(a.cuts, b.cuts),
   limits: plusMap(a.limits, b.limits),
+  queueDelayMs: Math.max(a.queueDelayMs, b.queueDelayMs),
   connections: a.connections + b.connections,
   subscribers: a.subscribers + b.subscribers,
   polls: a.polls + b.polls,
@@ -79,5 +80,15 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
 export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,
   status: { ...status, gauges: {} },
-  traffic: { ...traffic, connections: 0, subscribers: 0, polls: 0, room: 0, reached: [], maxima: {}, streams: {} },
+  traffic: {
+    ...traffic,
+    queueDelayMs: 0,
+    connections: 0,
+    subscribers: 0,
+    polls: 0,
+    room: 0,
+    reached: [],
+    maxima: {},
+    streams: {},
+  },
 })

@@ -18,6 +18,8 @@ export interface Traffic {
   readonly cuts: ReadonlyMap<string, number>
   /** The number of refused requests by the limit that they reached. */
   readonly limits: ReadonlyMap<string, number>
+  /** The longest time that a request has lately waited for its turn, in milliseconds. */
+  readonly queueDelayMs: number
   readonly connections: number
   /** The number of connections that hold a stream or a long poll. */
   readonly subscribers: number
@@ -178,6 +180,10 @@ export const families: readonly Family[] = [
     help: 'Refused requests.' },
   { type: 'counter', name: 'carillon_limits_reached_total', labels: ['limit'], read: ({ traffic }) => traffic.limits,
     help: 'Refusals because a limit was reached.' },
+  { type: 'gauge', name: 'carillon_queue_delay_seconds', read: ({ traffic }) => traffic.queueDelayMs / 1000,
+    help: 'The longest time that a request has waited for CPU time in the last 5 s. At 2 s, requests are shed.' },
+  { type: 'counter', name: 'carillon_requests_shed_total', read: ({ traffic }) => traffic.limits.get('queue_delay'),
+    help: 'Requests and new connections that were rejected because the node was overloaded.' },
   { type: 'gauge', name: 'carillon_certificate_remaining_seconds', labels: ['file'], read: certificates,
     help: 'Time until the certificate in the file of --tls-cert or --peer-ca expires. Negative afterwards.' },
   { type: 'gauge', name: 'carillon_http_connections', read: ({ traffic }) => traffic.connections,

@@ -7,8 +7,13 @@ import { invalidToken } from './bearer.js'
 import type { RawClaims } from './permissions.js'
 import type { Key, TokenHeader } from './secrets.js'
 
+let loaded: typeof FastJwt | undefined
+
 /** Loads fast-jwt on first use, because importing it up front would make every node start about 20% slower. */
-const library = (): typeof FastJwt => createRequire(import.meta.url)('fast-jwt')
+const library = (): typeof FastJwt => {
+  loaded ??= createRequire(import.meta.url)('fast-jwt') as typeof FastJwt
+  return loaded
+}
 
 /**
  * Returns the signature algorithm for a key. It follows from the key's type, so that a token cannot choose a weaker

@@ -35,6 +35,12 @@ export interface JwtOptions extends TicketOptions {
 /** The size of the cache of verified tokens, measured as their total length. It holds about 50,000 typical tokens. */
 export const cachedTokenBytes = 2 ** 24
 
+/**
+ * How many refused tokens are remembered, and for how many milliseconds. Refusing a token costs more than accepting it,
+ * and a client whose token has expired may send it many more times.
+ */
+export const refusedTokens = { max: 1000, ttl: 1000 }
+
 /** Accepts requests with a token signed by a known key, and enforces the permissions in the token. */
 export class TokenAuthenticator implements Authenticator {
   /** A token carries its own expiry time, so an open stream does not have to be authenticated again at intervals. */
@@ -51,6 +57,7 @@ export class TokenAuthenticator implements Authenticator {
   #generation = 1
   #changed = (): void => {}
   readonly #permissions = new LRUCache<string, TokenPermissions>({ maxSize: cachedTokenBytes })
+  readonly #refusals = new LRUCache<string, Error>(refusedTokens)
   #checks = 0
   #failures = 0
   #isDown = false
@@ -147,6 +154,7 @@ export class TokenAuthenticator implements Authenticator {
   #startGeneration(): void {
     this.#generation++
     this.#permissions.clear()
+    this.#refusals.clear()
   }
 
   #refuseRevoked(permissions: TokenPermissions): void {
@@ -206,15 +214,22 @@ export class TokenAuthenticator implements Authenticator {
     const name = digest(token)
     const cached = this.#permissions.get(name)
     if (cached && this.isUnchanged(cached)) return cached
+    const refusal = this.#refusals.get(name)
+    if (refusal) throw refusal
     this.#checks++
     const header = parseHeader(token)
     if (!this.#keys.algorithms.includes(header.alg)) throw invalidToken(wrongAlgorithm)
     const keys = this.#keys.keysFor(header)
     if (keys instanceof Promise) return this.#readLater(token, header, keys)
-    const permissions = this.#verify(token, header, keys)
-    permissions.generation = this.#generation
-    this.#permissions.set(name, permissions, { size: token.length })
-    return permissions
+    try {
+      const permissions = this.#verify(token, header, keys)
+      permissions.generation = this.#generation
+      this.#permissions.set(name, permissions, { size: token.length })
+      return permissions
+    } catch (error) {
+      this.#refusals.set(name, error as Error)
+      throw error
+    }
   }
 
   async #readLater(token: string, header: TokenHeader, fetched: Promise<readonly Key[]>): Promise<TokenPermissions> {

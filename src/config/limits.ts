@@ -39,6 +39,8 @@ export const monitorDefaults = {
    * together, each of them sees the old settings of the others for a moment, and all would step aside.
    */
   reloadGraceMs: 5000,
+  /** An episode of overload ends when the node has shed nothing for this long. */
+  episodeMs: 10_000,
   /**
    * How long a node keeps announcing that another node was removed, so that nodes that are cut off at the time learn of
    * it, too.

@@ -49,6 +49,11 @@ export const balancerLimits = {
    */
   afterChangeMs: 10_000,
   /**
+   * If the nodes together gain more subscribers than this in a second, clients are reconnecting in a storm. Balancing
+   * then waits, because each move would be one more handshake, and the final load is not known yet.
+   */
+  stormGrowth: 100,
+  /**
    * The length of one round of moves: long enough for most clients to reconnect, and for their new nodes to report
    * them.
    */
@@ -155,12 +160,17 @@ export class Balancer {
    * time, and is reset when a node joins or leaves.
    */
   #spent = 0
+  /** The recent peak of all nodes' subscribers. Moved clients only return to it, so they do not look like a storm. */
+  #peak = 0
 
   /** Returns how many subscribers `own`, which is one of `loads`, should move in this second. */
   check(own: Load, loads: readonly Load[], nowMs: number): number {
     const { startSkew, stopSkew, debounceMs, roundMs, movesPerSecond, forgetMs, allowance } = balancerLimits
     const ids = String(loads.map(({ id }) => id).sort())
     if (ids !== this.#ids) this.#pausedUntilMs = nowMs + balancerLimits.afterChangeMs
+    const [total, { stormGrowth }] = [countAll(loads), balancerLimits]
+    if (total > this.#peak + stormGrowth) this.#pausedUntilMs = Math.max(this.#pausedUntilMs, nowMs + debounceMs)
+    this.#peak = ids === this.#ids ? Math.max(total, this.#peak - stormGrowth) : total
     this.#spent *= ids === this.#ids ? 0.5 ** (1000 / allowance.halfLifeMs) : 0
     if (ids !== this.#ids || nowMs - this.#unevenMs > forgetMs) this.#reset(ids, nowMs)
     if (this.#round && nowMs >= this.#round.endMs) this.#judge(this.#round, loads, nowMs)

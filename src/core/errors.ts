@@ -38,6 +38,7 @@ export type Limit =
   | 'connections'
   | 'connections_per_address'
   | 'pipeline'
+  | 'queue_delay'
   | 'subscribers'
   | 'subscriptions'
   | 'streams'
@@ -159,7 +160,11 @@ export class BusError extends Error {
     message: string,
     options: ErrorOptions & Circumstances = {},
   ) {
+    // Capturing a stack trace costs more than serving a request. Only a bad option needs one, for the caller's program.
+    const { stackTraceLimit } = Error
+    if (code !== 'bad_option') Reflect.set(Error, 'stackTraceLimit', 0)
     super(message, options)
+    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
     this.limit = options.limit
     this.retryAfterSeconds = options.retryAfterSeconds
   }

@@ -37,6 +37,7 @@ export const reportLevels = {
   not_ready: 'warn',
   notifications_dropped: 'warn',
   origin_refused: 'warn',
+  overloaded: 'warn',
   peer_rejected: 'warn',
   peer_secret_missing: 'warn',
   peer_too_slow: 'warn',

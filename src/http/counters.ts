@@ -69,7 +69,10 @@ export class Counters {
     this.refused++
     count(this.refusals, code)
     if (limit) count(this.limits, limit)
-    if (status < 500 || code === 'overloaded') this.#logOncePerAddress(client.address, limit ?? code)
+    // The monitor logs load shedding once for each episode, and not for each of the thousands of clients.
+    if (limit === 'queue_delay' && subject === undefined) return
+    if (limit !== 'queue_delay' && (status < 500 || code === 'overloaded'))
+      this.#logOncePerAddress(client.address, limit ?? code)
     // Leave out health checks, unknown paths and the like, which say nothing about any user's messages.
     if (client.database !== '' || limit) this.events.add('refusal', describeRefusal(refusal), { ...client, subject })
   }

@@ -41,11 +41,13 @@ export class Directory {
     const status = this.status()
     const { ready, members, observers = [] } = status
     const list = { ready, cluster: this.options.clusterIds[0], members, observers, ...identify(status) }
+    const withoutLoads = toByteString(JSON.stringify(list, publicFields))
     this.#listing = {
       builtMs: nowMs,
       urls: [...members, ...observers].flatMap(({ url }) => sameUrl(url) || []),
       withLoads: toByteString(JSON.stringify(list, [...publicFields, 'inView', 'subscribers', 'oldest', 'isAlone'])),
-      withoutLoads: toByteString(JSON.stringify(list, publicFields)),
+      // Keep the same string while the list is unchanged, so that each stream compares a pointer and not the text.
+      withoutLoads: withoutLoads === this.#listing?.withoutLoads ? this.#listing.withoutLoads : withoutLoads,
       hidden: JSON.stringify({ ready, observers: [], members: [], ...identify(status) }),
       earlyListsLeft: earlyListsMax,
     }
@@ -56,9 +58,10 @@ export class Directory {
    * True if the client may learn the nodes' addresses. Behind a proxy they are private, and useless to the client. With
    * access control, the client must prove with `?server=URL` that it already knows one node's own address.
    */
-  isShownTo({ headers, context, query }: HttpRequest): boolean {
+  isShownTo(request: HttpRequest, query = new URLSearchParams(request.query)): boolean {
+    const { headers, context } = request
     if (isForwarded(headers)) return false
-    return !context.authenticator || this.at().urls.includes(sameUrl(new URLSearchParams(query).get('server') ?? ''))
+    return !context.authenticator || this.at().urls.includes(sameUrl(query.get('server') ?? ''))
   }
 
   /**
@@ -69,7 +72,7 @@ export class Directory {
     const query = new URLSearchParams(request.query)
     const intervalMs = Number(query.get('ping'))
     if (!(intervalMs > 0)) return undefined
-    const isShown = this.isShownTo(request)
+    const isShown = this.isShownTo(request, query)
     if (!isShown && !(Number(query.get('known')) > 1)) return undefined
     // A ping waits for the next periodic check, so it must be due that much earlier.
     return new DirectoryWatch(isShown ? this : undefined, intervalMs - this.options.streamCheckMs, send)
@@ -99,8 +102,9 @@ export class DirectoryWatch {
     return nowMs >= this.#dueMs
   }
 
-  attend(nowMs: number): void {
-    if (nowMs < this.#dueMs) return
+  /** Sends the next frame if it is due, or with `isEarly` in any case. */
+  attend(nowMs: number, isEarly = false): void {
+    if (nowMs < this.#dueMs && !isEarly) return
     const list = this.directory?.at(nowMs).withoutLoads
     if (list && list !== this.#sent) this.send('nodes', list)
     else this.send('ping', '{}')

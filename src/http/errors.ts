@@ -114,6 +114,16 @@ export const createErrorResponse = (code: Code, message: string, more: More = {}
   }
 }
 
+/** The response to a request that is shed. It is built once, because shedding must cost less than serving. */
+export const shedding = createErrorResponse(
+  'overloaded',
+  'the node is overloaded and has stored nothing: retry later',
+  {
+    limit: 'queue_delay',
+    retryAfterSeconds: 1,
+  },
+)
+
 /**
  * Creates the response for a caught error. Any error other than a BusError is a bug, whose details are hidden from the
  * client.

@@ -108,6 +108,11 @@ export const httpDefaults = {
   /** The most open connections from one address, except for trusted proxies. Further ones get status 503. */
   connectionsPerAddressMax: 12_000,
   /**
+   * The most connections beyond those two limits that stay open until their request has arrived, so that a full node
+   * still answers probes. With more, the oldest is closed.
+   */
+  excessMax: 256,
+  /**
    * The time in each event-loop turn for deferred work, such as new connections, pipelined requests and expired time
    * limits. See `WorkQueue`.
    */

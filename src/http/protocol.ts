@@ -5,10 +5,11 @@
 // order, and take no memory while they wait. Common heads take the fast path, and node:http parses all others.
 import type { IncomingMessage, Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
+import type { Sheddable } from '../runtime/work-queue.js'
 import type { Identity } from './access/authenticator.js'
 import { isForwarded } from './access/client-address.js'
 import type { Connection, ConnectionHandler } from './connections/connection.js'
-import { createErrorResponse, type ErrorResponse, toErrorResponse } from './errors.js'
+import { createErrorResponse, type ErrorResponse, shedding, toErrorResponse } from './errors.js'
 import type { FastPath, KnownHead } from './fast-path.js'
 import {
   carriageReturn,
@@ -34,6 +35,9 @@ export interface ProtocolContext {
  */
 const nextPollMs = 500
 
+/** How many bytes of a new connection are searched for the path of its request. */
+const pathMax = 1024
+
 /** A placeholder for a request head that could not be parsed, so that the error can be sent like any other response. */
 const unreadableHead: RequestHead = {
   method: '',
@@ -49,7 +53,7 @@ const timedOut = createErrorResponse('timeout', 'the request did not arrive in t
 const incomplete = createErrorResponse('bad_request', notHttp)
 
 /** The state of one connection while it speaks HTTP: its open request, its parser, and its time limits. */
-export class HttpProtocol implements ConnectionHandler {
+export class HttpProtocol implements ConnectionHandler, Sheddable {
   /** The request that is being received or handled, if there is one. */
   request: HttpRequest | undefined
   /** Set while node:http is parsing a request head, or a chunked body. */
@@ -67,6 +71,8 @@ export class HttpProtocol implements ConnectionHandler {
    */
   #sinceMs = Math.ceil(performance.now())
   #isNew = true
+  /** The priority of the next request. */
+  #priority: HttpRequest['priority']
   /** True if the latest request on this connection was a long poll. */
   hasPolled = false
   /** True if the first request's headers show that a browser is connected directly, without an HTTP proxy. */
@@ -134,6 +140,7 @@ export class HttpProtocol implements ConnectionHandler {
   read(bytes: Buffer, at: number, size: number): number {
     if (this.#parser) return this.#parse(this.#parser, bytes, at, size)
     if (this.request) return this.#receive(this.request, bytes, at, size)
+    if (this.#isNew && this.#queueSubscriber(bytes, at, size)) return at
     const { fastPath } = this.context
     const last = this.#lastHead
     const head = fastPath.headAt(bytes, at, size, last)
@@ -146,6 +153,37 @@ export class HttpProtocol implements ConnectionHandler {
     this.#lastIdentity = request.identity
     request.receive(bytes, at + head.size, Math.min(end, size))
     return Math.min(end, size)
+  }
+
+  /**
+   * Makes the first request of a new subscriber wait for its turn, and returns true. Only its path is read until then, so
+   * a reconnect storm costs little, and probes and publishes do not wait behind it.
+   */
+  #queueSubscriber(bytes: Buffer, at: number, size: number): boolean {
+    const { router, workQueue } = this.context.requests
+    const path = /^[A-Z]+ ([^ ?]+)[ ?]/.exec(bytes.toString('latin1', at, Math.min(size, at + pathMax)))?.[1] ?? ''
+    const right = router.findBelowDatabase(path)?.right
+    if (right === undefined || right === 'publish') return false
+    this.#isNew = false
+    this.connection.pause()
+    workQueue.deferConnection(() => this.connection.resumeNow(), this)
+    return true
+  }
+
+  get isAbandoned(): boolean {
+    return this.connection.isAbandoned
+  }
+
+  /** Rejects the request that `#queueSubscriber` has queued. If its client has gone, it is not even parsed. */
+  shed(): void {
+    const { connection } = this
+    if (this.isAbandoned) {
+      this.context.requests.counters.refuse(shedding, { address: connection.address, database: '' })
+      connection.destroy()
+    } else {
+      this.#priority = 'shed'
+      connection.resumeNow()
+    }
   }
 
   /**
@@ -170,17 +208,8 @@ export class HttpProtocol implements ConnectionHandler {
     let start = at
     while (start < size && (bytes[start] === carriageReturn || bytes[start] === lineFeed)) start++
     if (start > at) return start
-    const { workQueue } = this.context.requests
-    const mustWait = this.#isNew && workQueue.shouldYield(workQueue.untilMs())
     this.#isNew = false
     this.#sinceMs = Math.ceil(performance.now())
-    if (mustWait) {
-      // Make this new connection wait for its turn, because hundreds of them may need the expensive node:http parser at
-      // the same moment.
-      this.connection.pause()
-      workQueue.deferConnection(() => this.connection.resume())
-      return at
-    }
     const upgrade = this.context.fastPath.upgradeAt(bytes, at, size)
     if (upgrade) {
       this.#open(upgrade, true).begin()
@@ -225,8 +254,10 @@ export class HttpProtocol implements ConnectionHandler {
     if (isFast) requests.counters.fastPath++
     this.#isNew = false
     this.#isOfBrowser ??= /^Mozilla\//.test(head.headers['user-agent'] ?? '') && !isForwarded(head.headers)
-    this.hasPolled = false
     this.request = new HttpRequest(requests, this, head)
+    this.request.priority = this.hasPolled ? 'connected' : this.#priority
+    this.#priority = undefined
+    this.hasPolled = false
     return this.request
   }
 

@@ -9,12 +9,13 @@ import { detachString } from '../core/log/block.js'
 import type { Answer } from '../core/step.js'
 import { JsonReader } from '../json/reader.js'
 import { type Output, plain } from '../runtime/rope.js'
+import { type Sheddable, sheddingLimits } from '../runtime/work-queue.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
 import { anonymous, type Identity, type Right } from './access/authenticator.js'
 import { type Authorized, type BusContext, BusRequest, type PublishCommand } from './bus-request.js'
 import { RequestBody } from './connections/body.js'
 import type { Connection } from './connections/connection.js'
-import { checkReady, type ErrorResponse, ErrorWithHeaders } from './errors.js'
+import { checkReady, type ErrorResponse, ErrorWithHeaders, shedding } from './errors.js'
 import type { RequestHead } from './parser.js'
 import { json, type PollFormat } from './response.js'
 import type { Routable, RouteMatch, Router } from './router.js'
@@ -86,7 +87,7 @@ interface RequestReader {
  * One HTTP request: `begin` checks its head, `receive` takes its body, its route handles it, and `write` sends the
  * response. Results that arrive after a response, or after the connection has closed, are dropped.
  */
-export class HttpRequest extends BusRequest implements PendingWrite {
+export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   declare readonly context: RequestContext
   /** The bytes of the body that have not arrived yet. Infinity while a chunked body is incomplete. */
   missingBytes: number
@@ -97,6 +98,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
   stream: WaitingRequest | undefined
   /** Undefined once a stream has taken over the connection. */
   reader: RequestReader | undefined
+  /** `shed` if the request has waited too long before it was read, and `connected` if it follows a long poll. */
+  priority: 'shed' | 'connected' | undefined
   #target: RouteMatch<Route> | undefined
   #body: RequestBody | undefined
   #isAuthenticating = false
@@ -146,13 +149,19 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       const hasRoom = known !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
       // If the memory quota has no room for this head, close the connection after the error response. Keeping it open
       // would mean holding the head until the body has arrived.
-      this.#isLast = !hasRoom
+      const limit = this.connection.exceededLimit
+      this.#isLast = !hasRoom || limit !== undefined
       const target = known ?? this.#route()
       if (!target) return
       const { route, database } = target
       this.#target = target
       this.database = database
+      if (limit && database !== '') throw new BusError('overloaded', 'too many connections', { limit })
       if (!hasRoom) throw new BusError('overloaded', 'the memory for requests is full', { limit: 'request_memory' })
+      if (this.priority === 'shed') {
+        this.shed()
+        return
+      }
       if (target.query !== '') this.#checkCluster(target)
       // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
       if (route.right) this.#admit(route.right, target, before)
@@ -254,6 +263,10 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     // Nearly always the body arrives in one piece. It is then parsed in the read buffer, without a copy.
     const isWhole = this.missingBytes === 0 && !this.#body && end - from <= options[bodyLimit]
     if (isWhole && !this.#isAuthenticating && this.tryNow(() => this.#handle(bytes, from, end))) return
+    if (!this.#body && this.#isSheddable && this.context.workQueue.rejects(this.payer)) {
+      this.shed(sheddingLimits.holdMs)
+      return
+    }
     try {
       this.#body ??= new RequestBody(
         Math.min(this.head.length, options[bodyLimit]),
@@ -274,7 +287,28 @@ export class HttpRequest extends BusRequest implements PendingWrite {
       this.#handle(bytes, 0, bytes.length)
       this.#dropBody()
     }
-    if (!this.tryNow(handle)) this.context.workQueue.defer(handle, this.payer)
+    if (!this.tryNow(handle)) this.context.workQueue.defer(handle, this.payer, this.#isSheddable ? this : undefined)
+  }
+
+  /**
+   * False for the routes of the node itself, and for the next poll of a connected subscriber. Such a subscriber has only
+   * one poll at a time, so the delay alone slows it down.
+   */
+  get #isSheddable(): boolean {
+    const right = this.#target?.route.right
+    return right === 'publish' || (right !== undefined && this.priority !== 'connected')
+  }
+
+  get isAbandoned(): boolean {
+    return this.connection.isAbandoned
+  }
+
+  /**
+   * Rejects the request because the node is overloaded. A proxy that repeats every 503 at the next node would multiply
+   * the load, so it may ask for 429 instead.
+   */
+  shed(holdMs = 0): void {
+    this.refuse(this.headers['x-carillon-shed-status'] === '429' ? { ...shedding, status: 429 } : shedding, holdMs)
   }
 
   #handle(bytes: Buffer, from: number, end: number): void {
@@ -313,7 +347,8 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     if (!this.answered) this.#send(this.#buildResponse(status, headers, body))
   }
 
-  refuse(refusal: ErrorResponse): void {
+  /** Sends an error response, after `holdMs` at the earliest. */
+  refuse(refusal: ErrorResponse, holdMs = 0): void {
     if (this.answered) return
     const { counters, publishRate, bus } = this.context
     counters.refuse(refusal, this.concerned)
@@ -326,7 +361,7 @@ export class HttpRequest extends BusRequest implements PendingWrite {
     const { isOutvoted = false, isFull = false } = bus.standing ?? {}
     this.#isLast ||= refusal.status === 503 && (isOutvoted || isFull)
     const reply = this.#buildResponse(refusal.status, [...json, ...refusal.headers], refusal.body)
-    const pauseMs = publishRate.pauseMs(refusal, this.connection.address)
+    const pauseMs = holdMs || publishRate.pauseMs(refusal, this.connection.address)
     this.abandon()
     this.reply = reply
     if (pauseMs > 0) setTimeout(() => this.write(performance.now()), pauseMs).unref()

@@ -74,12 +74,17 @@ export class Router<Route extends Routable> {
     const { path, query } = split(url)
     const own = this.#ofNode.get(path)
     if (own) return { route: own, database: '', query }
-    const end = path.startsWith('/') ? path.indexOf('/', 1) : -1
-    const exact = end < 0 ? undefined : this.#ofDatabases.get(path.slice(end))
-    const route = exact ?? this.routes.find(({ alias }) => alias?.test(path))
+    const route = this.findBelowDatabase(path)
     if (!route) return undefined
-    const database = exact ? path.slice(1, end) : (route.alias?.exec(path)?.[1] ?? '')
+    const database = route.alias?.exec(path)?.[1] ?? path.slice(1, path.indexOf('/', 1))
     return { route, database: checkDatabase(decoded(database), this.options), query }
+  }
+
+  /** Returns the route for a path that begins with a database, whose name is not checked. */
+  findBelowDatabase(path: string): Route | undefined {
+    const end = path.startsWith('/') ? path.indexOf('/', 1) : -1
+    if (end < 0) return undefined
+    return this.#ofDatabases.get(path.slice(end)) ?? this.routes.find(({ alias }) => alias?.test(path))
   }
 
   /**

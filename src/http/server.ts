@@ -9,7 +9,7 @@ import type { Moves } from '../core/balancer.js'
 import { BusError, type Limit } from '../core/errors.js'
 import { plainAddress } from '../runtime/address.js'
 import { listenToo, ownPort } from '../runtime/listening.js'
-import { type AcceptedHandle, createBufferedSocket, throttleAccept } from '../runtime/socket-internals.js'
+import { acceptBufferedSockets } from '../runtime/socket-internals.js'
 import type { Tls } from '../runtime/tls.js'
 import { WorkQueue } from '../runtime/work-queue.js'
 import { WriteBatch } from '../runtime/write-batch.js'
@@ -23,13 +23,13 @@ import { Inbound } from './connections/body.js'
 import { type Connection, Connections } from './connections/connection.js'
 import { Handshakes } from './connections/handshakes.js'
 import { Counters } from './counters.js'
-import { createErrorResponse, type ErrorResponse, toErrorResponse } from './errors.js'
+import { type ErrorResponse, toErrorResponse } from './errors.js'
 import { FastPath } from './fast-path.js'
 import type { HttpOptions } from './limits.js'
 import { createParserServer } from './parser.js'
 import { HttpProtocol, type ProtocolContext } from './protocol.js'
 import type { HttpRequest, RequestContext } from './request.js'
-import { json, Responses } from './response.js'
+import { Responses } from './response.js'
 import { Router } from './router.js'
 import { type Stream, Streams } from './stream.js'
 
@@ -46,7 +46,7 @@ export interface HttpServerOptions {
   readonly privateCounters?: Counters
 }
 
-/** The waiting polls are counted at most this often, because counting visits every connection. */
+/** The waiting polls are counted at most this often, because counting visits every HTTP connection. */
 const recountMs = 500
 /**
  * The port reports its load as the highest number of long polls that it has had within this time. See `subscribers`.
@@ -63,17 +63,13 @@ export class HttpServer {
   /** The number of connections that `move` has ended for load balancing. */
   moved = 0
   #pollCounts: { readonly ms: number; count: number }[] = []
+  /** The connections that may be polling. `#polling` drops those that have closed or begun to stream. */
+  #httpProtocols: HttpProtocol[] = []
   readonly #server: Server
   /** Further servers for the other IP addresses of the host name. They pass their connections to `#server`. */
   #otherServers: readonly Server[] = []
   readonly #protocolContext: ProtocolContext
   readonly #handshakes: Handshakes | undefined
-  /**
-   * The number of connections that were refused because of a limit, but must finish their TLS handshake before they can
-   * be sent the error.
-   */
-  #refusedHandshakes = 0
-  readonly #socketOf: ((handle: AcceptedHandle) => Socket | undefined) | undefined
   #isConfirming = false
   #timer: NodeJS.Timeout | undefined
 
@@ -106,9 +102,7 @@ export class HttpServer {
       fastPath: new FastPath(context),
       parserServer: createParserServer(options),
     }
-    if (tls)
-      this.#handshakes = new Handshakes(tls, options.headerTimeoutMs, (address) => counters.cutOff('tls', address))
-    else if (!options.standardSockets) this.#socketOf = (handle) => createBufferedSocket(handle, options.keepAliveMs)
+    if (tls) this.#handshakes = new Handshakes(tls, context)
     this.#server = createServer(socketOptions(options), (socket) => this.#accept(socket, this.#handshakes))
     // Accepting fails when the process has no free file descriptors. Log that, and keep serving the existing
     // connections.
@@ -118,11 +112,12 @@ export class HttpServer {
 
   /** Listens on all of these addresses with the same port, and resolves with that port's number. */
   async listen(addresses: readonly string[], wanted: ListenOptions): Promise<number> {
-    const { workQueue, options } = this.context
+    const { options } = this.context
     const server = this.#server
     const [host = '', ...others] = addresses
     await once(server.listen({ ...ownPort, ...wanted, host }), 'listening')
-    this.usesInternals = !options.standardSockets && throttleAccept(server, workQueue, this.#socketOf)
+    this.usesInternals =
+      !options.standardSockets && !this.#handshakes && acceptBufferedSockets(server, options.keepAliveMs)
     const { port } = server.address() as AddressInfo
     this.#otherServers = await listenToo(server, others, { ...wanted, port }, socketOptions(options))
     return port
@@ -142,55 +137,44 @@ export class HttpServer {
 
   /**
    * Serves a connection that another server has accepted. That server has also handled TLS, if any. Returns the
-   * connection's handler, or undefined if a connection limit is reached.
+   * connection's handler, or undefined if its client has already closed it.
    */
   adopt(socket: Socket, address = socket.remoteAddress): HttpProtocol | undefined {
     return this.#accept(socket, undefined, address)
   }
 
   /**
-   * Admits or refuses a new connection. It counts against the connection limits even before its TLS handshake, because
-   * a connection that never finishes the handshake still takes memory.
+   * Opens a new connection. It counts against the connection limits even before its TLS handshake, because a connection
+   * that never finishes the handshake still takes memory. A connection beyond a limit is refused only when its request
+   * has arrived, because that may be a probe.
    */
   #accept(socket: Socket, handshakes: Handshakes | undefined, remoteAddress = socket.remoteAddress) {
     const { connections, context } = this
+    context.workQueue.accepted()
     // A socket has no remote address if its client has already closed the connection.
     if (remoteAddress === undefined) return void socket.destroy()
     this.#timer ??= setInterval(() => this.#check(performance.now()), context.options.checkMs).unref()
     const address = plainAddress(remoteAddress)
     const limit = connections.admit(address)
-    if (limit) this.#refuse(socket, address, tooMany(limit), handshakes)
-    else if (!handshakes) return this.#open(socket, address)
-    else {
-      const secured = (secure: Socket): void => void this.#open(secure, address)
-      handshakes.add({ socket, address, secured, abandoned: () => connections.release(address) })
-    }
+    if (limit) connections.addExcess(socket)
+    if (!handshakes) return this.#open(socket, address, limit)
+    const secured = (secure: Socket): void => void this.#open(secure, address, limit)
+    handshakes.add({ socket, address, secured, abandoned: () => limit ?? connections.release(address) })
     return undefined
   }
 
-  #open(socket: Socket, address: string): HttpProtocol {
+  #open(socket: Socket, address: string, limit: Limit | undefined): HttpProtocol {
     const create = (connection: Connection): HttpProtocol => new HttpProtocol(this.#protocolContext, connection)
-    return this.connections.open(socket, address, create).protocol as HttpProtocol
-  }
-
-  #refuse(socket: Socket, address: string, refusal: ErrorResponse, handshakes: Handshakes | undefined): void {
-    const { counters, responses, options } = this.context
-    const { status, headers, body } = refusal
-    const tell = (readable: Socket): void =>
-      this.connections.linger(readable, responses.of({ status, headers: [...json, ...headers], body, isLast: true }))
-    counters.refuse(refusal, { address, database: '' })
-    if (!handshakes) tell(socket)
-    else if (this.#refusedHandshakes >= options.lingerMax) socket.destroy()
-    else {
-      this.#refusedHandshakes++
-      socket.once('close', () => this.#refusedHandshakes--)
-      handshakes.add({ socket, address, secured: tell, abandoned: () => {} })
-    }
+    const connection = this.connections.open(socket, address, create)
+    connection.exceededLimit = limit
+    this.#httpProtocols.push(connection.protocol as HttpProtocol)
+    return connection.protocol as HttpProtocol
   }
 
   #check(nowMs: number): void {
     const { counters, publishRate } = this.context
     this.connections.check(nowMs)
+    this.#polling()
     counters.expire(nowMs)
     counters.checkDescriptors()
     publishRate.expire()
@@ -251,8 +235,9 @@ export class HttpServer {
 
   #polling(): readonly HttpProtocol[] {
     const nowMs = performance.now()
-    const protocols = Array.from(this.connections, ({ protocol, ended }) => (ended ? undefined : protocol))
-    return protocols.filter((each): each is HttpProtocol => each instanceof HttpProtocol && each.isPolling(nowMs))
+    const speaksHttp = (each: HttpProtocol): boolean => !each.connection.ended && each.connection.protocol === each
+    this.#httpProtocols = this.#httpProtocols.filter(speaksHttp)
+    return this.#httpProtocols.filter((each) => each.isPolling(nowMs))
   }
 
   /**
@@ -303,8 +288,6 @@ const pickOldest = (subscribers: readonly (Stream | HttpProtocol)[], count: numb
   const movable = subscribers.filter(({ canMove }) => canMove)
   return movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)
 }
-
-const tooMany = (limit: Limit): ErrorResponse => createErrorResponse('overloaded', 'too many connections', { limit })
 
 const socketOptions = ({ keepAliveMs }: HttpOptions) => ({
   allowHalfOpen: true,

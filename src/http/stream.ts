@@ -364,7 +364,7 @@ export class Stream implements ResultHandler {
 const expired = new BusError('unauthorized', 'the token has expired')
 
 /**
- * The number of streams that are checked or ended before other work gets a turn. Thousands of tokens may expire in the
+ * The number of connections that are checked or ended before other work gets a turn. Thousands of tokens may expire in the
  * same second.
  */
 const checkedMax = 32
@@ -482,41 +482,61 @@ export class Streams {
 
   check(ms: number): void {
     const { workQueue } = this.context
+    const previousMs = this.nowMs
     this.nowMs = Math.floor(ms)
-    const due: Stream[] = []
+    const due = new Set<Stream>()
     for (const stream of this.#all) {
-      if (this.#isSlow(stream)) workQueue.defer(() => this.#endSlow(stream))
-      else if (stream.watch?.check(this.nowMs)) due.push(stream)
-      else if (this.#hasExpired(stream) || this.#isStale(stream) || this.#isIdle(stream)) due.push(stream)
+      // Only a recent write can have left unsent bytes. Looking at each idle socket would cost several CPU cache misses.
+      const mayBeSlow = stream.writtenMs >= previousMs || stream.unsentSinceMs <= previousMs || stream.skippedBytes > 0
+      if (mayBeSlow && this.#isSlow(stream)) workQueue.defer(() => this.#endSlow(stream))
+      else if (stream.watch?.check(this.nowMs)) due.add(stream)
+      else if (this.#hasExpired(stream) || this.#isStale(stream) || this.#isIdle(stream))
+        due.add(stream.parent ?? stream)
     }
-    this.#attend(due.slice(0, checkedMax))
-    for (let at = checkedMax; at < due.length; at += checkedMax)
-      workQueue.defer(() => this.#attend(due.slice(at, at + checkedMax)))
+    const connections = [...due]
+    for (let at = 0; at < connections.length; at += checkedMax) {
+      const attend = (): void => this.#attend(connections.slice(at, at + checkedMax))
+      if (at === 0) attend()
+      else workQueue.defer(attend)
+    }
     for (const stream of this.#postponed) this.resumeSoon(stream)
     this.#postponed.clear()
   }
 
   /**
-   * Sends heartbeats to these streams, or ends them. Each stream's state is tested again, because it may have changed
-   * while this work was queued.
+   * Sends pings and heartbeats to the streams of these connections, or ends them. Each stream's state is tested again,
+   * because it may have changed while this work was queued.
    */
-  #attend(streams: readonly Stream[]): void {
+  #attend(connections: readonly Stream[]): void {
     const current: Stream[] = []
-    for (const stream of streams) {
-      if (stream.isClosed) continue
-      stream.watch?.attend(this.nowMs)
-      if (this.#hasExpired(stream)) {
-        stream.request.reportAccess('connected', undefined, expired)
-        stream.end(toErrorResponse(expired))
-      } else if (this.#isStale(stream)) void this.#recheck(stream)
-      else if (this.#isIdle(stream)) {
-        stream.probedMs &&= this.nowMs
-        stream.transport.checkClient?.()
-        if (stream.isCurrent) current.push(stream)
-        else stream.heartbeat()
+    const corked: Socket[] = []
+    for (const connection of connections) {
+      if (connection.isClosed) continue
+      if (this.#hasExpired(connection)) {
+        connection.request.reportAccess('connected', undefined, expired)
+        connection.end(toErrorResponse(expired))
+      } else if (this.#isStale(connection)) void this.#recheck(connection)
+      const { family, socket } = connection
+      if (connection.isClosed || !family.some((stream) => this.#isIdle(stream))) {
+        connection.watch?.attend(this.nowMs)
+        continue
       }
+      // Send all that will soon be due in one packet, because an idle connection costs little besides its system calls.
+      socket.cork()
+      corked.push(socket)
+      connection.watch?.attend(this.nowMs, true)
+      for (const stream of family) if (this.#isIdle(stream, this.options.heartbeatMs / 4)) this.#beat(stream, current)
     }
     if (current.length > 0) this.bus.step({ type: 'refreshCursors', subscribers: current })
+    for (const socket of corked) socket.uncork()
+  }
+
+  /** Checks the client of an idle stream, and sends a heartbeat. A stream that needs a fresh cursor is added to `current`. */
+  #beat(stream: Stream, current: Stream[]): void {
+    stream.probedMs &&= this.nowMs
+    stream.transport.checkClient?.()
+    if (stream.isCurrent) current.push(stream)
+    else stream.heartbeat()
   }
 
   /** Ends all streams, also those without a subscription. */
@@ -552,8 +572,9 @@ export class Streams {
     return !parent && untilMs !== undefined && this.nowMs >= untilMs
   }
 
-  #isIdle({ writtenMs, probedMs }: Stream): boolean {
-    return (probedMs ?? writtenMs) <= this.nowMs - this.options.heartbeatMs + this.options.streamCheckMs
+  /** True if the stream needs a heartbeat before the next check, or within `earlyMs` after it. */
+  #isIdle({ writtenMs, probedMs }: Stream, earlyMs = 0): boolean {
+    return (probedMs ?? writtenMs) <= this.nowMs + earlyMs - this.options.heartbeatMs + this.options.streamCheckMs
   }
 
   #isStale({ parent, checkedMs }: Stream): boolean {

@@ -129,6 +129,7 @@ export class ClientPort {
         refusals,
         cuts,
         limits,
+        queueDelayMs: context.workQueue.delayMs,
         connections: connections.size,
         subscribers,
         polls: subscribers - streams.connections,

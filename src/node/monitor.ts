@@ -1,6 +1,7 @@
 // Checks the node and its cluster once a second. The monitor announces this node's load to the other nodes, moves
 // subscribers away if this node has more than its share, and warns the operator about lasting uneven load and about
 // settings that differ between nodes. It also decides whether this node should leave new clients to the others.
+import type { Traffic } from '../admin/metrics.js'
 import type { MonitorLimits } from '../config/limits.js'
 import { accessOf, compareSettings } from '../config/shared-settings.js'
 import { balancerLimits, MixedBalancer, type Moves, measureSkew } from '../core/balancer.js'
@@ -23,9 +24,11 @@ interface MonitoredNode extends NodeHandle {
  */
 const loadsIn = ({ members, observers = [], observer }: Status, states = ['alive']) => {
   const nodes = observer ? observers : members.filter(({ state }) => states.includes(state))
-  return nodes.flatMap(({ id, name, ready, subscribers = 0, polls = 0, room = 0, processes = 0, settings }) =>
-    ready && processes > 0 ? { id, name, subscribers, polls, room, weight: processes, access: accessOf(settings) } : [],
-  )
+  return nodes.flatMap(({ id, name, ready, subscribers = 0, polls = 0, room = 0, processes = 0, weight, settings }) => {
+    // A node that has capacity for subscribers announces the weight 0 if it is overloaded, or its access settings differ.
+    const load = { subscribers, polls, room, weight: processes, declines: weight === 0 && room > 0 }
+    return ready && processes > 0 ? { id, name, ...load, access: accessOf(settings) } : []
+  })
 }
 
 /** Returns the access settings that most of these nodes have. In a tie, the oldest node (the lowest id) decides. */
@@ -50,6 +53,9 @@ const describeFull = (limits: readonly string[]): string => {
 const outvoted =
   'it gets no new clients, and no subscribers are moved, until its access settings equal those of the other nodes'
 
+const overloaded =
+  'it is overloaded, and sheds requests with status 503: add nodes, workers or CPU, or reduce the load. See docs/overload.md'
+
 export class Monitor {
   standing: Standing = {}
   /** A warning for each setting that differs between this node and others. */
@@ -57,8 +63,8 @@ export class Monitor {
   /** When the node last reloaded its configuration, by `performance.now()`. */
   reloadedMs = Number.NEGATIVE_INFINITY
   /**
-   * False with `--balance off`, and while access settings differ. A node cannot choose where a moved client goes, nor
-   * know whose settings suit that client.
+   * False with `--balance off`, while any node is overloaded, and while access settings differ. A node cannot choose
+   * where a moved client goes, nor know whose settings suit that client.
    */
   mayMove = false
   /** How unevenly subscribers are spread over the nodes, from 0 (evenly) upwards, as computed by `measureSkew`. */
@@ -68,6 +74,8 @@ export class Monitor {
   /** How many of this node's subscribers the other nodes would have no room for if it failed. 0 for a single node. */
   shortfall = 0
   #reached: readonly string[] = []
+  /** How many requests the node had shed at the last check, and when that number last rose. */
+  #shed = { count: 0, ms: Number.NEGATIVE_INFINITY }
   readonly #balancer = new MixedBalancer()
   /** The nodes that an operator has removed recently, each with the time of its removal. */
   readonly #removals = new Map<NodeId, number>()
@@ -87,7 +95,12 @@ export class Monitor {
   /** The warnings about this node that `carillon status` and `carillon doctor` show. */
   get warnings(): readonly string[] {
     const { isFull, isOutvoted } = this.standing
-    return [...this.#differences, ...(isOutvoted ? [outvoted] : []), ...(isFull ? [describeFull(this.#reached)] : [])]
+    const own = [isOutvoted && outvoted, isFull && describeFull(this.#reached), this.#isOverloaded && overloaded]
+    return [...this.#differences, ...own.flatMap((warning) => warning || [])]
+  }
+
+  get #isOverloaded(): boolean {
+    return performance.now() - this.#shed.ms < this.limits.episodeMs
   }
 
   start(): void {
@@ -106,7 +119,9 @@ export class Monitor {
   }
 
   #check(nowMs: number): void {
-    const { published = 0, delivered = 0 } = this.node.http.state().status.counters
+    const state = this.node.http.state()
+    const { published = 0, delivered = 0 } = state.status.counters
+    this.#noteShedding(state.traffic, nowMs)
     const perSecond = (count: number): number => Math.max(0, Math.round((count * 1000) / (nowMs - this.#last.ms)))
     this.#rates = {
       publishedPerSecond: perSecond(published - this.#last.published),
@@ -117,6 +132,14 @@ export class Monitor {
     const status = this.node.status()
     this.#compareSettings(status)
     this.#balance(status, nowMs)
+  }
+
+  #noteShedding({ limits, queueDelayMs }: Traffic, nowMs: number): void {
+    const count = limits.get('queue_delay') ?? 0
+    if (count <= this.#shed.count) return
+    if (!this.#isOverloaded)
+      this.node.report({ event: 'overloaded', detail: { queue_delay_ms: Math.round(queueDelayMs) } })
+    this.#shed = { count, ms: nowMs }
   }
 
   /** Updates the standing of this node, and tells the other nodes its load. */
@@ -136,7 +159,7 @@ export class Monitor {
       polls,
       room,
       processes,
-      weight: room === 0 || this.standing.isOutvoted ? 0 : processes,
+      weight: room === 0 || this.standing.isOutvoted || this.#isOverloaded ? 0 : processes,
       ...this.#rates,
       catchUp: status.catchUp ?? '',
       settings: [...settings.values()],
@@ -177,7 +200,8 @@ export class Monitor {
   #balance(status: Status, nowMs: number): void {
     const loads = loadsIn(status)
     const own = loads.find(({ id }) => id === status.id)
-    this.mayMove = this.node.balances && new Set(loads.flatMap(({ access }) => access || [])).size <= 1
+    const hasOneAccess = new Set(loads.flatMap(({ access }) => access || [])).size <= 1
+    this.mayMove = this.node.balances && hasOneAccess && !loads.some(({ declines }) => declines)
     if (own && this.mayMove) this.move(this.#balancer.check(own, loads, nowMs))
     // Streams and polls may each be off by the slack, without the balancer acting on it.
     this.skew = measureSkew(loads, balancerLimits.slack * (loads.some(({ polls }) => polls > 0) ? 2 : 1))

@@ -11,8 +11,16 @@ export class Queue<Item> {
     return this.#items.length - this.#next
   }
 
+  get first(): Item | undefined {
+    return this.#items[this.#next]
+  }
+
   add(item: Item): void {
     this.#items.push(item)
+  }
+
+  takeLast(): Item | undefined {
+    return this.length > 0 ? this.#items.pop() : undefined
   }
 
   take(): Item | undefined {

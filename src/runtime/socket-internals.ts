@@ -1,8 +1,7 @@
-// All uses of undocumented parts of node:net are in this file. They provide one read buffer for all sockets, and
-// throttle the accepting of connections. If a version of Node.js lacks these internals, the public API is used instead.
+// All uses of undocumented parts of node:net are in this file. They provide one read buffer for all sockets. If a
+// version of Node.js lacks these internals, the public API is used instead.
 import { type Server, Socket, type SocketConstructorOpts } from 'node:net'
 import { shared } from '../json/string-end.js'
-import type { WorkQueue } from './work-queue.js'
 
 export interface Receiver {
   /** Called with input from the socket: the first `size` bytes of `bytes`. The bytes are valid only during the call. */
@@ -48,7 +47,7 @@ export const readFrom = (socket: Socket, receiver: Receiver): void => {
  * Creates a socket that uses the shared read buffer, or returns undefined if the handle does not support that. We must
  * create the socket ourselves, because `net.Socket` accepts such a buffer only in its constructor.
  */
-export const createBufferedSocket = (handle: AcceptedHandle, keepAliveMs: number): Socket | undefined => {
+const createBufferedSocket = (handle: AcceptedHandle, keepAliveMs: number): Socket | undefined => {
   if (!handle.useUserBuffer) return undefined
   handle.setNoDelay(true)
   // Turn on TCP keep-alive. Otherwise a client that vanished during a long poll would be noticed only at the next
@@ -58,8 +57,7 @@ export const createBufferedSocket = (handle: AcceptedHandle, keepAliveMs: number
 }
 
 /** The native handle of an accepted TCP connection, before node:net has wrapped it in a socket. */
-export interface AcceptedHandle {
-  close(): void
+interface AcceptedHandle {
   setNoDelay(on: boolean): void
   setKeepAlive(on: boolean, afterSeconds: number): void
   readonly useUserBuffer?: unknown
@@ -73,41 +71,17 @@ interface ListeningHandle {
 }
 
 /**
- * The most accepted connections that may wait in the work queue. Each holds a file descriptor, but does not count
- * against the connection limit yet. Further connections are opened immediately.
+ * Makes a listening server create sockets that use the shared read buffer. Returns false, and changes nothing, if this
+ * version of node:net lacks the undocumented handle.
  */
-const waitingMax = 1024
-
-/**
- * Makes a listening server open accepted connections through the work queue, so that a burst of hundreds of new
- * connections does not block other requests. `make` creates the socket; if `make` is missing or returns undefined,
- * node:net creates it. Returns false, and changes nothing, if this version of node:net lacks the undocumented handle.
- */
-export const throttleAccept = (
-  server: Server,
-  workQueue: WorkQueue,
-  make?: (handle: AcceptedHandle) => Socket | undefined,
-): boolean => {
+export const acceptBufferedSockets = (server: Server, keepAliveMs: number): boolean => {
   const listener = (server as unknown as { readonly _handle?: ListeningHandle | null })._handle
   const accept = listener?.onconnection
   if (!listener || typeof accept !== 'function') return false
-  let waiting = 0
-  const open = (status: number, handle: AcceptedHandle | undefined): void => {
-    const socket = handle && make?.(handle)
+  listener.onconnection = (status, handle) => {
+    const socket = handle && createBufferedSocket(handle, keepAliveMs)
     if (socket) server.emit('connection', socket)
     else accept.call(listener, status, handle)
-  }
-  listener.onconnection = (status, handle) => {
-    if (!handle || waiting >= waitingMax) {
-      open(status, handle)
-      return
-    }
-    waiting++
-    workQueue.deferConnection(() => {
-      waiting--
-      if (server.listening) open(status, handle)
-      else handle.close()
-    })
   }
   return true
 }

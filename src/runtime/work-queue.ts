@@ -5,22 +5,65 @@
 // this queue, as do the remaining parts of long tasks. Waiting payers are served by deficit round robin (Shreedhar and
 // Varghese, 1995): each payer is charged the time that its work took, and a payer that has had more time than the
 // others is skipped until they have caught up. A payer that waits alone gets all the time. The work of one payer runs
-// in the order in which it was added.
+// in the order in which it was added. The node's own work, such as pings and deliveries, goes first.
+//
+// The queue also sheds load, by the time that requests have waited in it (Maurer, "Fail at Scale", ACM Queue, 2015).
+// Only the requests of a payer who wants more than its share grow old, so the other payers lose nothing.
 import { performance } from 'node:perf_hooks'
+import { missing } from '../core/log/missing.js'
 import { Queue } from './queue.js'
 
 type Work = () => void
 
+/** A queued request that the node may reject instead of serving it. */
+export interface Sheddable {
+  /** True if the client has closed its side of the connection, so that it has probably given up. */
+  readonly isAbandoned: boolean
+  /** Rejects the request. It is called in place of the request's work. */
+  shed(): void
+}
+
+interface Task {
+  readonly work: Work
+  readonly request: Sheddable | undefined
+  readonly queuedMs: number
+}
+
+export const sheddingLimits = {
+  /**
+   * A request that has waited this long is shed. That is long enough for a burst to drain, and leaves more than half of
+   * the 5 s for which the client libraries wait.
+   */
+  delayMaxMs: 2000,
+  /**
+   * During overload, a payer's new requests are rejected on arrival while its oldest has waited this long. A request
+   * whose client has gone is shed after this time, too.
+   */
+  targetMs: 500,
+  /**
+   * The response to a request that is rejected on arrival is held back this long. A client that retries immediately
+   * would otherwise use up the CPU time with rejections.
+   */
+  holdMs: 1000,
+  /** The queue counts as overloaded for this long after it has shed a request. */
+  overloadMs: 2000,
+  /** `delayMs` is the longest wait within this time. */
+  windowMs: 5000,
+}
+
 /** One payer's waiting work, and the time that the payer owes. */
 interface WorkAccount {
   readonly payer: string
-  readonly tasks: Queue<Work>
+  readonly tasks: Queue<Task>
   /** How much more time this payer has used than the other waiting payers. */
   debtMs: number
 }
 
 /** The CPU time that each waiting payer gets before it is the next payer's turn. */
 const quantumMs = 0.25
+
+/** While payers are waiting too, the node's own work gets this many times as much CPU time as all of them together. */
+const ownWeight = 3
 
 /** Requests that bypass the queue may take this many milliseconds in total in one turn of the event loop. */
 export const immediateMs = 1
@@ -32,9 +75,9 @@ export const immediateMs = 1
 const stretchMax = 20
 
 /**
- * The names of pseudo-payers, which are charged for work that no client has caused. `node` is for internal work such as
- * timeouts. `connections` is for opening new connections, which may arrive in floods. `tasks` is for the long tasks of
- * `complete`.
+ * The names of pseudo-payers, which are charged for work that no client has caused. `node` is for pings,
+ * deliveries and timeouts. `connections` is for new subscribers, which may arrive in floods. `tasks` is for the long
+ * tasks of `complete`.
  */
 const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks' }
 
@@ -49,17 +92,19 @@ export class WorkQueue {
    */
   readonly #round = new Queue<WorkAccount>()
   #current: WorkAccount | undefined
+  /** The account of the node's own work, which takes no part in the round. */
+  readonly #own: WorkAccount = { payer: ownWork.node, tasks: new Queue(), debtMs: 0 }
   /** The payer whose queued work is running right now. */
   #running: string | undefined
   #waiting = 0
   #immediate: NodeJS.Immediate | undefined
   #untilMs: number | undefined
   #spentMs = 0
-  /**
-   * When the queue's last run ended, if it left work waiting. The next run uses this to measure how long other events
-   * took in between.
-   */
-  #endedMs = Number.POSITIVE_INFINITY
+  /** Since when work has been waiting for the next run. That run measures by it how long other events have taken. */
+  #pausedMs = 0
+  #hasAccepted = false
+  #overloadedUntilMs = 0
+  #longestWait = { ms: 0, untilMs: 0 }
 
   constructor(
     private readonly options: { readonly turnMs: number },
@@ -69,6 +114,11 @@ export class WorkQueue {
   /** True if work is waiting. */
   get isBusy(): boolean {
     return this.#waiting > 0
+  }
+
+  /** The queueing delay: the longest time that a task has waited lately, in milliseconds. */
+  get delayMs(): number {
+    return this.now() < this.#longestWait.untilMs ? this.#longestWait.ms : 0
   }
 
   /** Returns the time at which the work of this event-loop turn should end. */
@@ -82,11 +132,6 @@ export class WorkQueue {
 
   readonly #endTurn = (): void => {
     this.#untilMs = undefined
-  }
-
-  /** True if the caller should defer the rest of its work. */
-  shouldYield(untilMs: number): boolean {
-    return this.isBusy || this.isPast(untilMs)
   }
 
   isPast(untilMs: number): boolean {
@@ -115,16 +160,30 @@ export class WorkQueue {
     this.#spentMs = 0
   }
 
-  defer(work: Work, payer = ownWork.node): void {
-    let account = this.#accounts.get(payer)
+  /** Queues work. If it belongs to a `request` and waits too long, that request is shed and the work is dropped. */
+  defer(work: Work, payer = ownWork.node, request?: Sheddable): void {
+    let account = payer === ownWork.node ? this.#own : this.#accounts.get(payer)
     if (!account) {
       account = { payer, tasks: new Queue(), debtMs: 0 }
       this.#accounts.set(payer, account)
       this.#round.add(account)
     }
-    account.tasks.add(work)
+    const queuedMs = this.now()
+    account.tasks.add({ work, request, queuedMs })
     this.#waiting++
-    this.#immediate ??= setImmediate(this.#run)
+    if (this.#immediate) return
+    this.#pausedMs = queuedMs
+    this.#immediate = setImmediate(this.#run)
+  }
+
+  /** True if this payer's new request would only be shed later. The caller then rejects it without keeping its body. */
+  rejects(payer: string): boolean {
+    const oldest = this.isBusy ? this.#accounts.get(payer)?.tasks.first : undefined
+    if (!oldest) return false
+    const nowMs = this.now()
+    if (nowMs >= this.#overloadedUntilMs || nowMs - oldest.queuedMs < sheddingLimits.targetMs) return false
+    this.#overloadedUntilMs = nowMs + sheddingLimits.overloadMs
+    return true
   }
 
   /** Runs a long task in short slices, and resolves with its result. The task yields wherever it may be interrupted. */
@@ -145,15 +204,25 @@ export class WorkQueue {
     })
   }
 
+  /** Queues the first request of a new subscriber. For fair scheduling, all of them together count as one payer. */
+  deferConnection(work: Work, request?: Sheddable): void {
+    this.defer(work, ownWork.connections, request)
+  }
+
   /**
-   * Queues the work of opening a new connection. For fair scheduling, all new connections together count as one payer.
+   * Notes that the port has accepted a connection, so that more may be waiting. Node.js accepts only one in each turn of
+   * the event loop, so the queue then leaves the next turn empty. Otherwise new clients and probes would wait in the
+   * kernel's accept queue, where the node can neither measure their delay nor choose among them.
    */
-  deferConnection(work: Work): void {
-    this.defer(work, ownWork.connections)
+  accepted(): void {
+    this.#hasAccepted = true
   }
 
   /** Returns the account that is served next. */
   #next(): WorkAccount | undefined {
+    const own = this.#own
+    if (this.#accounts.size === 0) own.debtMs = 0
+    if (own.tasks.length > 0 && own.debtMs <= 0) return own
     let account = this.#current ?? this.#round.take()
     if (account && this.#round.length === 0) account.debtMs = 0
     while (account && account.debtMs >= quantumMs) {
@@ -165,39 +234,64 @@ export class WorkQueue {
     return account
   }
 
+  #isLate({ request, queuedMs }: Task, nowMs: number): boolean {
+    if (!request) return false
+    if (!request.isAbandoned) return nowMs - queuedMs >= sheddingLimits.delayMaxMs
+    return nowMs < this.#overloadedUntilMs || nowMs - queuedMs >= sheddingLimits.targetMs
+  }
+
+  /**
+   * Runs or sheds one task of an account. During overload the newest connection is served first (adaptive LIFO),
+   * because its client has the most time left for the rest of its handshake.
+   */
+  #serve({ payer, tasks }: WorkAccount, nowMs: number): void {
+    const oldest = tasks.first ?? missing()
+    const ms = nowMs - oldest.queuedMs
+    if (ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs)
+      this.#longestWait = { ms, untilMs: nowMs + sheddingLimits.windowMs }
+    const isLifo = payer === ownWork.connections && nowMs < this.#overloadedUntilMs && !this.#isLate(oldest, nowMs)
+    const task = (isLifo ? tasks.takeLast() : tasks.take()) ?? missing()
+    if (this.#isLate(task, nowMs)) {
+      this.#overloadedUntilMs = nowMs + sheddingLimits.overloadMs
+      task.request?.shed()
+    } else task.work()
+  }
+
   /** Runs one task, and returns the time at which it ended. */
   #runTask(startMs: number): number {
-    const account = this.#next()
+    const [account, own] = [this.#next(), this.#own]
     if (!account) return startMs
     this.#waiting--
     this.#running = account.payer
     try {
-      account.tasks.take()?.()
+      this.#serve(account, startMs)
     } finally {
       this.#running = undefined
-      if (account.tasks.length === 0) {
-        this.#accounts.delete(account.payer)
-        this.#current = undefined
-      }
+      if (account.tasks.length === 0 && this.#accounts.delete(account.payer)) this.#current = undefined
     }
     const endMs = this.now()
     account.debtMs += endMs - startMs
+    if (account !== own) own.debtMs = Math.max(0, own.debtMs) - ownWeight * (endMs - startMs)
     return endMs
   }
 
   readonly #run = (): void => {
     const { turnMs } = this.options
     let nowMs = this.now()
-    const untilMs = nowMs + Math.max(turnMs, Math.min(nowMs - this.#endedMs, stretchMax * turnMs))
-    this.#untilMs = nowMs + turnMs
+    const sliceMs = Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
+    const yieldsToAccept = this.#hasAccepted && sliceMs < stretchMax * turnMs
+    this.#hasAccepted = false
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
+    if (yieldsToAccept) return
+    const untilMs = nowMs + Math.max(turnMs, sliceMs)
+    this.#untilMs = nowMs + turnMs
     try {
       do nowMs = this.#runTask(nowMs)
       while (this.isBusy && nowMs < untilMs)
     } finally {
       this.#untilMs = undefined
-      this.#endedMs = this.isBusy ? nowMs : Number.POSITIVE_INFINITY
+      this.#pausedMs = nowMs
     }
     if (this.isBusy) return
     clearImmediate(this.#immediate)

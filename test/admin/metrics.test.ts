@@ -69,6 +69,7 @@ const snapshot: Snapshot = {
     refusals: new Map([['bad_json', 2]]),
     cuts: new Map([['slow_subscriber', 6]]),
     limits: new Map([['publish_rate', 9]]),
+    queueDelayMs: 250,
     connections: 12,
     subscribers: 9,
     polls: 0,

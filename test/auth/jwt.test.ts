@@ -3,7 +3,9 @@ import { fileKeys, secretKeys } from '../../src/auth/keys.js'
 import { cachedTokenBytes, TokenAuthenticator } from '../../src/auth/token-authenticator.js'
 import { authDefaults } from '../../src/config/limits.js'
 import { defaults } from '../../src/config/options.js'
+import { BusError } from '../../src/core/errors.js'
 import { bearer, ec, mint, pemOf, rsa, secret, startAuthServer } from '../support/auth-server.js'
+import { stopClock } from '../support/clock.js'
 import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
 import type { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
@@ -256,4 +258,13 @@ test('a token without the claim databases is valid for main only, and its refusa
     server.post('/shop/bus/poll', pollOf('a'), [bearer(await mint({ subscribe: 'a', ...claims }))])
   t.match(await ask({}), { status: 403, body: /add .*shop.* to its claim .*databases/ })
   t.match([await ask({ databases: 'shop' }), await ask({ databases: '*' })], [{ status: 200 }, { status: 200 }])
+})
+
+test('a refused token is verified only once, however often it is repeated', async (t) => {
+  const { server } = await startAuthServer(t)
+  const token = await mint({ subscribe: ['a'] }, { expires: -3600 })
+  stopClock(t)
+  for (let i = 0; i < 5; i++) t.match(await poll(server, token), { status: 401, body: /has expired/ })
+  t.equal(server.server.counters().auth_checks, 1)
+  t.notMatch(new BusError('unauthorized', 'no').stack, '\n', 'and no stack trace is captured')
 })

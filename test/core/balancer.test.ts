@@ -254,3 +254,19 @@ test('successful rounds grow only up to a limit', (t) => {
   )
   t.end()
 })
+
+test('nobody is moved while clients reconnect in a storm', (t) => {
+  const countMoves = (growth: number): number => {
+    const balancer = new Balancer()
+    let moves = 0
+    for (let second = 0; second < 60; second++) {
+      const counts = [5000 + growth * second, 1000]
+      const loads = counts.map((subscribers, i) => ({ id: `${i}`, subscribers, weight: 1, room: 1e6 }))
+      moves += balancer.check(loads[0] as Load, loads, second * 1000)
+    }
+    return moves
+  }
+  t.equal(countMoves(balancerLimits.stormGrowth + 1), 0)
+  compare(t, countMoves(balancerLimits.stormGrowth), '>', 0)
+  t.end()
+})

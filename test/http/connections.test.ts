@@ -129,14 +129,13 @@ test('after a last response, the node keeps reading unless the client is known t
 
 test('only a limited number of refused connections linger', async (t) => {
   const { server, connect } = openPort(t, { connectionsMax: 0, lingerMax: 1 })
-  const [first, second] = [connect(), connect()]
-  await rest()
+  const [first, second] = [await connect().send(publish()), await connect().send(publish())]
   t.equal(first.state, 'ended')
   t.equal(second.state, 'closed')
   await first.send(null)
   const third = await connect().send(health)
   t.equal(third.state, 'ended')
-  await server.close(600_000)
+  await server.close(0)
   t.equal(third.state, 'closed')
 })
 
@@ -308,7 +307,7 @@ test('a connection that has failed frees its place', async (t) => {
   const { connect } = openPort(t, { connectionsMax: 1 })
   connect().emit('error', new Error('a TLS socket stays open after an error'))
   await rest()
-  t.strictSame((await connect().send(health)).statuses, [200])
+  t.strictSame((await connect().send(publish())).statuses, [200])
 })
 
 test('a body holds memory for what has arrived, not for what is announced', async (t) => {

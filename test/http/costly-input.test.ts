@@ -184,7 +184,7 @@ test('streams whose tokens expire together end in several turns', async (t) => {
   const streams = new Streams(parts as never)
   const counts = streams.countsOf('ws')
   for (let i = 0; i < 100; i++) {
-    const end = (): void => streams.remove(stream)
+    const end = (): void => streams.remove(Object.assign(stream, { isClosed: true }))
     const identity = { ...anonymous, untilMs: 0 }
     const request = { database: 'main', identity, reportAccess() {} }
     const fields = { transport: { counts }, end, identity, request, socket: { writableLength: 0 } }

@@ -5,6 +5,10 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Server } from 'node:tls'
 import { type Test, test } from 'tap'
 import { Handshakes } from '../../src/http/connections/handshakes.js'
+import { Counters } from '../../src/http/counters.js'
+import { httpDefaults } from '../../src/http/limits.js'
+import { sheddingLimits, WorkQueue } from '../../src/runtime/work-queue.js'
+import { stopClock } from '../support/clock.js'
 import { compare } from '../support/compare.js'
 import { until } from '../support/until.js'
 
@@ -12,7 +16,9 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
   const started: unknown[] = []
   const timedOut: string[] = []
   t.capture(Server.prototype, 'emit', (event, socket) => event === 'connection' && started.push(socket.remoteAddress))
-  const handshakes = new Handshakes({ cert: '', key: '' }, timeoutMs, (address) => timedOut.push(address))
+  const options = { ...httpDefaults, headerTimeoutMs: timeoutMs }
+  const counters = new Counters(0, ({ detail }) => timedOut.push(String(detail?.address)))
+  const handshakes = new Handshakes({ cert: '', key: '' }, { options, counters, workQueue: new WorkQueue(options) })
   let remotePort = 0
   const connect = (address: string): Socket => {
     const ends = { remoteAddress: address, remotePort: ++remotePort }
@@ -20,7 +26,7 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
     handshakes.add({ socket, address, secured: () => {}, abandoned: () => {} })
     return socket
   }
-  return { started, timedOut, connect }
+  return { started, timedOut, connect, counters }
 }
 
 test('one handshake begins in each turn, and addresses take turns', async (t) => {
@@ -32,6 +38,21 @@ test('one handshake begins in each turn, and addresses take turns', async (t) =>
     compare(t, started.length, '<=', count + 1)
   }
   t.strictSame(started, [many, one, many, many])
+})
+
+test('no handshake is spent on a client that has gone, or has waited too long', async (t) => {
+  const clock = stopClock(t)
+  const { started, connect, counters } = setUp(t)
+  const [late, gone] = [connect('127.0.0.2'), connect('127.0.0.3')]
+  for (const socket of [late, gone]) socket.write('hello')
+  await once(gone, 'readable')
+  gone.destroy()
+  clock.ms += sheddingLimits.delayMaxMs
+  connect('127.0.0.4').write('hello')
+  while (started.length === 0) await nextTurn()
+  t.strictSame(started, ['127.0.0.4'])
+  t.ok(late.destroyed)
+  t.equal(counters.limits.get('queue_delay'), 1)
 })
 
 test('a silent connection is closed after the time limit', async (t) => {

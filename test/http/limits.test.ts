@@ -72,17 +72,13 @@ test('idle connections are closed', async (t) => {
 })
 
 test('connections, all together', async (t) => {
-  const server = await TestServer.set(t, { connectionsMax: 2, lingerMax: 1, checkMs: 10, lingerMs: 60_000 })
+  const server = await TestServer.set(t, { connectionsMax: 2, checkMs: 10, lingerMs: 60_000 })
   const wires = [await server.open(), await server.open()] as const
   t.ok((await serves(wires[0])) && (await serves(wires[1])))
-  const third = await server.open()
-  const refusal = await third.reply()
+  const refusal = await server.post('/main/bus/poll', now)
   t.equal(refusal.status, 503)
   t.equal(codeOf(refusal), 'overloaded')
   t.equal(refusal.headers.get('retry-after'), '1')
-  const fourth = await server.open()
-  await fourth.closed
-  t.pass('while one more lingers, the next is closed at once')
   t.ok(await serves(wires[0]))
   wires[1].close()
   await until('room', () => server.server.counters().http_connections === 1)
@@ -93,7 +89,7 @@ test('connections of one address', async (t) => {
   const server = await TestServer.set(t, { connectionsPerAddressMax: 1 })
   const connection = await server.open()
   t.ok(await serves(connection))
-  const refusal = await (await server.open()).reply()
+  const refusal = await server.post('/main/bus/poll', now)
   t.equal(refusal.status, 503)
   t.match(jsonOf(refusal), { error: { limit: 'connections_per_address' } }, 'the response names the limit')
   t.match(server.bus.reports, [{ detail: { what: 'connections_per_address' } }], 'the log, too')

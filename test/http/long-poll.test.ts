@@ -3,7 +3,7 @@ import { test } from 'tap'
 import type { Effect, Poll } from '../../src/core/step.js'
 import type { ResultHandler } from '../../src/http/bus.js'
 import { empty } from '../support/fake-bus.js'
-import { openPort, poll, post, rest } from './in-memory.js'
+import { get, openPort, poll, post, rest } from './in-memory.js'
 
 const subscriptions = [...'abc'].map((channel, subscription) => ({ subscription, channels: [channel] }))
 const request = post('/main/bus/poll', { subscriptions })
@@ -64,6 +64,7 @@ test('a client with too many unread responses may poll only while the node has t
   server.connections.unsent.add('10.0.0.1', 2 ** 20)
   const [first, second] = [connect(), connect()]
   t.strictSame((await first.send(poll())).statuses, [])
+  await second.send(get('/livez'))
   server.context.workQueue.defer(() => {})
   t.match((await second.send(poll())).text, /outbound_total_bytes/)
 })

@@ -49,7 +49,7 @@ const cases: readonly Case[] = [
     options: { maxConnections: 1 },
     reach: async (t, node) => {
       t.equal((await (await wireTo(t, node)).send('GET', '/livez').reply()).status, 200)
-      await refusedOn(t, await wireTo(t, node), 503)
+      await refusedOn(t, await post(t, node, 'poll', '{}'), 503)
     },
   },
   {
@@ -58,7 +58,7 @@ const cases: readonly Case[] = [
     reach: async (t, node) => {
       const connection = await wireTo(t, node)
       t.equal((await connection.send('GET', '/livez').reply()).status, 200)
-      await refusedOn(t, await wireTo(t, node), 503)
+      await refusedOn(t, await post(t, node, 'poll', '{}'), 503)
     },
   },
   {

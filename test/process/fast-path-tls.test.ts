@@ -44,13 +44,14 @@ test('a TLS connection counts before its handshake, and a client beyond the limi
   })
   await Promise.all(silent.map((socket) => once(socket, 'connect')))
   const refused = await server.open()
-  const reply = await refused.reply()
+  const reply = await refused.send('POST', '/main/bus/poll', '{}').reply()
   t.equal(reply.status, 503)
   t.equal(codeOf(reply), 'overloaded')
   await refused.closed
+  t.equal((await server.ask('GET', '/livez')).status, 200, 'a probe still gets through')
   for (const socket of silent) socket.destroy()
   const isServed = (): Promise<boolean> =>
-    server.ask('GET', '/livez').then(
+    server.post('/main/bus/poll', '{"channels":["a"],"timeout":0}').then(
       ({ status }) => status === 200,
       () => false,
     )

@@ -71,24 +71,11 @@ test('runs many tasks in order and releases them', async (t) => {
   )
 })
 
-test('a long task pauses when its time is over or others wait', async (t) => {
-  let nowMs = 0
-  const turns = new WorkQueue({ turnMs: 2 }, () => nowMs)
-  const untilMs = turns.untilMs()
-  t.notOk(turns.shouldYield(untilMs))
-  turns.defer(() => {})
-  t.ok(turns.shouldYield(untilMs))
-  await nextTurn()
-  t.notOk(turns.shouldYield(untilMs))
-  nowMs = 2
-  t.ok(turns.shouldYield(untilMs))
-})
-
 test('new tasks alternate with older ones', async (t) => {
   const order: string[] = []
   const turns = new WorkQueue({ turnMs: 10 }, () => order.length / 4)
   for (const name of ['x', 'y']) turns.deferConnection(() => order.push(name))
-  for (const name of ['a', 'b', 'c', 'd']) turns.defer(() => order.push(name))
+  for (const name of ['a', 'b', 'c', 'd']) turns.defer(() => order.push(name), 'ann')
   await nextTurn()
   t.equal(order.join(''), 'xaybcd')
   t.notOk(turns.isBusy)

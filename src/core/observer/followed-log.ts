@@ -5,7 +5,7 @@ import type { ClusterLog } from '../cluster/cluster-log.js'
 import { blocksAfter, lastSeqOf } from '../log/block.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
-import { type LogEnd, type PositionSource, type StampedBlock, sharePosition } from '../log/record.js'
+import { type LogEnd, type Position, type PositionSource, type StampedBlock, sharePosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { Committed, Following } from '../peer-messages.js'
 
@@ -15,6 +15,8 @@ import type { Committed, Following } from '../peer-messages.js'
  */
 export class FollowedLog {
   readonly #log: ClusterLog
+  /** The position before the commits for which no subscriber has been woken yet. See `Subscribers.wake`. */
+  #unwoken: { readonly before: Position; isInOrder: boolean } | undefined
 
   constructor(log: ClusterLog) {
     this.#log = log
@@ -71,7 +73,7 @@ export class FollowedLog {
 
   /**
    * Commits the records that the followed node has just committed. Returns false if this observer lacks earlier
-   * records.
+   * records. The caller must call `wake` in the same step.
    */
   take({ before, runs }: Committed, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.#log
@@ -81,7 +83,8 @@ export class FollowedLog {
     const ids = before.map(([id]) => id)
     const seqs = before.map(([, seq]) => seq)
     const isSame = this.#isAt(before, runs[0]?.records[0]?.time ?? 0)
-    const start = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
+    if (store.subscribers.waiting > 0) this.#unwoken ??= { before: orderedLog.position(), isInOrder: true }
+    if (this.#unwoken) this.#unwoken.isInOrder &&= isSame
     for (const { origin: id, records } of runs) {
       const origin = orderedLog.add(id)
       const slot = ids.indexOf(id)
@@ -89,8 +92,13 @@ export class FollowedLog {
       for (const block of records) seqs[slot] = lastSeqOf(block)
       for (const block of blocksAfter(records, origin.received)) this.#commit(origin, block, position, nowMs)
     }
-    if (start) store.subscribers.wake(start, isSame)
     return true
+  }
+
+  /** Delivers all that `take` has committed since the last call. */
+  wake(): void {
+    if (this.#unwoken) this.#log.store.subscribers.wake(this.#unwoken.before, this.#unwoken.isInOrder)
+    this.#unwoken = undefined
   }
 
   /**

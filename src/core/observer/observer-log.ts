@@ -9,6 +9,7 @@ import { ClusterLog } from '../cluster/cluster-log.js'
 import { withoutClaim } from '../cluster/followers.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
+import { lastSeqOf } from '../log/block.js'
 import type { Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import {
@@ -60,6 +61,12 @@ interface Candidate {
  */
 const pauseMs = 1000
 
+/**
+ * Commits are collected until they hold this many records. More would save little, and could overflow a channel's
+ * retention before its subscribers are woken.
+ */
+export const collectedMax = 100
+
 const behind: Refusal = { code: 'not_ready', reason: 'this observer is more than --observer-lag behind the members' }
 
 /**
@@ -89,6 +96,12 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   /** The clock readings that the followed node last reported. `#clocksMs` is when that report arrived. */
   #clocks: SourceClocks
   #clocksMs: number
+  /**
+   * The commits that have arrived since the last tick. They are applied together, as a member does with all that one
+   * round of acknowledgements has made stable. So a busy observer writes to each subscriber once for many commits, and
+   * catches up the faster the further it is behind.
+   */
+  #collected = { commits: [] as Committed[], records: 0 }
 
   constructor(context: LogContext) {
     super(context, 2 * context.options.suspectMs)
@@ -127,6 +140,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   get nextMs(): number {
+    if (this.#collected.commits.length > 0) return this.now.ms
     return Math.min(
       this.source.nextMs,
       this.forwards.nextMs,
@@ -212,6 +226,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   receive(input: LogInput): void {
+    // Any other input may rely on the commits that have arrived before it.
+    const type = input.type === 'received' ? input.message.type : undefined
+    if (type !== 'committed' && type !== 'forwarded') this.#commitCollected()
     switch (input.type) {
       case 'received':
         if (input.message.type === 'pong') this.#ponged(input.from, input.message)
@@ -246,7 +263,6 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   /** Handles a message from the node that this observer follows. */
   #hear(from: NodeId, message: PeerMessage): void {
-    const { isComplete } = this.source
     switch (message.type) {
       case 'page':
         this.#takePage(from, message)
@@ -255,7 +271,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         if (message.stream === this.receiver.streams.get(from)?.request.stream) this.#begin(message)
         break
       case 'committed':
-        if (isComplete) this.#commit(message)
+        this.#collect(message)
         break
       case 'directory':
         this.#directory = message.observers
@@ -285,6 +301,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   tick(): void {
     const { ms } = this.now
+    this.#commitCollected()
     if (this.source.id && ms >= this.source.nextMs) {
       this.forwards.lost(this.source.id)
       this.#leaveSource()
@@ -357,15 +374,28 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.clear()
   }
 
+  #collect(message: Committed): void {
+    const collected = this.#collected
+    for (const { records } of message.runs)
+      for (const block of records) collected.records += lastSeqOf(block) - block.seq + 1
+    collected.commits.push(message)
+    if (collected.records >= collectedMax) this.#commitCollected()
+  }
+
+  #commitCollected(): void {
+    const { commits } = this.#collected
+    if (commits.length === 0) return
+    this.#collected = { commits: [], records: 0 }
+    for (const message of commits) if (this.source.isComplete) this.#commit(message)
+    this.log.wake()
+    this.forwards.committed()
+  }
+
   #commit(message: Committed): void {
     const { ms } = this.now
     const isNews = this.source.hear(message.pulse, ms)
-    if (!this.log.take(message, ms)) {
-      this.#follow()
-      return
-    }
-    if (isNews) this.followers.pass(message)
-    this.forwards.committed()
+    if (!this.log.take(message, ms)) this.#follow()
+    else if (isNews) this.followers.pass(message)
   }
 
   #choose(): void {

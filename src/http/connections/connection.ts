@@ -74,6 +74,8 @@ export class Connection {
    * `BusRequest.payer`.
    */
   payer = ''
+  /** The limit on connections that this one exceeds. It may then make one request, and only about the node itself. */
+  exceededLimit: Limit | undefined
   #held: Buffer | undefined
   #pauses = 0
   #isInputEnded = false
@@ -95,6 +97,11 @@ export class Connection {
   /** True if received input is waiting to be handled. */
   get hasInput(): boolean {
     return this.#held !== undefined
+  }
+
+  /** True if the client has closed the connection, or at least its sending side. */
+  get isAbandoned(): boolean {
+    return this.#isInputEnded || this.ended
   }
 
   /**
@@ -154,6 +161,12 @@ export class Connection {
   resume(): void {
     this.#pauses--
     this.proceed()
+  }
+
+  /** Like `resume`, but handles the waiting input immediately. The caller must be a task of the work queue. */
+  resumeNow(): void {
+    this.#pauses--
+    this.#readHeld()
   }
 
   /** Notes that the client has closed its sending side. It may still be reading (RFC 9112, section 9.6). */
@@ -309,6 +322,8 @@ export class Connections {
   readonly requestMemory: SharedLimit
   readonly #all = new Map<Socket, Connection>()
   readonly #lingering = new Set<Socket>()
+  /** The sockets beyond a limit on connections, oldest first. */
+  readonly #excess = new Set<Socket>()
   /**
    * The number of connections by address. They count from the moment they are accepted, even before a TLS handshake.
    */
@@ -371,11 +386,21 @@ export class Connections {
     return undefined
   }
 
+  /**
+   * Tolerates a socket that `admit` has not counted, for one request. The oldest such socket is closed when there are too
+   * many, so that silent clients cannot keep a probe out.
+   */
+  addExcess(socket: Socket): void {
+    const excess = this.#excess.add(socket.once('close', () => excess.delete(socket)))
+    const [oldest = socket] = excess
+    if (excess.size > this.options.excessMax) excess.delete(oldest.destroy())
+  }
+
   release(address: string): void {
     this.#accepted.add(addressKey(address), -1)
   }
 
-  /** Starts reading from a socket that `admit` has counted. The count is released when the socket closes. */
+  /** Starts reading from a socket. If `admit` has counted it, the count is released when it closes. */
   open(socket: Socket, address: string, createProtocol: (connection: Connection) => ConnectionHandler): Connection {
     const { error, end, drain, close } = this.#listeners
     const connection = new Connection(socket, address, this, createProtocol)
@@ -426,7 +451,7 @@ export class Connections {
     const connection = this.#all.get(socket)
     if (!connection) return
     this.#all.delete(socket)
-    this.release(connection.address)
+    if (!connection.exceededLimit) this.release(connection.address)
     connection.abandon()
     if (this.size === 0) this.#onEmpty?.()
   }

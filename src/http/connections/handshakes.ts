@@ -4,7 +4,10 @@ import { createServer, type Server } from 'node:tls'
 import { missing } from '../../core/log/missing.js'
 import { Queue } from '../../runtime/queue.js'
 import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
+import { sheddingLimits } from '../../runtime/work-queue.js'
 import { addressKey } from '../access/client-address.js'
+import type { BusContext } from '../bus-request.js'
+import { shedding } from '../errors.js'
 
 /**
  * An accepted connection that has not finished its TLS handshake. Either `secured` or `abandoned` is called later, but
@@ -18,41 +21,45 @@ export interface TlsHandshake {
   abandoned(): void
 }
 
+type Waiting = Pick<TlsHandshake, 'socket' | 'address'> & { readonly queuedMs: number }
+
 const ignore = (): void => {}
 
 /**
  * Starts one TLS handshake in each turn of the event loop, taking the clients' addresses in rotation. A handshake takes
  * about a millisecond, so hundreds together would stall other clients. A connection that sends nothing gets no TLS
- * state.
+ * state. A handshake that has waited too long is shed by closing its connection, because a response would need the
+ * handshake.
  */
 export class Handshakes {
   /** A TLS server that never listens. It only performs the handshakes of the connections that `add` passes to it. */
   readonly #server: Server
   readonly #open = new Map<string, TlsHandshake>()
-  /** The functions that start the waiting handshakes, by address. The order of the entries is the order of turns. */
-  readonly #turns = new Map<string, Queue<() => void>>()
+  /** The waiting handshakes, by address. The order of the entries is the order of turns. */
+  readonly #turns = new Map<string, Queue<Waiting>>()
 
-  /** A client has `timeoutMs` to begin its handshake, and the same time again to finish it. */
+  /** A client has `headerTimeoutMs` to begin its handshake, and the same time again to finish it. */
   constructor(
     tls: Tls,
-    private readonly timeoutMs: number,
-    private readonly failed: (address: string) => void,
+    private readonly context: Pick<BusContext, 'options' | 'counters' | 'workQueue'>,
   ) {
-    this.#server = createServer({ ...clientPort(tls), handshakeTimeout: timeoutMs, ALPNProtocols: ['http/1.1'] })
+    const handshakeTimeout = context.options.headerTimeoutMs
+    this.#server = createServer({ ...clientPort(tls), handshakeTimeout, ALPNProtocols: ['http/1.1'] })
     this.#server.on('secureConnection', (socket) => this.#secured(socket))
     this.#server.on('tlsClientError', (_, socket) => {
-      failed(socket.remoteAddress ?? '')
+      context.counters.cutOff('tls', socket.remoteAddress ?? '')
       socket.destroy()
     })
   }
 
   add(handshake: TlsHandshake): void {
     const { socket, address } = handshake
+    const { counters, options } = this.context
     const name = describeEndpoints(socket)
     const timer = setTimeout(() => {
-      this.failed(address)
+      counters.cutOff('tls', address)
       socket.destroy()
-    }, this.timeoutMs).unref()
+    }, options.headerTimeoutMs).unref()
     this.#open.get(name)?.abandoned()
     this.#open.set(name, handshake)
     // Allow half-open connections only after the handshake. Otherwise a client that disconnects during the handshake
@@ -67,10 +74,8 @@ export class Handshakes {
     socket.once('readable', () => {
       // `readable` without data means that the client has closed the connection without sending anything.
       if (socket.readableLength === 0) return void socket.destroy()
-      this.#enqueue(addressKey(address), () => {
-        clearTimeout(timer)
-        if (!socket.destroyed) this.#server.emit('connection', socket)
-      })
+      clearTimeout(timer)
+      this.#enqueue({ socket, address, queuedMs: performance.now() })
     })
   }
 
@@ -93,19 +98,37 @@ export class Handshakes {
     else socket.destroy()
   }
 
-  #enqueue(customer: string, start: () => void): void {
-    if (this.#turns.size === 0) setImmediate(this.#next)
-    const starts = this.#turns.get(customer) ?? new Queue()
-    starts.add(start)
-    this.#turns.set(customer, starts)
+  #enqueue(waiting: Waiting): void {
+    if (this.#turns.size === 0) this.#schedule()
+    const customer = addressKey(waiting.address)
+    const queue = this.#turns.get(customer) ?? new Queue()
+    queue.add(waiting)
+    this.#turns.set(customer, queue)
+  }
+
+  /** The handshake's work follows in later callbacks, so the next one must not start in the same run of the queue. */
+  #schedule(): void {
+    setImmediate(() => this.context.workQueue.defer(this.#next))
   }
 
   readonly #next = (): void => {
-    const [customer, starts] = this.#turns.entries().next().value ?? missing()
-    const start = starts.take()
-    this.#turns.delete(customer)
-    if (starts.length > 0) this.#turns.set(customer, starts)
-    if (this.#turns.size > 0) setImmediate(this.#next)
-    start?.()
+    let hasStarted = false
+    while (!hasStarted && this.#turns.size > 0) {
+      const [customer, queue] = this.#turns.entries().next().value ?? missing()
+      const waiting = queue.take() ?? missing()
+      this.#turns.delete(customer)
+      if (queue.length > 0) this.#turns.set(customer, queue)
+      hasStarted = this.#start(waiting)
+    }
+    if (this.#turns.size > 0) this.#schedule()
+  }
+
+  /** Starts a handshake and returns true, unless its client has gone or it has waited too long. */
+  #start({ socket, address, queuedMs }: Waiting): boolean {
+    if (socket.destroyed) return false
+    if (performance.now() - queuedMs < sheddingLimits.delayMaxMs) return this.#server.emit('connection', socket)
+    this.context.counters.refuse(shedding, { address, database: '' })
+    socket.destroy()
+    return false
   }
 }

@@ -126,10 +126,11 @@ const isEventSource = ({ head, headers }: HttpRequest): boolean =>
 /**
  * Sends a temporary error (429 or 503) to an EventSource as a stream with a single event, instead of as an error
  * status. An EventSource gives up after an error status, but reconnects after an interrupted stream. A proxy adds
- * `resumes=1` to get a 503 as a status, so that it can try the next node.
+ * `resumes=1` to get a 503 as a status, so that it can try the next node, but that must not happen during overload.
  */
 const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
-  const isHidden = refusal.status === 429 || (refusal.status === 503 && !promisesToResume(request))
+  const triesNextNode = promisesToResume(request) && refusal.limit !== 'queue_delay'
+  const isHidden = refusal.status === 429 || (refusal.status === 503 && !triesNextNode)
   if (!isHidden || !isEventSource(request)) return undefined
   const format = formatFor(request)
   return framed(streamHead(request, format), format.end(refusal, request.context.options))

@@ -48,7 +48,8 @@ const freeBuffers = 4
 
 /** The parts of a `WebSocketProtocol` that its `FrameReader` informs. */
 export interface FrameListener {
-  received(data: Buffer, isBinary: boolean): void
+  /** `isLate` is true if the message has waited so long that it should be shed. */
+  received(data: Buffer, isBinary: boolean, isLate?: boolean): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
   overrun(error: unknown): void
   readonly stream: Stream
@@ -163,14 +164,16 @@ export class FrameReader implements ConnectionHandler {
     if (request.tryNow(() => this.listener.received(data, isBinary))) return
     this.#waitingBytes = Math.max(1, data.length)
     connection.pause()
-    context.workQueue.defer(() => {
+    const pass = (isLate = false): void => {
       // Deliver the message, unless `#waitingBytes` was reset to 0 because the client exceeded a limit while the
       // message was queued.
-      if (this.#waitingBytes > 0) this.listener.received(data, isBinary)
+      if (this.#waitingBytes > 0) this.listener.received(data, isBinary, isLate)
       this.#waitingBytes = 0
       this.#count()
       connection.resume()
-    }, request.payer)
+    }
+    // A client may close its socket without waiting for the response to its last publish.
+    context.workQueue.defer(pass, request.payer, { isAbandoned: false, shed: () => pass(true) })
   }
 
   /** Charges the client's memory quota for a message that is incomplete or waiting in the work queue. */

@@ -1,6 +1,7 @@
 // The WebSocket protocol at `/{database}/bus/socket`: the upgrade, and one `WebSocketProtocol` for each socket. A
 // socket carries subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order
 // in which they arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
+import { hash } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { type ServerOptions, type WebSocket, WebSocketServer } from 'ws'
 import { isPatternName, plainName } from '../../core/channels/names.js'
@@ -8,7 +9,7 @@ import { BusError, type Code } from '../../core/errors.js'
 import { isSameOrigin } from '../../http/access/cors.js'
 import { BusRequest } from '../../http/bus-request.js'
 import type { Directory } from '../../http/directory.js'
-import { createErrorResponse, type ErrorResponse, toErrorResponse } from '../../http/errors.js'
+import { createErrorResponse, type ErrorResponse, shedding, toErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { Stream, type StreamEnd, type Streams, type StreamTransport, type TransportCounts } from '../../http/stream.js'
@@ -105,6 +106,9 @@ const idText = (id: RequestId | undefined): string =>
  */
 const formatCloseReason = (body: ErrorResponse['body']): string =>
   (JSON.parse(String(body) || '{}').error?.message ?? '').replace(/[^ -~]/g, '?').slice(0, 100)
+
+/** A ping without a payload (RFC 6455, section 5.5.2). */
+const pingFrame = '\x89\x00'
 
 /** One publish on a WebSocket. */
 class WebSocketPublish extends BusRequest {
@@ -230,10 +234,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   checkClient(): void {
     if (!this.#isResponsive) this.ws.terminate()
     this.#isResponsive = false
-    this.ws.ping()
-    // Record the ping as a write, so that the socket no longer counts as idle. A socket without channels gets no
-    // heartbeats, and would otherwise be pinged again within a second.
-    this.stream.writtenMs = this.streams.nowMs
+    this.stream.write(pingFrame)
   }
 
   published(id: RequestId, body: string): void {
@@ -250,7 +251,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
    * Handles one message from the client. A publish is executed even if the client closed the socket while the message
    * was queued.
    */
-  received(data: Buffer, isBinary: boolean): void {
+  received(data: Buffer, isBinary: boolean, isLate = false): void {
     if (isBinary) {
       this.#close(closeCodes.unsupported, 'frames are JSON, as text')
       return
@@ -265,6 +266,10 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
     } catch (error) {
       // Close the socket on a malformed request, because such a client would only send more of them.
       this.#endWith(this.request.toRefusal(error), fields.id, closeCodes.malformed)
+      return
+    }
+    if (isLate && fields.type === 'publish') {
+      this.#refuse(shedding, fields.id)
       return
     }
     const { identity, connection } = this.request
@@ -403,6 +408,24 @@ const checkOrigin = ({ headers, context, connection }: HttpRequest): void => {
   throw new BusError('forbidden', `pages of this origin may not connect here: ${advice}`)
 }
 
+/** The frames with which a WebSocket is shed: the error, and the close code 1013 (RFC 6455, section 5.5.1). */
+const shedFrames =
+  withHead('"type":"error"', shedding.body) +
+  String.fromCharCode(0x88, 2, closeCodes.tryLater >> 8, closeCodes.tryLater & 0xff)
+
+/**
+ * Sheds a WebSocket by completing its handshake (RFC 6455, section 4.2.2) and closing it. A browser hides the status of
+ * a failed upgrade, so its client could not tell overload from a proxy that blocks WebSockets.
+ */
+const formatRefusal: Route['formatRefusal'] = (request, { limit }) => {
+  const { 'sec-websocket-key': key, 'sec-websocket-protocol': offered = '' } = request.headers
+  if (limit !== 'queue_delay' || !asksForWebSocket(request)) return undefined
+  const accept = hash('sha1', `${key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`, 'base64')
+  const protocol = offered.split(/ *, */).includes(subprotocol) ? `Sec-WebSocket-Protocol: ${subprotocol}\r\n` : ''
+  const head = 'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n'
+  return `${head}Sec-WebSocket-Accept: ${accept}\r\n${protocol}\r\n${shedFrames}`
+}
+
 /** How long the node waits for a client to answer a close frame, before it destroys the socket. */
 const closeMs = 2000
 
@@ -448,5 +471,5 @@ export const socketRoute = (streams: Streams, directory: Directory): Route => {
       socket.uncork()
     }
   }
-  return { path: '/{database}/bus/socket', methods: ['GET'], right: 'connect', handle }
+  return { path: '/{database}/bus/socket', methods: ['GET'], right: 'connect', handle, formatRefusal }
 }

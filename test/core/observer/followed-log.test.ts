@@ -45,6 +45,7 @@ const start = () => {
     let result = false
     observer.receive = () => {
       result = change()
+      observer.log.wake()
     }
     node.step({ type: 'receiving', from: a })
     return result

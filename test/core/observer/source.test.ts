@@ -1,8 +1,10 @@
 // How an observer keeps up with its source when frames are lost, repeated or come from another node.
 import { test } from 'tap'
 import { missing } from '../../../src/core/log/missing.js'
+import { collectedMax } from '../../../src/core/observer/observer-log.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
+import type { Input } from '../../../src/core/step.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, nodeId } from '../../support/single-node.js'
 import { read, tipOf } from '../mesh/scenarios.js'
@@ -136,5 +138,37 @@ test('an observer sends no pages to a joining member, and shows who refuses its 
   const refusals = [{ address: 'b:1', reason: 'another secret' }]
   net.step(observer, { type: 'dialled', refusals, isUndecided: false })
   t.strictSame(observer.status.refusals, refusals)
+  t.end()
+})
+
+test('an observer that has fallen behind wakes its subscribers once for many commits', (t) => {
+  const { net, a, observer } = start()
+  net.until(() => observer.engine.ready)
+  const late: PeerMessage[] = []
+  net.lose = (_, to, frame) => to === observer && frame.type === 'committed' && late.push(frame) > 0
+  for (let n = 2; n < collectedMax + 12; n++) {
+    a.publish(message('a', n))
+    net.pass(coreDefaults.observerPauseMs)
+  }
+  const pushes: number[] = []
+  const step = (input: Input): void => {
+    for (const effect of observer.engine.step(input, observer.now))
+      if (effect.type === 'push') pushes.push(effect.answer.messages.length)
+  }
+  step({
+    type: 'poll',
+    subscriber: {},
+    database: 'main',
+    channels: ['a'],
+    from: 'now',
+    limit: 1000,
+    waitMs: 1,
+    isStream: true,
+  })
+  for (const message of late) step({ type: 'received', from: a.id, message })
+  t.strictSame(pushes, [collectedMax])
+  t.ok(observer.engine.wakeAt <= net.ms)
+  step({ type: 'tick' })
+  t.strictSame(pushes, [collectedMax, 10])
   t.end()
 })

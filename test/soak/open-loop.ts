@@ -1,0 +1,79 @@
+// Independent publishers of batches, with a fixed timeout and their own retries, which ignore `Retry-After`.
+import { Agent, request } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+const attemptMs = 5000
+
+const messages = Array.from({ length: 100 }, (_, i) => ({ channel: `c${i}`, message: { text: 'x'.repeat(180) } }))
+const body = Buffer.from(JSON.stringify({ messages }))
+
+/** One batch: when it was first sent, and when it was confirmed, by `performance.now()`. */
+export interface Batch {
+  readonly startMs: number
+  readonly confirmedMs: number | undefined
+}
+
+export class Publishers {
+  /** The number of attempts by their status, which is 0 if there was no response. */
+  readonly statuses = new Map<number, number>()
+  readonly #agent = new Agent({ keepAlive: true, maxFreeSockets: 10_000 })
+  readonly #batches: Promise<Batch>[] = []
+  #sent = 0
+
+  constructor(private readonly urls: readonly string[]) {}
+
+  /** Keeps many requests in flight, and returns how many were confirmed in a second. */
+  async measureCapacity(seconds: number): Promise<number> {
+    const endMs = performance.now() + seconds * 1000
+    let confirmed = 0
+    const publish = async (): Promise<void> => {
+      while (performance.now() < endMs) if ((await this.#attempt()) === 200 && performance.now() < endMs) confirmed++
+    }
+    await Promise.all(Array.from({ length: 64 }, publish))
+    return confirmed / seconds
+  }
+
+  /** Starts `rate` batches a second, whatever becomes of the earlier ones. */
+  async offer(rate: number, seconds: number, attempts: number): Promise<void> {
+    const startMs = performance.now()
+    for (let started = 0; started < rate * seconds; await sleep(2))
+      for (; started < ((performance.now() - startMs) * rate) / 1000; started++)
+        this.#batches.push(this.#publish(attempts))
+  }
+
+  /** Resolves with all batches that were offered since the last call. */
+  finish(): Promise<readonly Batch[]> {
+    return Promise.all(this.#batches.splice(0))
+  }
+
+  close(): void {
+    this.#agent.destroy()
+  }
+
+  async #publish(attempts: number): Promise<Batch> {
+    const startMs = performance.now()
+    for (let attempt = 0; attempt < attempts; attempt++) {
+      if (attempt > 0) await sleep(Math.random() * 250 * 2 ** attempt)
+      if ((await this.#attempt()) === 200) return { startMs, confirmedMs: performance.now() }
+    }
+    return { startMs, confirmedMs: undefined }
+  }
+
+  async #attempt(): Promise<number> {
+    const url = `${this.urls[this.#sent++ % this.urls.length]}/main/bus/publish`
+    const status = await new Promise<number>((resolve) => {
+      const options = { method: 'POST', agent: this.#agent, headers: { 'content-type': 'application/json' } }
+      const sent = request(url, options, (response) =>
+        response.resume().on('end', () => resolve(response.statusCode ?? 0)),
+      )
+      const timer = setTimeout(() => sent.destroy(), attemptMs)
+      const closed = (): void => {
+        clearTimeout(timer)
+        resolve(0)
+      }
+      sent.on('error', closed).on('close', closed).end(body)
+    })
+    this.statuses.set(status, (this.statuses.get(status) ?? 0) + 1)
+    return status
+  }
+}
