@@ -102,7 +102,7 @@ export const findBaseline = ({ results }: BenchReport, settings: Settings): Benc
   const listDifferences = ({ settings: saved }: BenchResult): readonly string[] =>
     (Object.keys(settings) as (keyof Settings)[])
       .filter((name) => `${saved[name]}` !== `${settings[name]}`)
-      .map((name) => `${kebab(name)} was ${`${saved[name]}` || 'none'} and is ${`${settings[name]}` || 'none'}`)
+      .map((name) => `${kebab(name)} was ${`${saved[name] ?? ''}` || 'none'} and is ${`${settings[name]}` || 'none'}`)
   const closest = results.reduce((a, b) => (listDifferences(b).length < listDifferences(a).length ? b : a))
   const differences = listDifferences(closest).join('; ')
   if (differences !== '')

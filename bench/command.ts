@@ -50,6 +50,11 @@ interface BenchFlags extends Pick<Settings, Defaulted>, Partial<Omit<Settings, D
 const generatorsMax = 4
 /** The default duration of a step in seconds: during a search, and at a given rate. */
 const stepSeconds = { search: 3, given: 10 }
+/**
+ * Defaults with `--overload`. `connect` then lets more users connect at a time, because 100 users who each wait for
+ * their response cannot overload a node.
+ */
+const overloadDefaults = { seconds: 20, connecting: 5000 }
 /** Default number of runs with `--save` or `--baseline`. */
 const comparedRuns = 3
 /** How long a given node may take to respond before the benchmark begins. */
@@ -98,20 +103,26 @@ const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly 
 /** Fills in the defaults of a workload, and refuses combinations that cannot be measured. */
 const resolveSettings = (workload: Workload, nodes: number, server: readonly string[], flags: BenchFlags): Settings => {
   const { observers, workers, database, size, maxP99, warmup, keys = false, kill = false, rate = 'search' } = flags
+  const { overload, overloadDuration = overloadDefaults.seconds } = flags
   const usual = workloads[workload]
   const isVisiting = usual.operation === 'visit'
-  const subscribers = flags.subscribers ?? usual.subscribers
+  const subscribers =
+    flags.subscribers ?? (overload && workload === 'connect' ? overloadDefaults.connecting : usual.subscribers)
   const hasSecret = server.length === 0 || Boolean(process.env['CARILLON_JWT_SECRET']?.trim())
   if (flags.tokens && !hasSecret) refuse('--tokens signs tokens for --server: put its secret into CARILLON_JWT_SECRET')
   const channels = flags.channels ?? usual.channels ?? Math.max(1, subscribers)
   const shared = server.length > 0 ? server : sharedVariables.filter((name) => process.env[name])
   const isHeavy = rate === 'search' || (workload === 'catch-up' && historyLength * channels * size > historyBytesMax)
+  if (shared.length > 0 && overload && !flags.allowOverload)
+    refuse(`--overload delays the real users of ${shared.join(', ')}. Accept that with --allow-overload.`)
   if (shared.length > 0 && isHeavy && !flags.allowOverload)
     refuse(
       `${rate === 'search' ? 'a search' : 'this much history'} overloads ${shared.join(', ')} and may evict the ` +
         'messages of real users. Give a --rate, accept that with --allow-overload, or measure new nodes with --nodes 3.',
     )
   if (kill && nodes < 2) refuse('--kill needs a node that survives: use --nodes 2 or more')
+  if (kill && overload) refuse('--kill changes the capacity that --overload multiplies: use one of them at a time')
+  if (flags.overloadDuration && !overload) refuse('--overload-duration needs --overload, such as --overload 3')
   if (isVisiting && subscribers === 0) refuse(`${workload} needs --subscribers 1 or more`)
   if (workload === 'app' && flags.transport === 'bus')
     refuse('the client library has no transport "bus": use it with another workload, such as channels')
@@ -136,6 +147,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     warmup,
     generators: flags.generators ?? Math.min(generatorsMax, Math.ceil(availableParallelism() / 2)),
     kill,
+    ...(overload && { overload, overloadDuration }),
   }
 }
 
@@ -298,6 +310,7 @@ export const command = (): Command =>
     'carillon bench --save before.json',
     'carillon bench --baseline before.json --html report.html',
     'carillon bench --rate 5000 --kill',
+    'carillon bench --overload 3',
     'carillon bench fan-out --transport poll --rate 5,10,20',
     'carillon bench --rate 1000 --server http://10.0.0.1:7400,http://10.0.0.2:7400',
   ])
@@ -313,6 +326,8 @@ export const command = (): Command =>
     .option('--max-p99 <ms>', 'highest acceptable p99 latency', numberFrom(0.01, 60_000, false), 50)
     .option('--duration <seconds>', 'length of each step (default: 3 in a search, else 10)', secondsFrom(0.5, 86_400))
     .option('--warmup <seconds>', 'unmeasured load before the first step', secondsFrom(0, 3600), 5)
+    .option('--overload <multiple>', 'then offer this multiple of the capacity', numberFrom(1.1, 20, false))
+    .option('--overload-duration <seconds>', 'length of the overload (default: 20)', secondsFrom(0.5, 3600))
     .optionsGroup('Load:')
     .option('--subscribers <number>', 'number of subscribers', numberFrom(0, 100_000, true))
     .option('--channels <number>', 'number of channels', numberFrom(1, 1e6, true))
@@ -340,7 +355,7 @@ export const command = (): Command =>
         .argParser(parseServers),
     )
     .option('--database <name>', 'database for the channels of the benchmark', 'bench')
-    .option('--allow-overload', "allow a search, which may evict real users' messages")
+    .option('--allow-overload', "allow a search or --overload, which may evict real users' messages")
     .optionsGroup('Results:')
     .option('--repeat <number>', 'runs (default: 3 with --save or --baseline, else 1)', numberFrom(1, 100, true))
     .option('--save <file>', 'keep the results as a baseline')

@@ -4,18 +4,22 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Client } from '../src/client/client.js'
+import type { CarillonError } from '../src/client/core/errors.js'
 import { messageOf } from '../src/client/core/failure.js'
+import type { Open } from '../src/client/io.js'
 import { optionNames } from '../src/config/options.js'
 import { kebab, toVariableName } from '../src/config/sources.js'
-import { type Calls, type Counts, type GeneratorReply, type Offer, slices } from './generators.js'
+import { type Calls, type Counts, type GeneratorReply, type Ledger, type Offer, slices } from './generators.js'
 import { histogram, pack, record } from './histogram.js'
-import { clock, createMessage, noFaults, SequenceCheck } from './message.js'
+import { clock, createMessage, noFaults, SequenceCheck, scanMarks } from './message.js'
 import { createNetwork, type Trouble } from './network.js'
+import { createTimeline, intervals, type LoadEvent } from './overload.js'
 import { countLanes, historyLength, type Job, listChannels, listLanes, upTo, workloads } from './plan.js'
 import {
   type BenchSubscriber,
   type BenchSubscription,
   MinimalSubscriber,
+  measureReconnect,
   subscribeWith,
   tokenFor,
 } from './subscriber.js'
@@ -28,7 +32,7 @@ const limits = {
   openingMax: 100,
   /**
    * The most messages, and bytes, that may await their acknowledgement. Further messages wait, and that time counts as
-   * latency.
+   * latency. With `--overload` they are skipped instead, or the recovery time would measure the generator's backlog.
    */
   pendingMax: 20_000,
   pendingBytesMax: 2 ** 24,
@@ -49,7 +53,8 @@ const fail = (error: unknown): void => send({ error: messageOf(error) })
 
 const createTally = (offer: Offer) => ({
   offer,
-  counts: { published: 0, delivered: 0, skipped: 0, wasCapped: false, endedAt: 0, course: upTo(slices).fill(0) },
+  counts: { published: 0, delivered: 0, wasCapped: false, endedAt: 0, course: upTo(slices).fill(0) },
+  timeline: createTimeline(),
   copies: new Set<number>(),
   latency: histogram(),
   acknowledgement: histogram(),
@@ -69,12 +74,18 @@ class LoadGenerator implements Calls {
   #job!: Job
   #tally = createTally({ rate: 0, seconds: 1, startAt: 0 })
   readonly #faults = noFaults()
-  readonly #open = createNetwork((trouble) => this.#noteTrouble(trouble))
+  readonly #network = createNetwork((trouble) => this.#noteTrouble(trouble))
+  /** Under overload, counts the messages that really leave the queue of the client library. */
+  readonly #open: Open = (effect, tell) => {
+    if (this.#tally.offer.laterRate && effect.type === 'fetch') scanMarks(effect.body ?? '', () => this.#note('sent'))
+    return this.#network(effect, tell)
+  }
   readonly #subscribers: BenchSubscriber[] = []
   readonly #publishers: Client[] = []
   /** The lanes that this generator publishes to, and the number of messages in every lane. */
   #lanes: readonly number[] = []
   #published: number[] = []
+  readonly #failed = new Map<number, Set<number>>()
   #operations = 0
   #pending = 0
   #lastTrouble = 'no error was reported'
@@ -99,33 +110,45 @@ class LoadGenerator implements Calls {
     await this.#finishPending()
   }
 
-  async offer(offer: Offer): Promise<readonly number[]> {
+  async offer(offer: Offer): Promise<Ledger> {
     const { generators, subscribers, size, index } = this.#job
     const { startAt, seconds } = offer
-    const rate = offer.rate * (this.#isVisiting ? 1 / generators : this.#lanes.length / this.#published.length)
+    const share = this.#isVisiting ? 1 / generators : this.#lanes.length / this.#published.length
+    const [rate, laterRate] = [offer.rate * share, (offer.laterRate ?? offer.rate) * share]
     const pendingMax = this.#isVisiting
       ? subscribers / generators
       : Math.min(limits.pendingMax, limits.pendingBytesMax / size)
     // Generators take turns, so that their operations do not coincide at low rates.
     const phase = index / generators
-    const total = Math.ceil(rate * seconds - phase)
+    const total = Math.ceil(((rate + laterRate) * seconds) / 2 - phase)
+    const firstHalf = (rate * seconds) / 2
+    const planSeconds = (n: number): number => (n < firstHalf ? n / rate : seconds / 2 + (n - firstHalf) / laterRate)
     // Timers have whole milliseconds. An operation planned between two would always be late and distort the latency.
-    const planTime = (i: number): number => Math.ceil(startAt + ((i + phase) * 1000) / rate)
+    const planTime = (i: number): number => Math.ceil(startAt + planSeconds(i + phase) * 1000)
     this.#tally = createTally(offer)
     let started = 0
     while (started < total && clock() < startAt + seconds * 1000 + limits.graceMs) {
       await sleep(Math.max(1, Math.ceil(planTime(started) - clock())))
-      for (const now = clock(); started < total && planTime(started) <= now && this.#pending < pendingMax; started++)
-        this.#track(this.#isVisiting ? this.#visit(planTime(started)) : this.#publish(planTime(started)))
+      for (const now = clock(); started < total && planTime(started) <= now; started++)
+        if (this.#pending < pendingMax)
+          this.#track(this.#isVisiting ? this.#visit(planTime(started)) : this.#publish(planTime(started)))
+        else if (offer.laterRate) this.#note('skipped', planTime(started))
+        else break
       this.#tally.counts.wasCapped ||= this.#pending >= pendingMax && started < total && planTime(started) <= clock()
     }
-    this.#tally.counts.skipped = Math.max(0, total - started)
+    if (started < total) this.#note('skipped', clock(), total - started)
     await sleep(Math.max(0, startAt + seconds * 1000 - clock()))
     await this.#finishPending()
-    return this.#published
+    return { published: this.#published, failed: this.#failed }
   }
 
-  async drain(published: readonly number[]): Promise<Counts> {
+  async drain({ published: all, failed, kill }: Parameters<Calls['drain']>[0]): Promise<Counts> {
+    // Subscribers wait for the last confirmed message of each lane, because a failed one may never arrive.
+    const published = all.map((count, lane) => {
+      let last = count
+      while (failed.get(lane)?.has(last)) last--
+      return last
+    })
     let behind = this.#subscribers
     const isDrained = (): boolean => {
       behind = behind.filter(({ check }) => !check.isComplete(published))
@@ -135,11 +158,14 @@ class LoadGenerator implements Calls {
     await this.#waitUntil(isDrained, limits.patienceMs - limits.stallMs)
     const waiting = behind.find(({ check }) => !check.hasGap)
     if (waiting) await this.#confirmLoss(waiting, published)
+    const listReconnects = () => this.#subscribers.flatMap((each) => (kill ? measureReconnect(each, kill) : []))
+    await this.#waitUntil(() => listReconnects().every(Number.isFinite), limits.patienceMs)
     for (const { check } of this.#subscribers) check.countMissing(published)
-    const { counts, copies, latency, acknowledgement, cpu } = this.#tally
+    for (const { check } of this.#subscribers) check.excuse(failed)
+    const { counts, timeline, copies, latency, acknowledgement, cpu } = this.#tally
     const { user, system } = process.cpuUsage(cpu)
-    const times = { latency: pack(latency), acknowledgement: pack(acknowledgement) }
-    return { ...counts, ...times, copies, cpuMs: (user + system) / 1000, faults: this.#faults }
+    const times = { latency: pack(latency), acknowledgement: pack(acknowledgement), reconnectMs: listReconnects() }
+    return { ...counts, ...times, timeline, copies, cpuMs: (user + system) / 1000, faults: this.#faults }
   }
 
   get #isVisiting(): boolean {
@@ -187,7 +213,7 @@ class LoadGenerator implements Calls {
     return new MinimalSubscriber({ open: this.#open, servers, database, transport, token, from }, subscription)
   }
 
-  /** Publishes the next message of the next lane. */
+  /** Publishes the next message of the next lane. A failure that overload explains is counted, and others are thrown. */
   async #publish(plannedAt: number): Promise<void> {
     const { prefix, channels, publishers, subscribers, size, keys } = this.#job
     const lane = this.#lanes[this.#operations++ % this.#lanes.length] ?? 0
@@ -195,11 +221,22 @@ class LoadGenerator implements Calls {
     this.#published[lane] = n
     const message = createMessage([lane, n, plannedAt], size)
     const options = keys ? { key: `${prefix}${lane}-${n}` } : {}
-    const result = await this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
-    if (result) this.#tally.copies.add(result.copies)
+    this.#note('offered')
+    try {
+      const result = await this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
+      if (result) this.#tally.copies.add(result.copies)
+    } catch (error) {
+      const { code } = error as CarillonError
+      // The history of `catch-up` must be complete.
+      if (!overloadCodes.test(code) || this.#isVisiting) throw error
+      this.#failed.set(lane, (this.#failed.get(lane) ?? new Set<number>()).add(n))
+      return this.#note(code === 'outcome_unknown' ? 'unknown' : 'rejected', plannedAt)
+    }
+    this.#note('confirmed')
     this.#tally.counts.published++
     record(this.#tally.acknowledgement, clock() - plannedAt)
     if (subscribers === 0) this.#countLatency(plannedAt)
+    else this.#note(clock() - plannedAt > this.#job.maxP99 ? 'slow' : 'timely', plannedAt)
   }
 
   async #publishHistory(): Promise<void> {
@@ -213,7 +250,10 @@ class LoadGenerator implements Calls {
     const { counts } = this.#tally
     let read = 0
     const subscriber = this.#subscribe(this.#operations++, () => read++)
+    this.#note('offered')
+    this.#note('sent')
     await subscriber.ready
+    this.#note('confirmed')
     subscriber.close()
     counts.delivered += read
     // Count an empty history as evicted. A node reports no gap for a channel whose last message expired several
@@ -235,7 +275,15 @@ class LoadGenerator implements Calls {
     const ms = counts.endedAt - plannedAt
     const slice = Math.min(slices - 1, Math.floor(((plannedAt - offer.startAt) / 1000 / offer.seconds) * slices))
     record(latency, ms)
+    this.#note(ms > this.#job.maxP99 ? 'slow' : 'timely', plannedAt)
     if (ms > (counts.course[slice] ?? ms)) counts.course[slice] = ms
+  }
+
+  /** Counts an event in the timeline of the step. An event from before the step counts in its first interval. */
+  #note(event: LoadEvent, at = clock(), count = 1): void {
+    const { offer, timeline } = this.#tally
+    const i = Math.max(0, Math.min(intervals, Math.floor(((at - offer.startAt) / 1000 / offer.seconds) * intervals)))
+    timeline[event][i] = (timeline[event][i] ?? 0) + count
   }
 
   #track(operation: Promise<void>): void {
@@ -269,6 +317,7 @@ class LoadGenerator implements Calls {
     if (why.includes('EADDRNOTAVAIL')) fail(exhausted.ports)
     // The library also asks for /cluster, which a proxy may hide.
     if (!/\/bus(\/\w+)?$/.test(pathname)) return
+    if (limit === 'queue_delay') this.#note('shed')
     if (limit && !backPressure.test(limit))
       fail(`${host} refused the load at its limit "${limit}": ${why}. ${adviseOnLimit(limit)}`)
     else if (code === 'unauthorized' || code === 'forbidden') fail(`${host} refused the load: ${why}. ${accessAdvice}`)
@@ -281,7 +330,10 @@ class LoadGenerator implements Calls {
  * Matches the names of limits with which a busy node applies back-pressure. Clients retry, and the delay shows as
  * latency.
  */
-const backPressure = /^(publish_queue|request_memory|\w+_bytes)$/
+const backPressure = /^(queue_delay|publish_queue|request_memory|\w+_bytes)$/
+
+/** Matches the error codes with which the client library fails a publish under overload. */
+const overloadCodes = /^(queue_full|unreachable|outcome_unknown)$/
 
 const exhausted = {
   files: 'the load generator has run out of file descriptors. Raise `ulimit -n`, or lower --subscribers.',

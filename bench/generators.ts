@@ -4,22 +4,30 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { CommandError } from '../src/cli/terminal.js'
 import { SupervisedProcess } from '../src/runtime/supervised-process.js'
-import type { DeliveryFaults } from './message.js'
+import type { DeliveryFaults, FailedPublishes } from './message.js'
+import type { Timeline } from './overload.js'
 import type { Job } from './plan.js'
+import type { NodeEvent } from './subscriber.js'
 
 /** One step of load: operations per second over all generators, from `startAt` on by the shared clock. */
 export interface Offer {
   readonly rate: number
   readonly seconds: number
   readonly startAt: number
+  /** Set for `--overload`: the rate of the second half of the step. */
+  readonly laterRate?: number | undefined
 }
+
+/** What was published since the start of the run. `published` is the number of messages by lane, failed or not. */
+export type Ledger = { readonly published: readonly number[]; readonly failed: FailedPublishes }
 
 /** What a generator has counted in one step, including the time that it took to drain. */
 export interface Counts {
   published: number
   delivered: number
-  /** Operations that were planned but never started, because too many earlier ones were unfinished. */
-  skipped: number
+  readonly timeline: Timeline
+  /** For each subscriber of a killed node, the result of `measureReconnect`. */
+  readonly reconnectMs: readonly number[]
   /** True if operations had to wait because the generator allows only so many to be unfinished. */
   wasCapped: boolean
   /** The distinct numbers of copies that acknowledgements have confirmed. */
@@ -42,10 +50,10 @@ export const slices = 50
 export interface Calls {
   /** Connects the subscribers. */
   prepare(job: Job): Promise<void>
-  /** Generates the load of one step. Resolves with the number of messages by lane that it has published so far. */
-  offer(offer: Offer): Promise<readonly number[]>
-  /** Waits for the messages that all generators have published. */
-  drain(published: readonly number[]): Promise<Counts>
+  /** Generates the load of one step. Resolves with what this generator has published so far. */
+  offer(offer: Offer): Promise<Ledger>
+  /** Waits for the messages that all generators have published, and for the subscribers of a killed node. */
+  drain(all: Ledger & { readonly kill: NodeEvent | undefined }): Promise<Counts>
 }
 
 /** A generator answers each call with its result. It may send an error at any time, which ends the benchmark. */

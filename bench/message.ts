@@ -55,12 +55,17 @@ export const sumFaults = (all: readonly DeliveryFaults[]): DeliveryFaults => {
   return total
 }
 
+/** The numbers of the messages whose publish has failed, by lane. Subscribers need not receive these. */
+export type FailedPublishes = ReadonlyMap<number, ReadonlySet<number>>
+
 /** Checks what one subscriber receives, and counts what is wrong in `faults`. */
 export class SequenceCheck {
   /** Set when the subscriber receives a gap. Until `countMissing`, missing messages then count as evicted. */
   hasGap = false
   /** The highest number received, by lane. */
   readonly #seen: Map<number, number>
+  /** The ranges of numbers that were counted as missing since the last call of `excuse`. */
+  readonly #holes: { lane: number; first: number; last: number; fault: 'evicted' | 'lost' }[] = []
 
   constructor(
     lanes: readonly number[],
@@ -73,7 +78,7 @@ export class SequenceCheck {
     const last = this.#seen.get(lane) ?? 0
     if (n === last) this.faults.repeated++
     else if (n < last) this.faults.reordered++
-    else this.#advance(lane, n, n - last - 1)
+    else this.#advance(lane, n, last + 1, n - 1)
   }
 
   /** True if the last message of every lane has arrived. `published` holds the number of messages by lane. */
@@ -85,13 +90,26 @@ export class SequenceCheck {
   countMissing(published: ArrayLike<number>): void {
     for (const [lane, last] of this.#seen) {
       const n = published[lane] ?? 0
-      if (n > last) this.#advance(lane, n, n - last)
+      if (n > last) this.#advance(lane, n, last + 1, n)
     }
     this.hasGap = false
   }
 
-  #advance(lane: number, n: number, missing: number): void {
+  /**
+   * Takes back the faults for exactly those missing messages whose publish has failed. That is known only at the end of
+   * a step, because the publisher may run in another process.
+   */
+  excuse(failed: FailedPublishes): void {
+    for (const { lane, first, last, fault } of this.#holes.splice(0))
+      for (let n = first; n <= last; n++) if (failed.get(lane)?.has(n)) this.faults[fault]--
+  }
+
+  /** Moves a lane to `n`, and counts the messages from `first` to `last` as missing. */
+  #advance(lane: number, n: number, first: number, last: number): void {
     this.#seen.set(lane, n)
-    if (missing > 0) this.faults[this.hasGap ? 'evicted' : 'lost'] += missing
+    if (last < first) return
+    const fault = this.hasGap ? 'evicted' : 'lost'
+    this.faults[fault] += last - first + 1
+    this.#holes.push({ lane, first, last, fault })
   }
 }

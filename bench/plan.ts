@@ -51,6 +51,9 @@ export interface Settings {
   readonly generators: number
   /** True if a node is killed halfway through the last step. */
   readonly kill: boolean
+  /** The multiple of the capacity that is offered after the last step, and for how many seconds. Both may be absent. */
+  readonly overload?: number
+  readonly overloadDuration?: number
 }
 
 /** The task of one generator process. */

@@ -7,6 +7,7 @@ import { kebab } from '../src/config/sources.js'
 import type { Comparison } from './baseline.js'
 import { measureSpread, median } from './histogram.js'
 import { sumFaults } from './message.js'
+import type { OverloadResult } from './overload.js'
 import { type Settings, sum } from './plan.js'
 import {
   type BenchReport,
@@ -162,6 +163,36 @@ const describePause = (steps: readonly Step[], { duration }: Settings): string =
   return `A node was killed during the last step. ${intro} ${before} before the kill, and ${after} after it.`
 }
 
+/** Says how long the subscribers of a killed node needed to come back. Returns '' if it had none. */
+const describeReconnects = ({ reconnects }: Step): string => {
+  if (!reconnects?.disconnected) return ''
+  const { disconnected, medianMs, longestMs } = reconnects
+  const format = (ms: number): string => (Number.isFinite(ms) ? `${formatFigure(ms)} ms` : 'unknown (not back)')
+  const times = `median ${format(medianMs)}, longest ${format(longestMs)}`
+  return `The kill disconnected ${formatCount(disconnected, 'subscriber')}. Time until subscribed again: ${times}.`
+}
+
+/** A generator that starts less than this share of the planned operations in time has not offered the planned load. */
+const offeredShareMin = 0.95
+
+/** Says what load was planned, offered and really sent to the nodes, what they confirmed, and when they recovered. */
+const describeOverload = (result: OverloadResult, { maxP99 }: Settings): string => {
+  const { capacity, rate, offered, sent, goodput, skipped, rejected, unknown, shed, seconds, recoveryMs } = result
+  const format = (each: number): string => `${formatFigure(each)}/s (${formatPercent(each / capacity)})`
+  const isLimited = skipped > 0 || offered < rate * offeredShareMin
+  const goal = `every operation was confirmed, with p99 within ${maxP99} ms`
+  return [
+    `Overload for ${seconds} s, with ${formatFigure(capacity)} operations a second as the capacity (100%):`,
+    `planned ${format(rate)}, offered ${format(offered)}, sent to the nodes ${format(sent)}.`,
+    `The goodput was ${format(goodput)}.${isLimited ? ' The load generator was the limit of the offered load.' : ''}`,
+    `Operations not sent: ${whole(skipped)}, rejected: ${whole(rejected)}, with unknown outcome: ${whole(unknown)}.`,
+    `The nodes shed ${formatCount(shed, 'request')}.`,
+    recoveryMs === null
+      ? `There was no recovery: ${seconds} s at half the capacity did not end with a stretch in which ${goal}.`
+      : `Recovery took ${formatFigure(recoveryMs / 1000)} s at half the capacity: from then on ${goal}.`,
+  ].join(' ')
+}
+
 /** Returns the sentences that accompany the tables of a result. */
 export const listNotes = (result: Judged): readonly string[] => {
   const { settings, runs } = result
@@ -180,6 +211,8 @@ export const listNotes = (result: Judged): readonly string[] => {
       `The machine was busy: other programs used up to ${otherCores.toFixed(1)} cores, which adds latency.`,
     copies && `Acknowledgements confirmed ${copies} of each message.`,
     shown.length > 0 && describePause(steps, settings),
+    ...steps.map(describeReconnects),
+    ...runs.map(({ overload }) => overload && describeOverload(overload, settings)),
     describeCheck(result),
     ...new Set(runs.flatMap(({ died }) => died.map((url) => `The node at ${new URL(url).host} ${fate} during a run.`))),
     result.comparisons.length > 0 && conclusions[judge(result)],
@@ -207,7 +240,8 @@ export const summarize = (result: BenchResult): string => {
   if (!failed[0]) return `${sentence}.`
   const nearest = failed.slice(0, searchLimits.failuresMax)
   const { bottleneck, overload, otherCores } = nearest.find((step) => step.bottleneck) ?? failed[0]
-  const symptom = overload === 'backlog' ? 'a growing backlog' : `a p99 of ${maxP99} ms`
+  const symptoms: Record<string, string> = { backlog: 'a growing backlog', unconfirmed: 'failed publishes' }
+  const symptom = symptoms[overload ?? ''] ?? `a p99 of ${maxP99} ms`
   const limit = overload === 'evicted' ? 'retention' : (bottleneck ?? symptom)
   const where = rate === 'search' ? '' : `at a rate of ${formatFigure(failed[0].rate)}, `
   const others = otherCores > 0 ? `, and other programs were using ${otherCores.toFixed(1)} cores` : ''

@@ -7,9 +7,10 @@ import { availableParallelism, cpus } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { formatCount } from '../src/admin/page/format.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
-import { type Counts, Generators, slices } from './generators.js'
-import { mergeTimes, type Percentiles } from './histogram.js'
+import { type Counts, Generators, type Ledger, slices } from './generators.js'
+import { median, mergeTimes, type Percentiles } from './histogram.js'
 import { clock, type DeliveryFaults, noFaults, sumFaults } from './message.js'
+import { countEvents, judgeOverload, type OverloadResult } from './overload.js'
 import { chooseFirstRate, listChannels, type Settings, sum, upTo } from './plan.js'
 import { hasGrowingBacklog, isOnePause, type Overload, searchLimits, searchRate } from './search.js'
 import { type NodeUsage, readProcess, readUsage } from './usage.js'
@@ -24,6 +25,8 @@ export interface Run {
   readonly unchecked: number
   /** URLs of the nodes whose incarnation (see `NodeUsage`) changed during the run, except the victim of `--kill`. */
   readonly died: readonly string[]
+  /** The result of `--overload`. Its step is not among `steps`, because it has two rates. */
+  readonly overload?: OverloadResult
 }
 
 /** The result of one step. Figures that could not be measured are NaN, which is null in JSON. */
@@ -56,6 +59,11 @@ export interface Step {
   readonly copies: readonly number[]
   /** When `--kill` struck, in milliseconds from the start of this step. That is halfway, or later on a busy machine. */
   readonly killMs: number | undefined
+  /**
+   * With `--kill`: the number of subscribers of the killed node, and the milliseconds from the kill until they were
+   * subscribed again. A subscriber that was not back when the generators stopped waiting counts as Infinity.
+   */
+  readonly reconnects?: { readonly disconnected: number; readonly medianMs: number; readonly longestMs: number }
 }
 
 /** What one node did during a step: messages per second, and CPU time in cores. */
@@ -86,6 +94,7 @@ export class Runner {
   readonly #urls: readonly string[]
   #firstUsages: readonly NodeUsage[] = []
   #disturbed = 0
+  #overload: OverloadResult | undefined
 
   constructor(
     private readonly settings: Settings,
@@ -103,12 +112,12 @@ export class Runner {
     } finally {
       await this.#generators.end()
     }
-    return this.#result
+    return { ...this.#result, ...(this.#overload && { overload: this.#overload }) }
   }
 
   async #runSteps(): Promise<void> {
     const { settings, options } = this
-    const { rate, warmup, kill } = settings
+    const { rate, warmup, kill, overload, overloadDuration = 0 } = settings
     const prefix = `bench-${randomBytes(3).toString('hex')}-`
     options.onPhase('connecting the clients')
     this.#firstUsages = await this.#readUsages(0)
@@ -117,11 +126,13 @@ export class Runner {
     const first = rate === 'search' ? chooseFirstRate(settings) : (rate[0] ?? 0)
     options.onPhase('warming up')
     if (warmup > 0) await this.#measure(first, warmup, false)
-    if (rate === 'search') {
-      const highest = await searchRate((each) => this.#keepsUp(each), first)
-      // At half the highest rate, the remaining nodes have room for the clients of the dead one.
-      if (kill && highest > 0) await this.#step(highest / 2, true)
-    } else for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
+    const capacity = rate === 'search' ? await searchRate((each) => this.#keepsUp(each), first) : (rate.at(-1) ?? 0)
+    if (rate !== 'search') for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
+    // At half the highest rate, the remaining nodes have room for the clients of the dead one.
+    else if (kill && capacity > 0) await this.#step(capacity / 2, true)
+    if (!overload || capacity === 0) return
+    options.onPhase(`offering ${overload} × the capacity, and then half the capacity`)
+    await this.#measure(capacity * overload, 2 * overloadDuration, false, capacity)
   }
 
   /**
@@ -144,21 +155,26 @@ export class Runner {
     return step
   }
 
-  /** Offers a rate and waits for all of its messages, so that each step begins without a backlog. */
-  async #measure(rate: number, seconds: number, hasKill: boolean): Promise<Step> {
+  /**
+   * Offers a rate and waits for all of its messages, so that each step begins without a backlog. If `capacity` is given,
+   * this is the step of `--overload`, whose rate drops to half the capacity halfway through.
+   */
+  async #measure(rate: number, seconds: number, hasKill: boolean, capacity?: number): Promise<Step> {
     const { settings } = this
     const before = await this.#readUsages(seconds)
     const machineBefore = readMachineTimes()
     const startAt = clock() + leadMs
     const killing = hasKill ? this.#killAfter(leadMs + seconds * 500) : undefined
-    const offered = await this.#generators.call('offer', () => ({ rate, seconds, startAt }))
-    const byLane = (offered[0] ?? []).map((_, lane) => Math.max(...offered.map((each) => each[lane] ?? 0)))
-    const counts = await this.#generators.call('drain', () => byLane)
-    const total = (name: 'published' | 'delivered' | 'skipped' | 'cpuMs') => sum(counts.map((each) => each[name]))
+    const laterRate = capacity && capacity / 2
+    const offered = await this.#generators.call('offer', () => ({ rate, seconds, startAt, laterRate }))
+    const ledger = mergeLedgers(offered)
+    const kill = await killing
+    const counts = await this.#generators.call('drain', () => ({ ...ledger, kill }))
+    const timelines = counts.map(({ timeline }) => timeline)
+    const total = (name: 'published' | 'delivered' | 'cpuMs') => sum(counts.map((each) => each[name]))
     const elapsedMs = Math.max(seconds * 1000, ...counts.map(({ endedAt }) => endedAt - startAt))
     const machine = readMachineTimes()
     const machineBusy = 1 - (machine.idle - machineBefore.idle) / (machine.all - machineBefore.all)
-    const kill = await killing
     const after = await this.#readUsages(seconds)
     const nodes = this.#urls.map((url, i) => {
       const [usage, { died }] = [after[i] as NodeUsage, this.#result]
@@ -176,8 +192,12 @@ export class Runner {
     const isSparse = total('delivered') < total('published')
     const p99 = Math.max(latency?.p99 ?? 0, (isSparse && acknowledgement?.p99) || 0)
     if (!hasKill && p99 > settings.maxP99) overload = 'p99 too high'
-    if (total('skipped') > 0 || (!hasKill && hasGrowingBacklog(course, seconds))) overload = 'backlog'
-    if (this.#check(counts, byLane)) overload = 'evicted'
+    if (countEvents(timelines, ['skipped']) > 0 || (!hasKill && hasGrowingBacklog(course, seconds)))
+      overload = 'backlog'
+    if (countEvents(timelines, ['rejected', 'unknown']) > 0) overload = 'unconfirmed'
+    if (this.#check(counts, ledger)) overload = 'evicted'
+    if (capacity) this.#overload = judgeOverload(timelines, capacity, rate, seconds / 2)
+    const times = counts.flatMap(({ reconnectMs }) => reconnectMs).toSorted((a, b) => a - b)
     const generatorCores = counts.map(({ cpuMs }) => cpuMs / elapsedMs)
     return {
       rate,
@@ -195,6 +215,9 @@ export class Runner {
       wasCapped: counts.some(({ wasCapped }) => wasCapped),
       copies: [...new Set(counts.flatMap(({ copies }) => [...copies]))],
       killMs: kill && kill.at - startAt,
+      ...(kill && {
+        reconnects: { disconnected: times.length, medianMs: median(times), longestMs: times.at(-1) ?? 0 },
+      }),
     }
   }
 
@@ -205,18 +228,19 @@ export class Runner {
     const victim = this.options.cluster?.members[index]
     const usage = readProcess(victim?.pid)
     void victim?.kill()
-    return { index, usage, at: clock() }
+    return { index, usage, server: this.#urls[index] ?? '', at: clock() }
   }
 
   /** Adds the checks of a step to the result. Returns true if messages were evicted before they were read. */
-  #check(counts: readonly Counts[], byLane: readonly number[]): boolean {
+  #check(counts: readonly Counts[], { published, failed }: Ledger): boolean {
     const [result, settings] = [this.#result, this.settings]
     const { workload, subscribers, channels } = settings
     const read = new Set(upTo(subscribers).flatMap((id) => listChannels(settings, id)))
     const evictedBefore = result.faults.evicted
     result.faults = sumFaults(counts.map(({ faults }) => faults))
     if (workload !== 'connect') result.checked += sum(counts.map(({ delivered }) => delivered))
-    if (workload !== 'catch-up') result.unchecked = sum(byLane.filter((_, lane) => !read.has(lane % channels)))
+    const confirmed = published.map((count, lane) => count - (failed.get(lane)?.size ?? 0))
+    if (workload !== 'catch-up') result.unchecked = sum(confirmed.filter((_, lane) => !read.has(lane % channels)))
     if (isFaulty(result.faults)) throw new Faulty()
     return result.faults.evicted > evictedBefore
   }
@@ -228,6 +252,12 @@ export class Runner {
 }
 
 export const isFaulty = ({ lost, repeated, reordered }: DeliveryFaults): boolean => lost + repeated + reordered > 0
+
+/** Joins the ledgers of all generators. Only one generator publishes to each lane. */
+const mergeLedgers = (all: readonly Ledger[]): Ledger => ({
+  published: (all[0]?.published ?? []).map((_, lane) => Math.max(...all.map((each) => each.published[lane] ?? 0))),
+  failed: new Map(all.flatMap(({ failed }) => [...failed])),
+})
 
 const compareUsages = (url: string, before: NodeUsage, after: NodeUsage, elapsedMs: number): NodeLoad => {
   const perMs = (name: 'published' | 'delivered' | 'cpuMs'): number =>

@@ -5,6 +5,7 @@ import { sign } from '../src/auth/jwt.js'
 import type { Client } from '../src/client/client.js'
 import type { NetworkInput } from '../src/client/core/network.js'
 import type { Io, Open } from '../src/client/io.js'
+import type { BusEvent, SubscriptionStatus } from '../src/client/public.js'
 import { clock, type Mark, type SequenceCheck, scanMarks } from './message.js'
 import type { BenchTransport } from './plan.js'
 
@@ -12,9 +13,24 @@ export interface BenchSubscriber {
   readonly check: SequenceCheck
   /** Resolves when the subscriber has reached the present, and misses no later message. */
   readonly ready: Promise<void>
+  /** Each time that a node has accepted the subscription, oldest first. */
+  readonly subscribed: readonly NodeEvent[]
   /** Leaves a node that has stopped responding. The library notices that by itself. */
   failOver?(): void
   close(): void
+}
+
+/** The URL of a node, and the time by `clock` at which it accepted a subscription or was killed. */
+export type NodeEvent = { readonly server: string; readonly at: number }
+
+/**
+ * Returns the milliseconds from the kill of a node until the subscriber was subscribed at another, or Infinity if it is
+ * not yet. The list is empty if the subscriber was not connected to that node.
+ */
+export const measureReconnect = ({ subscribed }: Pick<BenchSubscriber, 'subscribed'>, kill: NodeEvent): number[] => {
+  const last = subscribed.findLastIndex(({ server }) => server === kill.server)
+  const ms = (subscribed[last + 1]?.at ?? Number.POSITIVE_INFINITY) - kill.at
+  return last >= 0 && ms > 0 ? [ms] : []
 }
 
 export interface BenchSubscription {
@@ -26,14 +42,19 @@ export interface BenchSubscription {
 
 /** Subscribes through the client library. */
 export const subscribeWith = (client: Client, { channels, check, onMessage }: BenchSubscription): BenchSubscriber => {
-  const { ready } = client.subscribe<{ mark: Mark }>(channels, ({ message }) => {
+  const subscribed: NodeEvent[] = []
+  const onStatus = (status: SubscriptionStatus): void => {
+    if (status.type === 'connected') subscribed.push({ server: status.server, at: clock() })
+  }
+  const onEvent = ({ message }: BusEvent<{ mark: Mark }>): void => {
     if (!message) check.hasGap = true
     else {
       check.take(message.mark)
       onMessage(message.mark, clock())
     }
-  })
-  return { check, ready, close: () => void client.close() }
+  }
+  const { ready } = client.subscribe<{ mark: Mark }>(channels, onEvent, { onStatus })
+  return { check, ready, subscribed, close: () => void client.close() }
 }
 
 /** Where and how a minimal subscriber connects. */
@@ -59,7 +80,9 @@ const pollSeconds = 20
 export class MinimalSubscriber implements BenchSubscriber {
   readonly check: SequenceCheck
   readonly ready: Promise<void>
+  readonly subscribed: NodeEvent[] = []
   #onReady = (): void => {}
+  /** False until the current node has responded. A poll does not wait then, so that the response shows when that is. */
   #isReady = false
   #cursor: string
   #failures = 0
@@ -81,6 +104,7 @@ export class MinimalSubscriber implements BenchSubscriber {
   failOver(): void {
     this.close()
     this.#failures++
+    this.#isReady = false
     this.#retry = setTimeout(() => this.#connect(), Math.random() * retryMaxMs)
   }
 
@@ -89,10 +113,14 @@ export class MinimalSubscriber implements BenchSubscriber {
     this.#io?.abort()
   }
 
+  get #server(): string {
+    return this.route.servers[this.#failures % this.route.servers.length] ?? ''
+  }
+
   #connect(): void {
-    const { open, servers, database, transport, token = '' } = this.route
+    const { open, database, transport, token = '' } = this.route
     const { channels } = this.subscription
-    const base = `${servers[this.#failures % servers.length]}/${encodeURIComponent(database)}/bus`
+    const base = `${this.#server}/${encodeURIComponent(database)}/bus`
     const tell = (input: NetworkInput): void => this.#receive(input)
     const fetch = (path: string, terms?: object): Io => {
       const body = terms && JSON.stringify({ channels, ...terms })
@@ -136,6 +164,7 @@ export class MinimalSubscriber implements BenchSubscriber {
     if (tail.includes('"error":{')) this.failOver()
     else if (!this.#isReady && cursor !== undefined && !tail.includes('"more":true')) {
       this.#isReady = true
+      this.subscribed.push({ server: this.#server, at: arrivedAt })
       this.#onReady()
     }
   }

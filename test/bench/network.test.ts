@@ -1,10 +1,10 @@
 // The sockets and subscribers of the load generator, against real nodes.
 import { connect, createServer } from 'node:net'
 import { type Test, test } from 'tap'
-import { createMessage, noFaults, SequenceCheck } from '../../bench/message.js'
+import { clock, createMessage, noFaults, SequenceCheck } from '../../bench/message.js'
 import { createNetwork, type Trouble } from '../../bench/network.js'
 import { type BenchTransport, transports } from '../../bench/plan.js'
-import { type BenchSubscriber, MinimalSubscriber, subscribeWith } from '../../bench/subscriber.js'
+import { type BenchSubscriber, MinimalSubscriber, measureReconnect, subscribeWith } from '../../bench/subscriber.js'
 import { Client } from '../../src/client/client.js'
 import { connect as connectClient } from '../../src/client/index.js'
 import { startNode, startNodes } from '../support/test-nodes.js'
@@ -19,7 +19,7 @@ const subscribeAll = async (t: Test, servers: readonly string[]) => {
   const minimal = (transport: BenchTransport): BenchSubscriber =>
     new MinimalSubscriber({ open, servers, database: 'main', transport, token: undefined, from: 'now' }, terms())
   const library = (transport: 'ws' | 'sse' | 'poll'): BenchSubscriber =>
-    subscribeWith(new Client({ servers, transport }, open), terms())
+    subscribeWith(new Client({ servers, transport }, open, servers[0]), terms())
   const subscribers = [...transports.map(minimal), ...(['ws', 'sse', 'poll'] as const).map(library)]
   t.teardown(() => {
     for (const subscriber of subscribers) subscriber.close()
@@ -27,7 +27,7 @@ const subscribeAll = async (t: Test, servers: readonly string[]) => {
   await Promise.all(subscribers.map(({ ready }) => ready))
   const received = (count: number) =>
     until(`${count} messages`, () => subscribers.every(({ check }) => check.isComplete([count])))
-  return { faults, troubles, received }
+  return { faults, troubles, received, subscribers }
 }
 
 const publish = async (url: string, n: number, size = 200): Promise<void> => {
@@ -72,9 +72,13 @@ test('all transports read messages of all sizes, however the bytes are split', a
 test('all transports continue at another node, without a loss', async (t) => {
   const [first, second] = await startNodes(t, 2)
   if (!first || !second) throw new Error('there are two nodes')
-  const { faults, received } = await subscribeAll(t, [first.url, second.url])
+  const { faults, received, subscribers } = await subscribeAll(t, [first.url, second.url])
   await publish(second.url, 1)
+  const kill = { server: first.url, at: clock() }
   await first.close()
+  const listReconnects = () => subscribers.flatMap((subscriber) => measureReconnect(subscriber, kill))
+  await until('all are subscribed again, even without a new message', () => listReconnects().every(Number.isFinite))
+  t.equal(listReconnects().length, subscribers.length)
   await publish(second.url, 2)
   await received(2)
   t.strictSame(faults, noFaults())

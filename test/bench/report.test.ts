@@ -3,6 +3,7 @@ import { test } from 'tap'
 import { compareResults, findBaseline } from '../../bench/baseline.js'
 import { renderPage } from '../../bench/html.js'
 import { noFaults } from '../../bench/message.js'
+import type { OverloadResult } from '../../bench/overload.js'
 import type { Settings } from '../../bench/plan.js'
 import { describeCheck, formatResult, type Judged, judge, listNotes, summarize } from '../../bench/report.js'
 import { type BenchReport, type BenchResult, readMachine, reportFormat } from '../../bench/result.js'
@@ -142,12 +143,42 @@ test('a kill is not blamed for earlier pauses, and the chart marks it', (t) => {
   t.end()
 })
 
+test('the report says how long the subscribers of a killed node needed to come back', (t) => {
+  const notes = (disconnected: number, longestMs: number): string =>
+    listNotes(createGiven({ killMs: 1500, reconnects: { disconnected, medianMs: 120, longestMs } })).join(' ')
+  t.match(
+    notes(333, 1400),
+    'disconnected 333 subscribers. Time until subscribed again: median 120 ms, longest 1,400 ms',
+  )
+  t.match(notes(333, Number.POSITIVE_INFINITY), 'longest unknown (not back)')
+  t.notMatch(notes(0, 0), 'disconnected')
+  t.end()
+})
+
+test('terminal and page say what an overload really offered, and whether the nodes recovered', (t) => {
+  const rates = { capacity: 100, rate: 300, offered: 300, sent: 120, goodput: 90, goodputShare: 0.9 }
+  const overload = { ...rates, skipped: 0, rejected: 4200, unknown: 1, shed: 7, seconds: 20, recoveryMs: 1500 }
+  const render = (more: Partial<OverloadResult>): readonly string[] => {
+    const result = { ...createGiven(), runs: [createRun([createStep(100)], { overload: { ...overload, ...more } })] }
+    return [formatResult(result, report).replace(/\s+/g, ' '), renderPage([result], report)]
+  }
+  for (const text of render({})) {
+    t.match(text, 'offered 300/s (300%), sent to the nodes 120/s (120%). The goodput was 90/s (90%).')
+    t.match(text, /not sent: 0, rejected: 4,200, with unknown outcome: 1\. .* shed 7 requests\. Recovery took 1.50 s/)
+    t.notMatch(text, 'generator was the limit')
+  }
+  for (const text of [{ skipped: 1 }, { offered: 250 }].flatMap(render)) t.match(text, 'generator was the limit')
+  for (const text of render({ recoveryMs: null })) t.match(text, 'There was no recovery')
+  t.end()
+})
+
 test('a baseline with other settings or without a spread is refused', (t) => {
   t.equal(findBaseline(report, settings), baseline)
   t.throws(() => findBaseline(report, { ...settings, maxP99: 20, transport: 'sse' }), {
     exitCode: 2,
     message: /transport was ws and is sse; max-p99 was 50 and is 20/,
   })
+  t.throws(() => findBaseline(report, { ...settings, overload: 3 }), { message: /overload was none and is 3/ })
   t.throws(() => findBaseline({ ...report, results: [createSearch([1000])] }, settings), { message: /only one run/ })
   t.end()
 })

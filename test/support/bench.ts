@@ -39,19 +39,40 @@ export const startDelayer = (t: Test, url: string, delaysMs: number[]): Promise<
 }
 
 /**
+ * Returns the URL of a proxy that responds to the first `count` publishes and WebSocket handshakes as a node does that
+ * sheds load, and passes everything else on.
+ */
+export const startShedder = (t: Test, url: string, count: number): Promise<string> => {
+  const error = { code: 'overloaded', message: 'the node is overloaded', limit: 'queue_delay' }
+  const [body, frame] = [{}, { type: 'error' }].map((type) => JSON.stringify({ ...type, error, retry_after: 1 }))
+  const responses = {
+    publish: `HTTP/1.1 503 Unavailable\r\nretry-after: 1\r\ncontent-length: ${body?.length}\r\n\r\n${body}`,
+    socket: `HTTP/1.1 101 Switching\r\n\r\n\x81\x7e\0${String.fromCharCode(frame?.length ?? 0)}${frame}\x88\x02\x03\xf5`,
+  }
+  let shed = 0
+  return startProxy(t, url, (text, respond) => {
+    const route = /^\w+ \S+\/bus\/(publish|socket)/.exec(text)?.[1] as keyof typeof responses | undefined
+    if (!route || shed++ >= count) return text
+    respond(responses[route])
+    return ''
+  })
+}
+
+/**
  * Returns the URL of a proxy that passes what clients send through `edit`, in order. It marks requests as forwarded, so
  * that clients learn no address by which they could bypass it.
  */
 export const startProxy = async (
   t: Test,
   url: string,
-  edit: (text: string) => string | Promise<string>,
+  edit: (text: string, respond: (bytes: string) => void) => string | Promise<string>,
 ): Promise<string> => {
   const server = createServer({ noDelay: true }, (near) => {
     const far = connect({ port: Number(new URL(url).port), host: '127.0.0.1', noDelay: true })
     let sent: Promise<unknown> = Promise.resolve()
     near.on('data', (chunk) => {
-      const edited = edit(chunk.toString('latin1').replace(' HTTP/1.1\r\n', '$&x-forwarded-for: 127.0.0.1\r\n'))
+      const text = chunk.toString('latin1').replace(' HTTP/1.1\r\n', '$&x-forwarded-for: 127.0.0.1\r\n')
+      const edited = edit(text, (bytes) => near.write(bytes, 'latin1'))
       sent = sent.then(async () => far.write(await edited, 'latin1'))
     })
     near.on('error', () => {}).on('close', () => far.destroy())

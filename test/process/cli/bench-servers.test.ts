@@ -4,7 +4,7 @@ import { noFaults } from '../../../bench/message.js'
 import type { BenchReport } from '../../../bench/result.js'
 import { signToken } from '../../../src/index.js'
 import { version } from '../../../src/runtime/version.js'
-import { brief, runBench, startDropper, startProxy, unwrap } from '../../support/bench.js'
+import { brief, runBench, startDropper, startProxy, startShedder, unwrap } from '../../support/bench.js'
 import { Cli, run } from '../../support/cli.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { ask } from '../../support/request.js'
@@ -47,6 +47,22 @@ test('a server that drops one message in a thousand is caught', async (t) => {
   t.equal(code, 1)
   t.match(stdout, /Read back 1,998 messages: 2 lost, 0 repeated.*no result/s)
   t.match(stderr, /messages were lost/)
+})
+
+test('--overload offers a multiple and then half, takes shed requests as back-pressure, and finds losses', async (t) => {
+  const { url } = await startNode(t)
+  const flags = ['--rate', '20', ...brief, '--overload', '3', '--overload-duration', '0.5', '--allow-overload']
+  const measure = (workload: string, server: string) => runBench([workload, '--server', server, ...flags])
+  for (const workload of ['app', 'connect']) {
+    // The two publishes or handshakes that are shed belong to the step at the given rate.
+    const { code, stderr, results } = await measure(workload, await startShedder(t, url, 2))
+    t.equal(code, 0, stderr)
+    const { overload, faults, checked } = results[0]?.runs[0] ?? {}
+    t.match({ overload, faults }, { overload: { capacity: 20, rate: 60, rejected: 0 }, faults: noFaults() }, workload)
+    if (workload === 'app') t.equal((checked ?? 0) + (overload?.skipped ?? 0), 10 + 30 + 5)
+  }
+  const dropped = await measure('app', await startDropper(t, url, (n) => n === 20))
+  t.match(dropped, { code: 1, results: [{ runs: [{ faults: { lost: 1 } }] }] }, 'a loss during the overload')
 })
 
 test('separate nodes do not pass as a cluster', async (t) => {

@@ -82,7 +82,11 @@ test('a node that is killed costs a pause, and no message', async (t) => {
   t.match(stdout, /confirmed ([12] to )?3 copies/)
   t.match(
     stdout.replace(/\s+/g, ' '),
-    /longest pause .* before the kill, and .* after it\. Read back 300 messages: none lost/,
+    /longest pause .* before the kill, and .* after it\. .* Read back 300 messages: none lost/,
+  )
+  t.match(
+    unwrap(stdout),
+    /disconnected [1-6] subscribers?\. Time until subscribed again: median [\d,.]+ ms, longest \d/,
   )
 })
 
@@ -178,6 +182,10 @@ test('bad settings end with status 2 and say what to do', async (t) => {
     ['--kill --server a:1', /--kill is for nodes that this command starts/],
     ['--server a:1', /--allow-overload/],
     ['--server a:1 --rate 1 --tokens', /CARILLON_JWT_SECRET/],
+    ['--server a:1 --rate 1 --overload 3', /--allow-overload/],
+    ['--overload 1', /from 1.1 to 20/],
+    ['--overload 3 --kill', /one of them at a time/],
+    ['--overload-duration 5', /needs --overload/],
     ['--transport bus', /another workload/],
     ['connect --subscribers 0', /--subscribers 1/],
   ]
