@@ -31,11 +31,11 @@ test('a pause leaves time for another attempt before the deadline', (t) => {
   t.end()
 })
 
-test('Retry-After is obeyed for a rate limit, up to an hour, and otherwise widens the random pause', (t) => {
+test('Retry-After is a minimum, up to an hour, and a random delay is added', (t) => {
   for (const [status, retryAfter, ms] of [
     [429, '4', 4000 + pauseMs],
     [429, '9000', 3_600_000 + pauseMs],
-    [503, '4', 2000],
+    [503, '4', 6000],
   ] as const) {
     const script = new Script({ servers: [a], publishMs: Number.POSITIVE_INFINITY })
     script.publish()

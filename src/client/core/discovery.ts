@@ -80,8 +80,8 @@ export class Discovery {
    */
   #failed(server: string, failure: Failure): void {
     // A status below 500 means that a proxy hides `/cluster` or that the token is refused. The node itself may be
-    // healthy.
-    const isHidden = failure.status !== undefined && failure.status < 500
+    // healthy. A node that sheds this request is alive too, and still serves the clients that it has.
+    const isHidden = (failure.status !== undefined && failure.status < 500) || failure.code === 'overloaded'
     if (!isHidden && this.network.pool.urls.length > 1) this.feed.leave(server, failure)
   }
 }

@@ -1,7 +1,7 @@
 // Decides at which node, and after what delay, the client repeats a request that has failed.
 import { type CarillonError, RefusedError, UnknownOutcomeError, UnreachableError } from './errors.js'
 import { type Failure, tooFast } from './failure.js'
-import type { Attempt, Network } from './network.js'
+import { type Attempt, type Network, retryBudget } from './network.js'
 import type { Tokens } from './tokens.js'
 
 /** If less time than this is left before a request's deadline, no further attempt is made. */
@@ -23,6 +23,12 @@ export const refusalsMax = {
 /** The statuses of refusals that depend on a node's access settings, which differ between nodes during a rollout. */
 const accessStatuses = new Set([401, 403, 421])
 
+/**
+ * The error codes of a node that is starting or stopping. Its `Retry-After` only widens the random delay, because
+ * behind a proxy the next request to the same URL reaches another node.
+ */
+const restartCodes = /^(not_ready|draining)$/
+
 const isProxyRefusal = (failure?: Failure): boolean => failure?.isRefusal === true && !failure.isFromNode
 
 /**
@@ -34,14 +40,20 @@ const isProxyRefusal = (failure?: Failure): boolean => failure?.isRefusal === tr
  * 3. An invalid token is replaced once before the refusal is final. A valid token that only lacks a permission is not
  *    discarded.
  * 4. A refusal of access is final when two nodes agree and no healthy node is left to ask, or after `refusalsMax`.
+ * 5. A server is not tried again before its `Retry-After` and a random delay have passed.
+ * 6. After `overloaded` or a timeout, the next attempt waits for the client's retry budget, whichever node it goes to.
  */
 export class Failover {
   /** When the next attempt may begin. */
   retryMs = 0
   /** The number of rounds in which every known node has failed. It determines the back-off. */
   rounds = 0
+  /** True if the last attempt was shed or has timed out. */
+  isOverloaded = false
   readonly #tried = new Set<string>()
   readonly #failures = new Map<string, Failure>()
+  /** The time before which each server does not want a retry. Unlike the failures, it outlasts a success elsewhere. */
+  readonly #retryAfterMs = new Map<string, number>()
   #hasRenewed = false
   #refusals = 0
   #pageReturns = 0
@@ -65,7 +77,13 @@ export class Failover {
     this.#pageReturns = network.pageReturns
     const token = network.isDue(this.retryMs) ? this.tokens.get() : undefined
     if (token === undefined || this.tokens.settled < this.#awaitedCall) return undefined
-    return { server: network.pool.pick(network.now.ms, this.#tried), token }
+    const besides = new Set(network.pool.urls.filter((url) => this.#isExcluded(url)))
+    return { server: network.pool.pick(network.now.ms, besides), token }
+  }
+
+  /** True if the server has failed in this round, or its `Retry-After` has not passed. */
+  #isExcluded(server: string): boolean {
+    return this.#tried.has(server) || (this.#retryAfterMs.get(server) ?? 0) > this.network.now.ms
   }
 
   /**
@@ -83,6 +101,7 @@ export class Failover {
   /** Records that a node has served a request. */
   worked(server: string): void {
     this.network.pool.worked(server)
+    this.network.budgetMs -= retryBudget.perSuccess * retryBudget.refillMs
     this.tokens.wasAccepted = true
     this.reset()
   }
@@ -90,6 +109,7 @@ export class Failover {
   /** Forgets the failures so far. */
   reset(): void {
     this.rounds = 0
+    this.isOverloaded = false
     this.#refusals = 0
     this.#tried.clear()
     this.#failures.clear()
@@ -127,13 +147,18 @@ export class Failover {
     }
     pool.failed(server, now.ms, hintMs)
     this.#tried.add(server)
-    const isRound = pool.urls.every((url) => this.#tried.has(url))
+    if (hintMs > 0 && !restartCodes.test(code))
+      this.#retryAfterMs.set(server, now.ms + hintMs + network.backoffMs(0, hintMs))
+    const isRound = pool.urls.every((url) => this.#isExcluded(url))
     if (isRound) this.#tried.clear()
     const waitMs = isRound ? network.backoffMs(this.rounds++, hintMs) : network.backoffMs(0)
     // Wait at most half of the time left until the request's deadline, so that the next attempt can still finish. If
     // the deadline interrupted that attempt, the client would not know whether the request was executed.
     const leftMs = endMs - now.ms
     this.retryMs = leftMs < attemptMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
+    const firstFreeMs = Math.min(...pool.urls.map((url) => this.#retryAfterMs.get(url) ?? 0))
+    this.isOverloaded = code === 'overloaded' || failure.isTimeout === true
+    this.retryMs = Math.max(this.retryMs, firstFreeMs, this.isOverloaded ? network.reserveRetry() : 0)
     return undefined
   }
 

@@ -34,6 +34,7 @@ export const feedLimits = {
  * 2. On a WebSocket, subscriptions and the token are changed by sending frames. An event stream or a poll must be
  *    reopened instead.
  * 3. If a transport fails to open without any answer from a node, the next transport is tried at the same server.
+ *    After a timeout, that attempt backs off like a retry.
  */
 export class Feed {
   readonly #entries = new Map<FeedSubscriber, FeedEntry>()
@@ -85,7 +86,7 @@ export class Feed {
    */
   get lacksList(): boolean {
     if (this.#isBehindProxy) return false
-    return this.#connection ? this.#connection.transport === 'poll' : this.#failover.rounds > 0
+    return this.#connection ? this.#connection.transport === 'poll' : this.#failover.rounds > 0 && !this.#server
   }
 
   add(subscriber: FeedSubscriber): void {
@@ -313,7 +314,7 @@ export class Feed {
   /** Handles a node's refusal of one subscription: retries it later, retries it with newer credentials, or ends it. */
   #refused(connection: FeedConnection, entry: FeedEntry, failure: Failure): void {
     const { network, tokens } = this
-    const { why, code = '', hintMs } = failure
+    const { why, code = '', hintMs = 0 } = failure
     const { server } = connection
     connection.drop(entry)
     entry.server = undefined
@@ -336,7 +337,7 @@ export class Feed {
     } else if (failure.isRefusal)
       this.#end(entry, new RefusedError(code, why, code === 'forbidden' ? 403 : 400, server))
     else if (isBusy && servesOthers) {
-      const ms = network.backoffMs(entry.failures++, hintMs)
+      const ms = hintMs + network.backoffMs(entry.failures++, hintMs)
       entry.retryMs = network.now.ms + ms
       entry.wait(server, why, ms)
     } else this.#failOver(connection, failure)
@@ -360,8 +361,12 @@ export class Feed {
   }
 
   #failed(connection: FeedConnection, failure: Failure): void {
-    if (!connection.isLive && this.#transport.fallBack(failure)) this.#disconnect(connection.server)
-    else this.#failOver(connection, failure)
+    if (!connection.isLive && this.#transport.fallBack(failure)) {
+      this.#disconnect(connection.server)
+      // The cause of a timeout may be an overloaded node, and not a proxy that blocks the transport.
+      if (failure.isTimeout)
+        this.#failover.retryMs = this.network.reserveRetry() + this.network.backoffMs(this.#failover.rounds++)
+    } else this.#failOver(connection, failure)
   }
 
   /** Abandons a connection. Schedules the next attempt, or ends the subscriptions if the refusal is final. */

@@ -91,6 +91,15 @@ export interface Exchange {
  */
 export const assumedUploadRate = 50
 
+/** Requests grow until they take this share of `attemptMs`. It is less than half, because two may share the link. */
+const growthShare = 0.4
+
+/**
+ * The retry budget of a client, as in gRPC and Finagle: a token bucket for the retries that follow overload or a
+ * timeout. It holds `burst` retries, gains one in `refillMs` on average, and `perSuccess` with each success.
+ */
+export const retryBudget = { burst: 3, refillMs: 2000, perSuccess: 0.1 }
+
 /**
  * The state that all parts of the client's state machine share: the current time, the effects (I/O actions) collected
  * in the current step, the known nodes, and the open requests and sockets.
@@ -102,6 +111,8 @@ export class Network {
   wakeAt = Number.POSITIVE_INFINITY
   /** The estimated upload speed, in characters per millisecond. */
   uploadRate = assumedUploadRate
+  /** The size of a request, in characters, that recent responses have shown to be safe. See `measureUpload`. */
+  provenSize = 0
   /**
    * The factor by which the client extends its time limits. The client sees nothing of a large frame until the frame
    * is complete, so on a slow link a fixed timeout would expire on every retry. The factor doubles when a working
@@ -110,6 +121,8 @@ export class Network {
   patience = 1
   /** How often the user has come back to the page. Each return ends all back-offs. */
   pageReturns = 0
+  /** From when the retry budget holds a retry. The further this time is in the past, the more retries it holds. */
+  budgetMs = Number.NEGATIVE_INFINITY
   readonly pool: Pool
   /** The URL path of the bus in the client's database: `/{database}/bus`. */
   readonly path: string
@@ -140,6 +153,15 @@ export class Network {
   backoffMs(failures: number, hintMs = 0): number {
     const { firstMs, maxMs } = this.options.backoff
     return this.random() * Math.min(maxMs, Math.max(hintMs, firstMs * 2 ** Math.min(failures, 30)))
+  }
+
+  /** Takes one retry from the budget, and returns the time from which it may be made, at most `backoff.maxMs` ahead. */
+  reserveRetry(): number {
+    const { burst, refillMs } = retryBudget
+    const waitMs = Math.min(this.options.backoff.maxMs, Math.max(this.budgetMs - this.now.ms, (1 - burst) * refillMs))
+    // The cost is random, so that clients which have used up their budgets together do not retry in waves.
+    this.budgetMs = this.now.ms + waitMs + refillMs * (0.5 + this.random())
+    return this.now.ms + Math.max(0, waitMs)
   }
 
   notify(notify: () => void): void {
@@ -208,6 +230,10 @@ export class Network {
    */
   measureUpload({ size }: Exchange, elapsedMs: number): void {
     this.uploadRate = Math.max(size / Math.max(1, elapsedMs), Math.min(2 * this.uploadRate, assumedUploadRate))
+    // The client cannot tell latency from low bandwidth, and smaller requests would only lower the throughput of a
+    // distant or busy node. So requests shrink only if they take longer than `attemptMs`.
+    const grownSize = (size / Math.max(1, elapsedMs)) * growthShare * this.options.attemptMs
+    this.provenSize = Math.max(grownSize, Math.min(this.provenSize, this.uploadRate * this.options.attemptMs))
   }
 
   /** Aborts and fails the requests and sockets that have timed out. */

@@ -110,12 +110,16 @@ export const outboxLimits = {
   /** The maximum size of one request, in characters. A larger message is sent in a request of its own. */
   batchSize: 2 ** 20,
   /**
-   * Limits the size of a request to what the client can upload in this many milliseconds, at its estimated upload
-   * speed.
+   * A request may hold what the client can upload in this many milliseconds, at its estimated upload speed, or
+   * `Network.provenSize` if that is more.
    */
   batchMs: 1000,
   /** The maximum number of messages that may wait to be sent. Further publishes are refused. */
   queueCount: 100_000,
+  /** The same limit for the total size of those messages, in characters. */
+  queueSize: 2 ** 27,
+  /** The search for expired messages visits at most this many per millisecond, on average. See `#expire`. */
+  scanRate: 1000,
   /** A client that has published nothing for this many milliseconds continues as a new producer. See `add`. */
   pauseMs: 1000,
 }
@@ -151,6 +155,8 @@ const causedByOne = new Set([400, 403, 409, 413])
 export class Outbox {
   /** The messages that have not been resolved or rejected yet, in the order in which they were published. */
   #items = new Map<PublishCall, QueuedMessage>()
+  /** The total size of `#items`, in characters. */
+  #size = 0
   /** The requests in flight, oldest first. There are at most two. */
   #requests: PublishRequest[] = []
   /** This client's producer id, and its next sequence number. The id is empty until the first message is sent. */
@@ -168,7 +174,7 @@ export class Outbox {
    * refused.
    */
   #batchCount = outboxLimits.batchCount
-  /** A lower bound on the deadlines of all waiting messages, so that most steps need not scan them. */
+  /** When to look for expired messages again, so that most steps need not scan them. */
   #firstEndMs = Number.POSITIVE_INFINITY
   #hasReported = false
   /** The wall-clock time of the latest publish. The monotonic clock may stand still while a process is a snapshot. */
@@ -191,7 +197,7 @@ export class Outbox {
     const { network } = this
     const { channel, options } = publish
     const { key, traceparent, ttlMs, ack, minCopies, timeoutMs = network.options.publishMs } = options
-    if (this.#items.size >= outboxLimits.queueCount) {
+    if (this.#items.size >= outboxLimits.queueCount || this.#size >= outboxLimits.queueSize) {
       network.notify(() => publish.reject(new CarillonError('queue_full', 'too many messages wait to be published')))
       return
     }
@@ -213,7 +219,15 @@ export class Outbox {
     const terms = (ack ?? minCopies) === undefined ? '' : toMembers({ ack, min_copies: minCopies })
     const endMs = network.now.ms + timeoutMs
     this.#items.set(publish, { publish, key, number: undefined, text, terms, endMs, inDoubt: false, hasRenewed: false })
+    this.#size += text.length + publish.json.length
     this.#firstEndMs = Math.min(this.#firstEndMs, endMs)
+  }
+
+  /** Takes a message out of the queue. Returns false if it has been resolved or rejected before. */
+  #remove({ publish, text }: QueuedMessage): boolean {
+    if (!this.#items.delete(publish)) return false
+    this.#size -= text.length + publish.json.length
+    return true
   }
 
   /**
@@ -253,6 +267,7 @@ export class Outbox {
   }
 
   #send(attempt: Attempt, batch: readonly QueuedMessage[], previous?: PublishRequest): void {
+    if (batch.length === 0) return
     const { network } = this
     const producer = this.#producer
     const path = `${network.path}/publish`
@@ -294,17 +309,35 @@ export class Outbox {
       if (item.endMs <= this.network.now.ms) this.#reject(item)
       else this.#firstEndMs = Math.min(this.#firstEndMs, item.endMs)
     }
+    // In a long queue some message expires at every step, so scan it less often. A full queue waits 100 ms.
+    const pauseMs = Math.floor(this.#items.size / outboxLimits.scanRate)
+    this.#firstEndMs = Math.max(this.#firstEndMs, this.network.now.ms + pauseMs)
   }
 
-  /** Returns the next batch of messages to send, after the first `skip` messages, which are already in flight. */
+  /**
+   * Returns the next batch of messages to send, after the first `skip` messages, which are already in flight.
+   *
+   * Under overload the oldest messages are always about to expire, so sending them would confirm nothing, and leave
+   * every outcome unknown. So a client that is behind rejects the messages that have neither the time for a whole
+   * attempt nor half of their own time left. A message that may be stored already has nothing to lose, and is sent.
+   */
   #nextBatch(skip: number): readonly QueuedMessage[] {
     const batch: QueuedMessage[] = []
-    const sizeMax = Math.min(outboxLimits.batchSize, this.network.uploadRate * outboxLimits.batchMs)
+    const { now, options, provenSize, uploadRate } = this.network
+    const sizeMax = Math.min(outboxLimits.batchSize, Math.max(provenSize, uploadRate * outboxLimits.batchMs))
+    const isBehind = this.#failover.isOverloaded || this.#items.size > this.#batchCount || this.#size > sizeMax
     let size = 0
     let index = 0
     let expected: number | undefined
     for (const item of this.#items.values()) {
       if (index++ < skip) continue
+      const neededMs = Math.min(options.attemptMs, (item.publish.options.timeoutMs ?? options.publishMs) / 2)
+      if (isBehind && !item.inDoubt && item.endMs - now.ms < neededMs) {
+        // Rejecting a numbered message changes the producer, which must not happen behind a request in flight.
+        if (skip > 0 && item.number !== undefined) return []
+        this.#reject(item)
+        continue
+      }
       const [first] = batch
       size += item.text.length + item.publish.json.length + itemOverhead
       if (first && (batch.length >= this.#batchCount || item.terms !== first.terms || size > sizeMax)) break
@@ -325,6 +358,8 @@ export class Outbox {
   #end(request: PublishRequest, inDoubt: boolean): void {
     this.#mayOverlap = false
     this.#requests = this.#requests.filter((each) => each !== request)
+    // The request may have been too large to be answered in time.
+    if (inDoubt) this.network.provenSize = 0
     this.network.abort(request.exchange)
     if (inDoubt) for (const item of request.batch) item.inDoubt = true
   }
@@ -387,7 +422,7 @@ export class Outbox {
     // More bad messages may follow a refusal, and a request behind a refused one waits at the node for a second in
     // vain.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
-    const open = batch.map(({ publish }, i) => !faults.some(({ index }) => index === i) && this.#items.delete(publish))
+    const open = batch.map((item, i) => !faults.some(({ index }) => index === i) && this.#remove(item))
     // In V8, each table that a Map has outgrown points to its successor. Once one of them is in the old generation, all
     // later messages survive until a full collection, which costs a quarter of a busy publisher's time. A new Map ends
     // that chain. A long queue is not copied, so that the work for each message stays constant.
@@ -412,7 +447,7 @@ export class Outbox {
   #reject(item: QueuedMessage, reason?: unknown): void {
     if (item.number !== undefined) this.#retireProducer()
     const { publish, key } = item
-    if (!this.#items.delete(publish)) return
+    if (!this.#remove(item)) return
     const request = this.#requests.find(({ open }) => open.delete(item))
     const inDoubt = item.inDoubt || request !== undefined
     let error = reason ?? this.#failover.timedOut(inDoubt, key)
@@ -430,6 +465,8 @@ export class Outbox {
    */
   #retireProducer(): void {
     for (const item of this.#items.values()) {
+      // Messages are sent in order, so none has a number behind the first that was never sent.
+      if ((item.number ?? item.key ?? item.isRenumbered) === undefined) break
       if (item.number !== undefined) item.key = `carillon:${this.#producer.id}:${item.number}`
       item.number = undefined
     }

@@ -37,6 +37,10 @@ _UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_copies', 'auth_u
 _REJECTIONS = (301, 308, 400, 413, 431)
 # A server that has failed is tried last for this long, because trying a hung server wastes a whole timeout each time.
 _AVOID_SECONDS = 60
+# The retry budget of a client, as in gRPC and Finagle: a token bucket for the retries that follow overload or a timeout. It
+# holds enough retries for the threads that a hung node holds up, and gains one per second and a tenth per success. A publish
+# fails instead of waiting longer than `_BUDGET_WAIT_SECONDS` for it, so that the excess of an overload does not pile up.
+_BUDGET_BURST, _BUDGET_PER_SUCCESS, _BUDGET_WAIT_SECONDS = 100, 0.1, 2
 # The slowest transfer rates, in bytes per second, that are not mistaken for a dead server. A download's timeout is extended
 # as bytes arrive. An upload's progress is hidden by socket buffers, so its extra time is granted in advance.
 _SLOWEST_UPLOAD, _SLOWEST_DOWNLOAD = 10_000, 500
@@ -59,13 +63,15 @@ class Call:
         # Start no retry in the last 0.25 s: if the deadline interrupted it, the client would not know whether it was
         # executed. A timeout of 0 allows no retry at all.
         self._last_retry = self._end - 0.25 if timeout else -math.inf
+        # Under overload a response takes longer, so an attempt needs its whole timeout, or half of the call's.
+        self._late_at = self._end - min(servers.attempt_timeout, timeout / 2)
         self._retry_at = dict.fromkeys(servers.urls, -math.inf)
         self._failures: dict[str, _Failure] = {}
         # The servers that have denied access, once for each denial, and the latest refusal of any kind with its server.
         self._denied_by: list[str] = []
         self._refusal: tuple[str, _Failure] | None = None
         self._in_doubt = self._has_renewed = self._is_refused = False
-        self._backoff = 0.1
+        self._backoff, self._budget_at = 0.1, -math.inf
 
     def time_left(self) -> float:
         """Return the seconds until the current attempt times out or, between attempts, until the whole call does."""
@@ -74,10 +80,17 @@ class Call:
     def plan(self) -> float | None:
         """Return the seconds to wait before the next attempt, or None if there is no further attempt."""
         self._limit, self.is_sent, self.url = self._end, False, ''
-        retry_at = min(self._retry_at.values())
+        retry_at = max(min(self._retry_at.values()), self._budget_at)
         if self._is_refused or not self.time_left() or retry_at > self._last_retry:
             return None
         return max(0, retry_at - time.monotonic())
+
+    def drop_if_late(self) -> bool:
+        """End a call that has waited so long for its turn that it may expire in flight, and return whether it has."""
+        # Under overload the oldest calls are always about to expire. Sending them would confirm nothing, and leave every
+        # outcome unknown. But a call that may be stored already has nothing to lose.
+        self._is_refused = not self._in_doubt and time.monotonic() > self._late_at
+        return self._is_refused
 
     def start(self) -> dict[str, str]:
         """Choose the server, which becomes `url`, and return the headers of the request."""
@@ -118,6 +131,7 @@ class Call:
                 logger.warning('a node at %s has denied access that another node grants: run `carillon doctor`', url)
                 self._servers.avoid_until[url] = time.monotonic() + _AVOID_SECONDS
             self._servers.avoid_until[self.url] = -math.inf
+            self._servers.budget_at -= _BUDGET_PER_SUCCESS
             self._tokens.was_accepted = True
             return body
         details = body['error'] if isinstance(body.get('error'), dict) else {}
@@ -128,6 +142,8 @@ class Call:
         self._in_doubt |= body.get('outcome') == 'unknown' or not (300 <= status < 500 or code in _UNAVAILABLE)
         retry_after = int(delay) if re.fullmatch('[0-9]{1,4}', delay) else 0
         self._record(_Failure(f'{why} (status {status})', status, code, details.get('faults', ())), retry_after)
+        if code == 'overloaded':
+            self._reserve_retry()
         return None
 
     def fail(self, error: Exception) -> None:
@@ -142,6 +158,20 @@ class Call:
         else:  # Remove credentials from the error's text, which may quote a proxy's URL with its password.
             why = re.sub(r'//[^/\s]*@', '//', str(error) or repr(error)) if self.time_left() else 'no response in time'
             self._record(_Failure(why))
+            # Leaving a hung server for a healthy one needs no budget, however many calls that server has held up.
+            if not self.time_left() and min(self._servers.avoid_until.values()) > time.monotonic():
+                self._reserve_retry()
+
+    def _reserve_retry(self) -> None:
+        """Delay the next attempt until the client's retry budget allows it. End a publish that cannot wait that long."""
+        now = time.monotonic()
+        if self._keys:
+            self._last_retry = min(self._last_retry, math.inf if self._in_doubt else self._late_at)
+            self._is_refused = self._servers.budget_at > now + _BUDGET_WAIT_SECONDS
+        self._budget_at = self._servers.budget_at if self._servers.budget_at > now else -math.inf
+        # The cost is random, so that clients which have used up their budgets together do not retry in waves.
+        if self.plan() is not None:
+            self._servers.budget_at = max(self._servers.budget_at, now - _BUDGET_BURST) + random.uniform(0.5, 1.5)
 
     def _record(self, failure: _Failure, retry_after: int = 0) -> None:
         """Record a failed attempt, and decide what follows: renew the token, give up, or back off from one or all servers.
@@ -162,7 +192,9 @@ class Call:
             self._is_refused, self._refusal = True, (self.url, failure)
             return
         logger.warning('an attempt at %s failed: %s', self.url, failure.why)
-        resume_at = time.monotonic() + retry_after + self._backoff * random.uniform(0.5, 1)
+        # Spread out the clients of a busy node, but do not slow down a restart.
+        jitter = 0 if failure.code in ('not_ready', 'draining') else random.uniform(0, min(retry_after, 10))
+        resume_at = time.monotonic() + retry_after + jitter + self._backoff * random.uniform(0.5, 1)
         self._backoff = min(self._backoff * 1.5, 3)
         if failure.code in ('too_many_requests', 'no_token'):  # Another server would not help.
             self._retry_at = {url: max(at, resume_at) for url, at in self._retry_at.items()}
@@ -185,7 +217,7 @@ class Call:
 
     def error(self) -> CarillonError:
         why = '; '.join(f'{url}: {failure.why}' for url, failure in self._failures.items())
-        why = 'the client was closed' if self.is_closed() else why
+        why = 'the client was closed' if self.is_closed() else why or 'other calls or the token took too much of the time'
         status, faults = (self._refusal[1].status, self._refusal[1].faults) if self._refusal else (0, ())
         if self._in_doubt and self._keys:
             return UnknownOutcomeError(f'the outcome is unknown: {why}', 'outcome_unknown', status, self._keys, faults)
@@ -218,6 +250,9 @@ class Servers:
             raise ValueError('servers must be URLs like http://127.0.0.1:7400')
         self.proxies = {url: _find_proxy(part) for url, part in zip(self.urls, parts)}
         self.attempt_timeout, self.avoid_until = attempt_timeout, dict.fromkeys(self.urls, -math.inf)
+        # The time from which the retry budget holds a retry. For each second that this is in the past, it holds one more.
+        # Threads share it without a lock, which a fork could inherit in a locked state: a lost update miscounts one request.
+        self.budget_at = -math.inf
         random.shuffle(self.urls)
 
     def rank(self) -> list[str]:

@@ -365,6 +365,8 @@ class _LoopState:
                         tokens.store(await token if inspect.isawaitable(token) else token)
                 except Exception as error:
                     tokens.fall_back(error)
+            if turns.locked() and not call.wait and call.drop_if_late():
+                return None
             headers, pieces = call.start(), []
             async with self.http.post(call.url + call.path, data=_Body(call), headers=headers, allow_redirects=False,
                                       proxy=self.client._servers.proxies[call.url],

@@ -190,6 +190,104 @@ class Failover(unittest.TestCase):
         self.assertRaisesRegex(carillon.UnreachableError, 'certificate', misnamed.publish, 'a', {}, timeout=0)
 
 
+class Overload(unittest.TestCase):
+    """Most of these cases drive calls by hand, with a clock that stands still unless the case moves it."""
+
+    def prepare(self, servers=1):
+        self.now = 1000
+        clock = mock.patch('carillon._failover.time', mock.Mock(monotonic=lambda: self.now, time=time.time))
+        clock.start()
+        self.addCleanup(clock.stop)
+        self.client = carillon.Client([f'http://node{n}' for n in range(servers)])
+
+    def publish(self, timeout=30):
+        return self.client._prepare_publish([('a', {})], timeout, 1, None, None)
+
+    def send(self, call):
+        call.plan()
+        call.start()
+        call.sending()
+        return call
+
+    def answer(self, call, response=error(503, 'overloaded')):
+        """Returns the pause before the next attempt, or None if there is none."""
+        self.send(call).finish(response[0], {'Retry-After': '1'}, response[1].encode())
+        return call.plan()
+
+    def count_retries(self, calls):
+        return sum(self.answer(self.publish()) is not None for _ in range(calls))
+
+    def test_retry_after_is_a_minimum_with_jitter_except_in_a_restart(self):
+        self.prepare()
+        for status, code, longest in (503, 'overloaded', 2.1), (429, 'overloaded', 2.1), (503, 'draining', 1.1):
+            pauses = [self.answer(self.publish(), error(status, code)) for _ in range(40)]
+            self.assertTrue(1 <= min(pauses) and longest - 0.5 < max(pauses) <= longest, pauses)
+
+    @mock.patch('random.uniform', lambda low, high: (low + high) / 2)
+    def test_all_calls_share_a_retry_budget_which_time_and_successes_refill(self):
+        self.prepare()
+        self.assertEqual(self.count_retries(200), 103)
+        self.now += 10
+        self.assertEqual(self.count_retries(200), 10)
+        for _ in range(105):
+            self.answer(self.publish(), STORED)
+        self.assertEqual(self.count_retries(200), 10)
+        self.assertIsNotNone(self.answer(self.publish(), error(503, 'draining')))
+        self.assertIsNone(self.answer(call := self.publish()))
+        self.assertIsInstance(call.error(), carillon.UnreachableError)
+
+    def test_a_subscription_waits_for_the_budget(self):
+        self.prepare()
+        pauses = [self.answer(self.client._prepare_poll({}, 'c', float('inf'))) for _ in range(200)]
+        self.assertNotIn(None, pauses)
+        self.assertGreater(pauses[-1], 50)
+
+    def test_timeouts_need_the_budget_unless_another_server_is_healthy(self):
+        for servers, seconds, expected in (1, 6, range(80, 130)), (2, 6, [200]), (1, 0, [200]):
+            self.prepare(servers)
+            with mock.patch.object(self.client._servers, 'rotate'):
+                calls = [self.send(self.publish()) for _ in range(200)]
+            self.now += seconds
+            for call in calls:
+                call.fail(OSError())
+            self.assertIn(sum(call.plan() is not None for call in calls), expected)
+
+    def test_a_shed_publish_is_not_repeated_just_before_its_deadline_unless_it_may_be_stored(self):
+        self.prepare()
+        shed, doubtful = self.publish(), self.publish()
+        self.answer(doubtful, (502, ''))
+        self.now += 26
+        self.assertIsNone(self.answer(shed))
+        self.assertFalse(doubtful.drop_if_late())
+        self.assertIsNotNone(self.answer(doubtful))
+
+    def test_a_timeout_of_zero_tries_each_overloaded_server_once(self):
+        servers = [Server(error(503, 'overloaded')) for _ in range(3)]
+        self.assertRaises(carillon.UnreachableError, connect(*servers).publish, 'a', {}, timeout=0)
+        self.assertEqual(attempts(*servers), [1, 1, 1])
+
+    @only('asyncio')
+    def test_a_publish_that_gets_its_turn_just_before_its_deadline_is_not_sent(self):
+        self.prepare()
+
+        def slowly(handler):
+            all_sent.wait()
+            handler.wfile.write(f'HTTP/1.0 200 OK\r\n\r\n{STORED[1]}'.encode())
+
+        def pass_time():
+            self.now += 1900
+
+        async def main():
+            async with connect(node, attempt_timeout=3000).inner as bus:
+                calls = [bus.publish('a', {}, timeout=3600) for _ in range(1000)]
+                return await asyncio.gather(*calls, bus.publish('a', {}, timeout=7200), return_exceptions=True)
+
+        all_sent, node = threading.Barrier(16, pass_time), Server(*[slowly] * 16, STORED)
+        kinds = [type(each) for each in asyncio.run(main())]
+        self.assertEqual(kinds, [carillon.Published] * 16 + [carillon.UnreachableError] * 984 + [carillon.Published])
+        self.assertEqual(attempts(node), [17])
+
+
 class Denials(unittest.TestCase):
     invalid = error(401, 'unauthorized')
 
