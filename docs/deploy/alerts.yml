@@ -72,13 +72,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports missing messages to subscribers"
           description: They reconnect after the messages were dropped. Retain more (--retention-count, --retention-seconds, --retention-bytes).
-      - alert: CarillonOverloaded
-        expr: sum by (instance) (rate(carillon_http_refused_total{job="carillon", code=~"overloaded|too_many_requests"}[5m])) > 1
+      - alert: CarillonLimitReached
+        expr: sum by (instance) (rate(carillon_limits_reached_total{job="carillon", limit!="queue_delay"}[5m])) > 1
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refuses requests because a limit is reached"
           description: carillon_limits_reached_total names the limit. Raise it, or add a node.
+      - alert: CarillonOverloaded
+        expr: rate(carillon_requests_shed_total{job="carillon"}[1m]) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lacks CPU time and sheds requests"
+          description: Connected users are still served. Add workers, nodes or CPU, or reduce the load. See docs/overload.md.
       - alert: CarillonNearLimit
         expr: >-
           sum by (instance) (carillon_subscribers{job="carillon", transport!="poll"}) / on (instance) group_right carillon_limit{limit="streams"} > 0.75

@@ -1,12 +1,12 @@
 import { chmodSync } from 'node:fs'
 import { EventSource } from 'eventsource'
 import tap, { test } from 'tap'
-import { type Answered, FakeServer } from '../../support/fake-server.js'
+import { type Answered, type Asked, FakeServer } from '../../support/fake-server.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
-import { proxies, startProxy } from './proxy.js'
+import { hasTrytonFile, proxies, startProxy, startTrytonProxy } from './proxy.js'
 
 tap.setTimeout(180_000)
 // The tests mostly wait for the pauses between attempts.
@@ -60,6 +60,25 @@ for (const proxy of proxies) {
       )
     })
   }
+
+  test(`${proxy} does not repeat a request that an overloaded node has shed`, async (t) => {
+    const shed = ({ path, headers }: Asked): Answered => ({
+      status: path.startsWith('/readyz') ? 200 : Number(headers['x-carillon-shed-status'] ?? 503),
+      headers: { 'Content-Length': '2', 'Retry-After': '1' },
+      body: '{}',
+    })
+    const node = await FakeServer.listen(shed)
+    t.teardown(() => node.close())
+    const urls = [node.url, node.url, node.url]
+    const everything = await startProxy(Site.bare(t), proxy, urls)
+    const paths = ['/publish', '/poll', '/events', ''].map((path) => `${everything}/main/bus${path}`)
+    if (hasTrytonFile(proxy)) paths.push(`${await startTrytonProxy(Site.bare(t), proxy, urls)}/main/bus`)
+    for (const url of paths) {
+      const { status, headers } = await fetch(url, { method: 'POST', body: url, headers: { 'Idempotency-Key': 'a' } })
+      const times = node.asked.filter(({ body }) => body === url).length
+      t.strictSame([status, headers.get('retry-after'), times], [proxy === 'caddy' ? 503 : 429, '1', 1], url)
+    }
+  })
 
   test(`${proxy}: a publish without a key goes to the next node if one refuses the connection`, async (t) => {
     const listen = (): Promise<FakeServer> => FakeServer.listen(() => ({ headers: { Connection: 'close' } }))

@@ -1,0 +1,207 @@
+// Promise 14 with real processes, which are held to a small share of a core. Each test compares a node under overload
+// with the same node just before and after, so that the speed of the machine does not matter.
+import { once } from 'node:events'
+import { connect as connectTcp } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import tap, { type Test, test } from 'tap'
+import { connect, UnknownOutcomeError } from '../../src/client/index.js'
+import { poll } from '../http/in-memory.js'
+import { startNats } from '../interop/jetstream/nats.js'
+import { eventSource } from '../interop/proxies/plain-clients.js'
+import { startProxy } from '../interop/proxies/proxy.js'
+import { Site } from '../interop/tryton/site.js'
+import { bearer, mint, secret } from '../support/auth-server.js'
+import { compare } from '../support/compare.js'
+import { limitCpu } from '../support/cpu-share.js'
+import { host } from '../support/free-port.js'
+import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { StartedNode } from '../support/started-node.js'
+import { until } from '../support/until.js'
+import { Publishers } from './open-loop.js'
+
+tap.setTimeout(2_400_000)
+const timeout = 400_000
+
+interface Target {
+  readonly urls: readonly string[]
+  readonly pids: readonly number[]
+  /** What the nodes have logged. */
+  said(): string
+}
+
+const launch = async (t: Test, count: number, flags: readonly string[] = []) => {
+  const cluster = await TestProcesses.launch(count, flags, [], flags.includes('jwt') ? { CARILLON_JWT_SECRET: secret } : {})
+  t.teardown(() => cluster.stop())
+  const { urls, nodes } = cluster
+  const said = (): string => nodes.map((node) => node.said).join('')
+  return { urls, pids: nodes.map(({ pid }) => pid), said, first: nodes[0] as TestProcess }
+}
+
+const targets: { readonly [name: string]: (t: Test) => Promise<Target> } = {
+  'one node': (t) => launch(t, 1),
+  'three nodes': (t) => launch(t, 3),
+  'three nodes behind HAProxy': async (t) => {
+    const nodes = await launch(t, 3, ['--trust-proxy', host])
+    return { ...nodes, urls: [await startProxy(Site.bare(t), 'haproxy', nodes.urls)] }
+  },
+  'a node on JetStream': async (t) => {
+    const node = await StartedNode.start(t, ['--jetstream', (await startNats(t))[0]?.url ?? ''])
+    await node.answers('/readyz', 200)
+    return { urls: [`http://${host}:${node.port}`], pids: [node.cli.pid], said: () => node.cli.stderr }
+  },
+}
+
+/** Offers three times the capacity for a minute, and then half of it for `calmSeconds`. */
+const overload = async (t: Test, { urls, pids, said }: Target, attempts: number, calmSeconds: number) => {
+  const publishers = new Publishers(urls)
+  t.teardown(() => publishers.close())
+  await publishers.measureCapacity(5)
+  const release = limitCpu(pids, 0.1)
+  t.teardown(release)
+  await publishers.measureCapacity(3)
+  const before = await publishers.measureCapacity(10)
+  await publishers.offer(before / 2, 5, 1)
+  t.strictSame((await publishers.finish()).filter(({ confirmedMs }) => !confirmedMs), [], 'half the capacity passes')
+  await publishers.offer(3 * before, 60, attempts)
+  const fellMs = performance.now()
+  await publishers.offer(before / 2, calmSeconds, attempts)
+  const batches = await publishers.finish()
+  const capacity = (before + (await publishers.measureCapacity(10))) / 2
+  const goodput = batches.filter(({ confirmedMs = fellMs }) => confirmedMs < fellMs).length / 60 / capacity
+  const lastFailed = batches.findLast(({ confirmedMs }) => !confirmedMs)?.startMs ?? fellMs
+  const recovery = (lastFailed - fellMs) / 1000
+  t.comment(`capacity ${before} and ${capacity}, goodput ${goodput}, recovery ${recovery} s`, publishers.statuses)
+  t.notMatch(said(), /member_lost|member_stalled|not_ready/, 'no node has looked dead')
+  return { goodput, recovery }
+}
+
+for (const [name, start] of Object.entries(targets))
+  test(`${name}: three times the capacity for a minute`, { timeout }, async (t) => {
+    const { goodput, recovery } = await overload(t, await start(t), 1, 15)
+    compare(t, goodput, '>=', 0.8)
+    compare(t, recovery, '<=', 5)
+  })
+
+// With five attempts each, the node gets 13 times its capacity, and rejecting a batch costs a tenth of storing it.
+test('publishers that retry without a budget lower the goodput, but the node recovers', { timeout }, async (t) => {
+  const { goodput, recovery } = await overload(t, await launch(t, 1), 5, 50)
+  compare(t, goodput, '>=', 0.3)
+  compare(t, recovery, '<=', 40)
+})
+
+test('a library client that offers too much keeps its goodput, and knows what was not stored', { timeout }, async (t) => {
+  const { urls, pids } = await launch(t, 1)
+  const bus = connect({ servers: urls, publishMs: 6000 })
+  t.teardown(() => bus.close())
+  const counts = { confirmed: 0, unknown: 0, rejected: 0 }
+  const publish = (i: number): Promise<number> =>
+    bus.publish(`c${i % 100}`, { text: 'x'.repeat(180) }).then(
+      () => counts.confirmed++,
+      (error) => counts[error instanceof UnknownOutcomeError ? 'unknown' : 'rejected']++,
+    )
+  const measure = async (seconds: number): Promise<number> => {
+    const [startMs, { confirmed }] = [performance.now(), counts]
+    while (performance.now() < startMs + seconds * 1000) await Promise.all(Array.from({ length: 4000 }, (_, i) => publish(i)))
+    return ((counts.confirmed - confirmed) * 1000) / (performance.now() - startMs)
+  }
+  const offer = async (rate: number, seconds: number): Promise<number> => {
+    const [startMs, { confirmed }] = [performance.now(), counts]
+    for (let i = 0; i < rate * seconds; await sleep(10))
+      while (i < ((performance.now() - startMs) * rate) / 1000) void publish(i++)
+    return (counts.confirmed - confirmed) / seconds
+  }
+  await measure(3)
+  t.teardown(limitCpu(pids, 0.02))
+  const capacity = await measure(10)
+  await offer(2 * capacity, 20)
+  const goodput = (await offer(2 * capacity, 20)) / capacity
+  await offer(capacity / 2, 10)
+  const { rejected } = counts
+  await offer(capacity / 2, 10)
+  t.comment(`capacity ${capacity}, goodput ${goodput}`, counts)
+  compare(t, goodput, '>=', 0.8)
+  compare(t, counts.unknown, '<=', rejected / 100)
+  t.equal(counts.rejected, rejected, 'it has recovered')
+})
+
+test('800 library clients and 200 EventSources that connect at once are all served', { timeout }, async (t) => {
+  const withTokens = await launch(t, 1, ['--auth', 'jwt'])
+  const open = await launch(t, 1)
+  const tokens = await Promise.all(Array.from({ length: 800 }, (_, i) => mint({ sub: `${i}`, subscribe: ['news'] })))
+  await fetch(`${open.urls[0]}/main/bus/publish`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: '{"channel":"news","message":{"n":"first"}}',
+  })
+  t.teardown(limitCpu([...withTokens.pids, ...open.pids], 0.05))
+  const startMs = performance.now()
+  const clients = tokens.map((token) => connect({ servers: withTokens.urls, token }))
+  const sources = Array.from({ length: 200 }, () => eventSource(open.urls[0] ?? '', 'news', 'earliest'))
+  t.teardown(async () => {
+    for (const source of sources) source.close()
+    await Promise.all(clients.map((client) => client.close()))
+  })
+  await Promise.all(clients.map((client) => client.subscribe(['news'], () => {}).ready))
+  await until('each EventSource has the message', () => sources.every(({ seen }) => seen.length === 1), timeout)
+  t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms`)
+  t.pass('all are served')
+})
+
+test('subscribers at an observer keep up as well as those at a member', { timeout }, async (t) => {
+  const { urls, first } = await launch(t, 2)
+  const secretFile = `${t.testdir({ secret: String(first.env['CARILLON_SECRET']) })}/secret`
+  const observer = await StartedNode.start(t, ['--observe', `${host}:${first.peerPort}`, '--secret-file', secretFile])
+  await observer.answers('/readyz', 200)
+  const bus = connect({ servers: urls.slice(1), discover: false })
+  t.teardown(() => bus.close())
+  /** Returns by how many messages the subscribers have lagged at most. */
+  const measureLag = async (port: number, pid: number): Promise<number> => {
+    let [latest, lag] = [0, 0]
+    const request = `GET /main/bus/events?channel=at${port} HTTP/1.1\r\nHost: ${host}\r\n\r\n`
+    const sockets = Array.from({ length: 300 }, () => connectTcp(port, host).setEncoding('latin1'))
+    await Promise.all(sockets.map((socket) => socket.write(request) && once(socket, 'data')))
+    sockets[0]?.on('data', (text: string) => {
+      latest = Number([...text.matchAll(/"n":(\d+)/g)].at(-1)?.[1] ?? latest)
+    })
+    const release = limitCpu([pid], 0.04)
+    const published: Promise<unknown>[] = []
+    for (let n = 1; n <= 1200; n++, await sleep(25)) {
+      published.push(bus.publish(`at${port}`, { n }))
+      lag = Math.max(lag, n - latest)
+    }
+    await release()
+    await Promise.all(published)
+    for (const socket of sockets) socket.destroy()
+    return lag
+  }
+  const atObserver = await measureLag(observer.port, observer.cli.pid)
+  const atMember = await measureLag(first.port, first.pid)
+  t.comment(`the highest lag was ${atMember} messages at the member, and ${atObserver} at the observer`)
+  compare(t, atObserver, '<=', 2 * atMember)
+  t.notMatch(observer.cli.stderr, 'not_ready')
+})
+
+test('refusing an expired token costs less than serving a valid one', { timeout }, async (t) => {
+  const { first } = await launch(t, 1, ['--auth', 'jwt'])
+  /** Returns how long the node needs for 200 connections that pipeline 250 polls each. */
+  const measure = async (expires: number): Promise<number> => {
+    const token = await mint({ sub: 'ann', subscribe: ['a'] }, { expires })
+    const request = poll(bearer(token), 'Prefer: wait=0').replace('Host: test', `Host: ${host}`)
+    const startMs = performance.now()
+    const pipeline = async (): Promise<void> => {
+      const socket = connectTcp(first.port, host).setEncoding('latin1')
+      socket.write(request.repeat(250))
+      let responses = 0
+      for await (const text of socket) {
+        responses += text.split('HTTP/1.1 ').length - 1
+        if (responses === 250) return
+      }
+    }
+    await Promise.all(Array.from({ length: 200 }, pipeline))
+    return performance.now() - startMs
+  }
+  const ratios: number[] = []
+  for (let run = 0; run < 5; run++) ratios.push((await measure(-3600)) / (await measure(3600)))
+  t.comment(`the ratios were ${ratios}`)
+  compare(t, ratios.sort()[2] ?? 0, '<', 1)
+})
