@@ -102,9 +102,8 @@ export class DirectoryWatch {
     return nowMs >= this.#dueMs
   }
 
-  /** Sends the next frame if it is due, or with `isEarly` in any case. */
-  attend(nowMs: number, isEarly = false): void {
-    if (nowMs < this.#dueMs && !isEarly) return
+  attend(nowMs: number): void {
+    if (nowMs < this.#dueMs) return
     const list = this.directory?.at(nowMs).withoutLoads
     if (list && list !== this.#sent) this.send('nodes', list)
     else this.send('ping', '{}')

@@ -166,7 +166,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     if (right === undefined || right === 'publish') return false
     this.#isNew = false
     this.connection.pause()
-    workQueue.deferConnection(() => this.connection.resumeNow(), this)
+    // If the client has given up in the accept queue, the end of its input is read only in the next turn of the event loop.
+    setImmediate(() => workQueue.deferConnection(() => this.connection.resumeNow(), this))
     return true
   }
 

@@ -9,7 +9,7 @@ import type { Moves } from '../core/balancer.js'
 import { BusError, type Limit } from '../core/errors.js'
 import { plainAddress } from '../runtime/address.js'
 import { listenToo, ownPort } from '../runtime/listening.js'
-import { acceptBufferedSockets } from '../runtime/socket-internals.js'
+import { acceptBufferedSockets, setBacklog } from '../runtime/socket-internals.js'
 import type { Tls } from '../runtime/tls.js'
 import { WorkQueue } from '../runtime/work-queue.js'
 import { WriteBatch } from '../runtime/write-batch.js'
@@ -53,6 +53,9 @@ const recountMs = 500
  */
 const peakMs = 4500
 
+/** During a flood, the accept queue holds as many connections as the port accepts in `ms`, and at least `min`. */
+export const floodBacklog = { ms: 1000, min: 128 }
+
 /** Accepts connections on one port, and serves the routes that are added to `context.router`. */
 export class HttpServer {
   readonly context: RequestContext
@@ -70,6 +73,8 @@ export class HttpServer {
   #otherServers: readonly Server[] = []
   readonly #protocolContext: ProtocolContext
   readonly #handshakes: Handshakes | undefined
+  /** The connections that were accepted since the accept queue was last resized. */
+  #accepts = { count: 0, sinceMs: 0 }
   #isConfirming = false
   #timer: NodeJS.Timeout | undefined
 
@@ -151,6 +156,7 @@ export class HttpServer {
   #accept(socket: Socket, handshakes: Handshakes | undefined, remoteAddress = socket.remoteAddress) {
     const { connections, context } = this
     context.workQueue.accepted()
+    this.#fitBacklog()
     // A socket has no remote address if its client has already closed the connection.
     if (remoteAddress === undefined) return void socket.destroy()
     this.#timer ??= setInterval(() => this.#check(performance.now()), context.options.checkMs).unref()
@@ -161,6 +167,21 @@ export class HttpServer {
     const secured = (secure: Socket): void => void this.#open(secure, address, limit)
     handshakes.add({ socket, address, secured, abandoned: () => limit ?? connections.release(address) })
     return undefined
+  }
+
+  /**
+   * Shortens the kernel's accept queue during a flood of connections, when a long queue would hold only clients that
+   * have given up. The kernel drops the excess at no cost, and those clients retry.
+   */
+  #fitBacklog(): void {
+    const { workQueue, options } = this.context
+    const elapsedMs = performance.now() - this.#accepts.sinceMs
+    const count = ++this.#accepts.count
+    if (elapsedMs < floodBacklog.ms || options.standardSockets) return
+    const short = Math.max(floodBacklog.min, Math.round((count * floodBacklog.ms) / elapsedMs))
+    const backlog = workQueue.isFlooded ? Math.min(short, ownPort.backlog) : ownPort.backlog
+    for (const server of [this.#server, ...this.#otherServers]) setBacklog(server, backlog)
+    this.#accepts = { count: 0, sinceMs: performance.now() }
   }
 
   #open(socket: Socket, address: string, limit: Limit | undefined): HttpProtocol {

@@ -369,6 +369,9 @@ const expired = new BusError('unauthorized', 'the token has expired')
  */
 const checkedMax = 32
 
+/** A heartbeat may be sent this share of its interval early. By default that is the libraries' interval between pings. */
+const earlyShare = 0.4
+
 /** All streams of a node, with their limits, heartbeats and access checks. */
 export class Streams {
   readonly bus: NodeHandle
@@ -516,27 +519,24 @@ export class Streams {
         connection.request.reportAccess('connected', undefined, expired)
         connection.end(toErrorResponse(expired))
       } else if (this.#isStale(connection)) void this.#recheck(connection)
-      const { family, socket } = connection
-      if (connection.isClosed || !family.some((stream) => this.#isIdle(stream))) {
-        connection.watch?.attend(this.nowMs)
-        continue
+      if (connection.isClosed) continue
+      // Send a heartbeat early if it can share a packet with a ping or another heartbeat, because an idle connection
+      // costs little besides its system calls. Pings are spread evenly, so heartbeats stay spread after a broadcast, too.
+      const idle = connection.family.filter((stream) => this.#isIdle(stream, earlyShare * this.options.heartbeatMs))
+      if (idle.length > 0) {
+        connection.socket.cork()
+        corked.push(connection.socket)
       }
-      // Send all that will soon be due in one packet, because an idle connection costs little besides its system calls.
-      socket.cork()
-      corked.push(socket)
-      connection.watch?.attend(this.nowMs, true)
-      for (const stream of family) if (this.#isIdle(stream, this.options.heartbeatMs / 4)) this.#beat(stream, current)
+      connection.watch?.attend(this.nowMs)
+      for (const stream of idle) {
+        stream.probedMs &&= this.nowMs
+        stream.transport.checkClient?.()
+        if (stream.isCurrent) current.push(stream)
+        else stream.heartbeat()
+      }
     }
     if (current.length > 0) this.bus.step({ type: 'refreshCursors', subscribers: current })
     for (const socket of corked) socket.uncork()
-  }
-
-  /** Checks the client of an idle stream, and sends a heartbeat. A stream that needs a fresh cursor is added to `current`. */
-  #beat(stream: Stream, current: Stream[]): void {
-    stream.probedMs &&= this.nowMs
-    stream.transport.checkClient?.()
-    if (stream.isCurrent) current.push(stream)
-    else stream.heartbeat()
   }
 
   /** Ends all streams, also those without a subscription. */

@@ -1,5 +1,5 @@
-// All uses of undocumented parts of node:net are in this file. They provide one read buffer for all sockets. If a
-// version of Node.js lacks these internals, the public API is used instead.
+// All uses of undocumented parts of node:net are in this file. They provide one read buffer for all sockets, and
+// resize the accept queue. If a version of Node.js lacks these internals, the public API is used instead.
 import { type Server, Socket, type SocketConstructorOpts } from 'node:net'
 import { shared } from '../json/string-end.js'
 
@@ -68,14 +68,20 @@ type Accept = (this: ListeningHandle, status: number, handle: AcceptedHandle | u
 /** The undocumented handle of a listening server. node:net calls `onconnection` for each new connection. */
 interface ListeningHandle {
   onconnection?: Accept
+  listen?(backlog: number): void
 }
+
+const handleOf = (server: Server) => (server as unknown as { readonly _handle?: ListeningHandle | null })._handle
+
+/** Sets how many connections may wait in the kernel's accept queue. Those that are already waiting stay. */
+export const setBacklog = (server: Server, backlog: number): void => handleOf(server)?.listen?.(backlog)
 
 /**
  * Makes a listening server create sockets that use the shared read buffer. Returns false, and changes nothing, if this
  * version of node:net lacks the undocumented handle.
  */
 export const acceptBufferedSockets = (server: Server, keepAliveMs: number): boolean => {
-  const listener = (server as unknown as { readonly _handle?: ListeningHandle | null })._handle
+  const listener = handleOf(server)
   const accept = listener?.onconnection
   if (!listener || typeof accept !== 'function') return false
   listener.onconnection = (status, handle) => {

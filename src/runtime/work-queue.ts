@@ -47,6 +47,8 @@ export const sheddingLimits = {
   holdMs: 1000,
   /** The queue counts as overloaded for this long after it has shed a request. */
   overloadMs: 2000,
+  /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
+  floodMs: 2000,
   /** `delayMs` is the longest wait within this time. */
   windowMs: 5000,
 }
@@ -103,6 +105,8 @@ export class WorkQueue {
   /** Since when work has been waiting for the next run. That run measures by it how long other events have taken. */
   #pausedMs = 0
   #hasAccepted = false
+  /** Since when every turn of the event loop has accepted a connection. Infinity if the last turn has accepted none. */
+  #acceptingSinceMs = Number.POSITIVE_INFINITY
   #overloadedUntilMs = 0
   #longestWait = { ms: 0, untilMs: 0 }
 
@@ -114,6 +118,19 @@ export class WorkQueue {
   /** True if work is waiting. */
   get isBusy(): boolean {
     return this.#waiting > 0
+  }
+
+  /**
+   * True if connections arrive faster than the node can even reject them. Rejecting costs a third of serving, so the
+   * queue then stops leaving turns empty, and the kernel must drop the excess.
+   */
+  get isFlooded(): boolean {
+    return this.now() - this.#acceptingSinceMs >= sheddingLimits.floodMs
+  }
+
+  /** True if a request has been shed lately. */
+  get #isOverloaded(): boolean {
+    return this.now() < this.#overloadedUntilMs
   }
 
   /** The queueing delay: the longest time that a task has waited lately, in milliseconds. */
@@ -168,21 +185,22 @@ export class WorkQueue {
       this.#accounts.set(payer, account)
       this.#round.add(account)
     }
-    const queuedMs = this.now()
-    account.tasks.add({ work, request, queuedMs })
+    account.tasks.add({ work, request, queuedMs: this.now() })
     this.#waiting++
+    this.#schedule()
+  }
+
+  #schedule(): void {
     if (this.#immediate) return
-    this.#pausedMs = queuedMs
+    this.#pausedMs = this.now()
     this.#immediate = setImmediate(this.#run)
   }
 
   /** True if this payer's new request would only be shed later. The caller then rejects it without keeping its body. */
   rejects(payer: string): boolean {
     const oldest = this.isBusy ? this.#accounts.get(payer)?.tasks.first : undefined
-    if (!oldest) return false
-    const nowMs = this.now()
-    if (nowMs >= this.#overloadedUntilMs || nowMs - oldest.queuedMs < sheddingLimits.targetMs) return false
-    this.#overloadedUntilMs = nowMs + sheddingLimits.overloadMs
+    if (!oldest || !this.#isOverloaded || this.now() - oldest.queuedMs < sheddingLimits.targetMs) return false
+    this.#overloadedUntilMs = this.now() + sheddingLimits.overloadMs
     return true
   }
 
@@ -216,6 +234,7 @@ export class WorkQueue {
    */
   accepted(): void {
     this.#hasAccepted = true
+    this.#schedule()
   }
 
   /** Returns the account that is served next. */
@@ -237,7 +256,7 @@ export class WorkQueue {
   #isLate({ request, queuedMs }: Task, nowMs: number): boolean {
     if (!request) return false
     if (!request.isAbandoned) return nowMs - queuedMs >= sheddingLimits.delayMaxMs
-    return nowMs < this.#overloadedUntilMs || nowMs - queuedMs >= sheddingLimits.targetMs
+    return this.#isOverloaded || nowMs - queuedMs >= sheddingLimits.targetMs
   }
 
   /**
@@ -249,7 +268,7 @@ export class WorkQueue {
     const ms = nowMs - oldest.queuedMs
     if (ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs)
       this.#longestWait = { ms, untilMs: nowMs + sheddingLimits.windowMs }
-    const isLifo = payer === ownWork.connections && nowMs < this.#overloadedUntilMs && !this.#isLate(oldest, nowMs)
+    const isLifo = payer === ownWork.connections && this.#isOverloaded && !this.#isLate(oldest, nowMs)
     const task = (isLifo ? tasks.takeLast() : tasks.take()) ?? missing()
     if (this.#isLate(task, nowMs)) {
       this.#overloadedUntilMs = nowMs + sheddingLimits.overloadMs
@@ -278,12 +297,13 @@ export class WorkQueue {
   readonly #run = (): void => {
     const { turnMs } = this.options
     let nowMs = this.now()
-    const sliceMs = Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
-    const yieldsToAccept = this.#hasAccepted && sliceMs < stretchMax * turnMs
+    const hasAccepted = this.#hasAccepted
     this.#hasAccepted = false
+    this.#acceptingSinceMs = hasAccepted ? Math.min(this.#acceptingSinceMs, nowMs) : Number.POSITIVE_INFINITY
+    const sliceMs = this.isFlooded ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
-    if (yieldsToAccept) return
+    if (hasAccepted && sliceMs < stretchMax * turnMs) return
     const untilMs = nowMs + Math.max(turnMs, sliceMs)
     this.#untilMs = nowMs + turnMs
     try {
@@ -293,7 +313,7 @@ export class WorkQueue {
       this.#untilMs = undefined
       this.#pausedMs = nowMs
     }
-    if (this.isBusy) return
+    if (this.isBusy || hasAccepted) return
     clearImmediate(this.#immediate)
     this.#immediate = undefined
   }

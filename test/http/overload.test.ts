@@ -37,7 +37,12 @@ const openBusyPort = (t: Test, options: Partial<HttpOptions> = {}) => {
       port.clock.ms += 1
     })
     const result = send()
-    port.clock.ms += ms
+    const pause = (): void => {
+      port.clock.ms += ms
+    }
+    // A new subscriber enters the queue at the end of this turn.
+    if (workQueue.isBusy) pause()
+    else setImmediate(pause)
     await rest()
     return result
   }

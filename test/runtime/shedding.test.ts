@@ -133,3 +133,20 @@ test('the queue leaves turns empty while connections are being accepted, for hal
   t.strictSame(counts, [0, 0, 0, 20, 0, 10])
   await drain()
 })
+
+test('in a flood of connections, the queue stops leaving turns empty until the accept queue has been empty', async (t) => {
+  const { add, drain, queue, log, clock } = setUp()
+  const turn = async (ms: number, hasAccepted = true): Promise<number> => {
+    if (hasAccepted) queue.accepted()
+    clock.ms += ms
+    await nextTurn()
+    return log.splice(0).length
+  }
+  await turn(0)
+  await turn(sheddingLimits.floodMs - 1)
+  t.notOk(queue.isFlooded)
+  for (let i = 0; i < 100; i++) add('new', 'a')
+  t.strictSame([await turn(1), await turn(0), queue.isFlooded], [20, 20, true])
+  t.strictSame([await turn(0, false), await turn(0), queue.isFlooded], [1, 0, false])
+  await drain()
+})
