@@ -300,7 +300,9 @@ export class WorkQueue {
     const hasAccepted = this.#hasAccepted
     this.#hasAccepted = false
     this.#acceptingSinceMs = hasAccepted ? Math.min(this.#acceptingSinceMs, nowMs) : Number.POSITIVE_INFINITY
-    const sliceMs = this.isFlooded ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
+    // Publishers reuse their connections, so accepting those pays off even in a flood.
+    const isServingFlood = this.#accounts.has(ownWork.connections) && this.isFlooded
+    const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
     if (hasAccepted && sliceMs < stretchMax * turnMs) return

@@ -1,4 +1,8 @@
+import { Server } from 'node:net'
 import { test } from 'tap'
+import { floodBacklog } from '../../src/http/server.js'
+import { ownPort } from '../../src/runtime/listening.js'
+import { stopClock } from '../support/clock.js'
 import { codeOf, jsonOf, type RawConnection } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
@@ -83,6 +87,25 @@ test('connections, all together', async (t) => {
   wires[1].close()
   await until('room', () => server.server.counters().http_connections === 1)
   t.ok(await serves(await server.open()), 'there is room again')
+})
+
+test('during a flood, the accept queue shrinks to what the port accepts in a second', async (t) => {
+  const listeners = t.capture(Server.prototype, 'listen', Server.prototype.listen)
+  const server = await TestServer.set(t)
+  const { _handle: handle } = listeners.calls[0]?.receiver as { _handle: { listen(backlog: number): void } }
+  const backlogs = t.capture(handle, 'listen')
+  const clock = stopClock(t)
+  const flood = t.intercept(server.server.server.context.workQueue, 'isFlooded', { value: true })
+  const accept = async (count: number): Promise<void> => {
+    for (let i = 0; i < count; i++) {
+      if (i === count - 1) clock.ms += floodBacklog.ms
+      await (await server.open()).send('GET', '/livez').reply()
+    }
+  }
+  for (const count of [1, floodBacklog.min + 2]) await accept(count)
+  flood.restore()
+  await accept(1)
+  t.strictSame(backlogs.args().flat(), [floodBacklog.min, floodBacklog.min + 2, ownPort.backlog])
 })
 
 test('connections of one address', async (t) => {

@@ -1,5 +1,5 @@
-// Promise 14 with real processes, which are held to a small share of a core. Each test compares a node under overload
-// with the same node just before and after, so that the speed of the machine does not matter.
+// Promise 14 with real processes, which are held to a small share of a core. Each test compares two measurements, so
+// that the speed of the machine does not matter.
 import { once } from 'node:events'
 import { connect as connectTcp } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -30,7 +30,12 @@ interface Target {
 }
 
 const launch = async (t: Test, count: number, flags: readonly string[] = []) => {
-  const cluster = await TestProcesses.launch(count, flags, [], flags.includes('jwt') ? { CARILLON_JWT_SECRET: secret } : {})
+  const cluster = await TestProcesses.launch(
+    count,
+    flags,
+    [],
+    flags.includes('jwt') ? { CARILLON_JWT_SECRET: secret } : {},
+  )
   t.teardown(() => cluster.stop())
   const { urls, nodes } = cluster
   const said = (): string => nodes.map((node) => node.said).join('')
@@ -51,45 +56,53 @@ const targets: { readonly [name: string]: (t: Test) => Promise<Target> } = {
   },
 }
 
-/** Offers three times the capacity for a minute, and then half of it for `calmSeconds`. */
-const overload = async (t: Test, { urls, pids, said }: Target, attempts: number, calmSeconds: number) => {
-  const publishers = new Publishers(urls)
-  t.teardown(() => publishers.close())
-  await publishers.measureCapacity(5)
-  const release = limitCpu(pids, 0.1)
-  t.teardown(release)
-  await publishers.measureCapacity(3)
-  const before = await publishers.measureCapacity(10)
-  await publishers.offer(before / 2, 5, 1)
-  t.strictSame((await publishers.finish()).filter(({ confirmedMs }) => !confirmedMs), [], 'half the capacity passes')
-  await publishers.offer(3 * before, 60, attempts)
+/**
+ * Offers three times the capacity for a minute, and then half of it for `calmSeconds`. The speed of a machine varies from
+ * second to second, so a twin of the target shows what the capacity is meanwhile.
+ */
+const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: number, calmSeconds: number) => {
+  const [target, twin] = [await start(t), await start(t)]
+  const [publishers, reference] = [new Publishers(target.urls), new Publishers(twin.urls)]
+  t.teardown(() => [publishers, reference].forEach((each) => void each.close()))
+  const measureBoth = (seconds: number) =>
+    Promise.all([publishers, reference].map((each) => each.measureCapacity(seconds)))
+  await measureBoth(6)
+  t.teardown(limitCpu([...target.pids, ...twin.pids], 0.1))
+  const [before = 0] = await measureBoth(8)
+  await publishers.offer(before / 2, 4, 1)
+  t.ok(
+    (await publishers.finish()).every(({ confirmedMs }) => confirmedMs),
+    'half the capacity passes',
+  )
+  const [capacity] = await Promise.all([reference.measureCapacity(60), publishers.offer(3 * before, 60, attempts)])
   const fellMs = performance.now()
-  await publishers.offer(before / 2, calmSeconds, attempts)
+  await publishers.offer(capacity / 2, calmSeconds, attempts)
   const batches = await publishers.finish()
-  const capacity = (before + (await publishers.measureCapacity(10))) / 2
   const goodput = batches.filter(({ confirmedMs = fellMs }) => confirmedMs < fellMs).length / 60 / capacity
   const lastFailed = batches.findLast(({ confirmedMs }) => !confirmedMs)?.startMs ?? fellMs
   const recovery = (lastFailed - fellMs) / 1000
-  t.comment(`capacity ${before} and ${capacity}, goodput ${goodput}, recovery ${recovery} s`, publishers.statuses)
-  t.notMatch(said(), /member_lost|member_stalled|not_ready/, 'no node has looked dead')
+  t.comment(`capacity ${before}, then ${capacity}; goodput ${goodput}; recovery ${recovery} s`, publishers.statuses)
+  t.notMatch(target.said(), /member_lost|member_stalled|not_ready/, 'no node has looked dead')
   return { goodput, recovery }
 }
 
 for (const [name, start] of Object.entries(targets))
   test(`${name}: three times the capacity for a minute`, { timeout }, async (t) => {
-    const { goodput, recovery } = await overload(t, await start(t), 1, 15)
+    const { goodput, recovery } = await overload(t, start, 1, 10)
     compare(t, goodput, '>=', 0.8)
     compare(t, recovery, '<=', 5)
   })
 
 // With five attempts each, the node gets 13 times its capacity, and rejecting a batch costs a tenth of storing it.
 test('publishers that retry without a budget lower the goodput, but the node recovers', { timeout }, async (t) => {
-  const { goodput, recovery } = await overload(t, await launch(t, 1), 5, 50)
+  const { goodput, recovery } = await overload(t, (t) => launch(t, 1), 5, 50)
   compare(t, goodput, '>=', 0.3)
   compare(t, recovery, '<=', 40)
 })
 
-test('a library client that offers too much keeps its goodput, and knows what was not stored', { timeout }, async (t) => {
+test('a library client that offers too much keeps its goodput, and knows what was not stored', {
+  timeout,
+}, async (t) => {
   const { urls, pids } = await launch(t, 1)
   const bus = connect({ servers: urls, publishMs: 6000 })
   t.teardown(() => bus.close())
@@ -101,7 +114,8 @@ test('a library client that offers too much keeps its goodput, and knows what wa
     )
   const measure = async (seconds: number): Promise<number> => {
     const [startMs, { confirmed }] = [performance.now(), counts]
-    while (performance.now() < startMs + seconds * 1000) await Promise.all(Array.from({ length: 4000 }, (_, i) => publish(i)))
+    while (performance.now() < startMs + seconds * 1000)
+      await Promise.all(Array.from({ length: 4000 }, (_, i) => publish(i)))
     return ((counts.confirmed - confirmed) * 1000) / (performance.now() - startMs)
   }
   const offer = async (rate: number, seconds: number): Promise<number> => {

@@ -1,9 +1,12 @@
 // WebSocket framing (RFC 6455). Outgoing frames are built here, so that one encoding serves all subscribers. Incoming
 // frames are parsed by `ws`, but fed to it one at a time, so that a connection can be paused between frames and its
-// incomplete messages count towards the client's memory budget. websocket.ts uses both directions.
+// incomplete messages count towards the client's memory budget. Most clients send only short, whole frames. Those are
+// read here, so that a socket needs no `ws` object until another frame arrives, or until it closes.
 
+import { isUtf8 } from 'node:buffer'
+import type { IncomingMessage } from 'node:http'
 import { Duplex } from 'node:stream'
-import type { WebSocket } from 'ws'
+import type { WebSocket, WebSocketServer } from 'ws'
 import { BusError } from '../../core/errors.js'
 import { missing } from '../../core/log/missing.js'
 import type { ConnectionHandler } from '../../http/connections/connection.js'
@@ -12,6 +15,8 @@ import type { Stream } from '../../http/stream.js'
 import { toByteString } from '../../json/latin1.js'
 import { Frames } from './subscriptions.js'
 
+/** The first byte of a text frame and of a pong, if they are final and use no extension. */
+const [wholeText, wholePong] = [0x81, 0x8a]
 const shortMax = 125
 const mediumMax = 0xffff
 
@@ -50,6 +55,7 @@ const freeBuffers = 4
 export interface FrameListener {
   /** `isLate` is true if the message has waited so long that it should be shed. */
   received(data: Buffer, isBinary: boolean, isLate?: boolean): void
+  ponged(): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
   overrun(error: unknown): void
   readonly stream: Stream
@@ -60,7 +66,9 @@ export interface FrameListener {
  * node can pause between frames and measure the memory of an incomplete message. Whatever `ws` writes goes straight to
  * the real socket, in order with the node's own frames.
  */
-export class WebSocketLink extends Duplex {
+class WebSocketLink extends Duplex {
+  /** Undefined until `ws` has written its response to the upgrade, which is dropped because the client already has one. */
+  ws: WebSocket | undefined
   readonly #request: HttpRequest
 
   constructor(request: HttpRequest) {
@@ -76,7 +84,7 @@ export class WebSocketLink extends Duplex {
    */
   override _write(chunk: Buffer, _encoding: BufferEncoding, done: () => void): void {
     const { connection } = this.#request
-    if (!connection.ended) {
+    if (this.ws && !connection.ended) {
       connection.pause()
       connection.socket.write(chunk, () => connection.resume())
     }
@@ -94,6 +102,12 @@ export class WebSocketLink extends Duplex {
     done()
   }
 }
+
+/** The request with which `ws` is made to take over a socket that is already open. */
+const upgrade = {
+  method: 'GET',
+  headers: { upgrade: 'websocket', 'sec-websocket-version': '13', 'sec-websocket-key': `${'A'.repeat(22)}==` },
+} as unknown as IncomingMessage
 
 /**
  * Splits a WebSocket's input into frames, and passes each complete message on when the work queue gives its client a
@@ -117,17 +131,63 @@ export class FrameReader implements ConnectionHandler {
   #hold: ((bytes: number) => void) | undefined
   /** The size of the complete message that is waiting in the work queue, or 0 if there is none. */
   #waitingBytes = 0
+  #link: WebSocketLink | undefined
 
   constructor(
     readonly request: HttpRequest,
-    private readonly link: WebSocketLink,
-    ws: WebSocket,
+    private readonly server: WebSocketServer,
     private readonly listener: FrameListener,
-  ) {
-    ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary))
+  ) {}
+
+  /** False once either side has begun to close the WebSocket. */
+  get isOpen(): boolean {
+    const ws = this.#link?.ws
+    return !this.request.connection.ended && (!ws || ws.readyState === ws.OPEN)
+  }
+
+  close(code: number, reason: string): void {
+    if (!this.request.connection.ended) this.#openLink().ws?.close(code, reason)
+  }
+
+  /** Hands the socket over to `ws`, which reads all further frames. */
+  #openLink(): WebSocketLink {
+    if (this.#link) return this.#link
+    const link = new WebSocketLink(this.request)
+    this.#link = link
+    this.server.handleUpgrade(upgrade, link, Buffer.alloc(0), (ws) => {
+      link.ws = ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary))
+      // Stop the stream on an error, because `ws` has then already sent a close frame, and no frame may follow that.
+      ws.on('error', () => this.listener.stream.close()).on('pong', () => this.listener.ponged())
+    })
+    return link
+  }
+
+  /** Handles a whole, valid text or pong below 64 KiB, and returns its end. Returns undefined for any other input. */
+  #readPlain(input: Buffer): number | undefined {
+    const [first, second = 0] = input
+    const isMedium = first === wholeText && second === 0xfe
+    const start = isMedium ? 8 : 6
+    const length = isMedium && input.length >= start ? input.readUInt16BE(2) : second - 0x80
+    const lengthMax = Math.min(isMedium ? mediumMax : shortMax, this.request.context.options.frameBytes)
+    if ((first !== wholeText && first !== wholePong) || length < 0 || length > lengthMax) return undefined
+    if (start + length > input.length) return undefined
+    const data = Buffer.allocUnsafe(length)
+    for (let i = 0; i < length; i++) data[i] = (input[start + i] as number) ^ (input[start - 4 + (i & 3)] as number)
+    if (first === wholePong) this.listener.ponged()
+    else if (isUtf8(data)) this.#pass(data, false)
+    else return undefined
+    return start + length
   }
 
   read(bytes: Buffer, at: number, size: number): number {
+    const plainBytes = this.#link ? undefined : this.#readPlain(bytes.subarray(at, size))
+    const end = plainBytes === undefined ? this.#feed(bytes, at, size) : at + plainBytes
+    this.#count()
+    return end
+  }
+
+  /** Passes the input to `ws` up to the end of the current frame, and returns that index. */
+  #feed(bytes: Buffer, at: number, size: number): number {
     let end = at
     while (this.#missing === undefined && end < size) {
       this.#head.push(bytes[end++] ?? missing())
@@ -141,8 +201,7 @@ export class FrameReader implements ConnectionHandler {
     this.#keptBytes = isComplete ? 0 : this.#keptBytes + end - at
     this.#keptParts = isComplete ? 0 : this.#keptParts + 1
     this.deadlineMs = isComplete ? undefined : (this.deadlineMs ?? this.#timeLimit())
-    this.link.emit('data', Buffer.from(bytes.subarray(at, end)))
-    this.#count()
+    this.#openLink().emit('data', Buffer.from(bytes.subarray(at, end)))
     return end
   }
 
@@ -207,7 +266,8 @@ export class FrameReader implements ConnectionHandler {
   }
 
   inputEnded(): void {
-    this.link.push(null)
+    if (this.#link) this.#link.push(null)
+    else this.request.connection.end()
   }
 
   drained(): void {
@@ -216,7 +276,7 @@ export class FrameReader implements ConnectionHandler {
 
   closed(): void {
     this.#hold?.(0)
-    this.link.destroy()
+    this.#link?.destroy()
     this.listener.stream.close()
   }
 }

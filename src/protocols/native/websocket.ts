@@ -2,8 +2,7 @@
 // socket carries subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order
 // in which they arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
 import { hash } from 'node:crypto'
-import type { IncomingMessage } from 'node:http'
-import { type ServerOptions, type WebSocket, WebSocketServer } from 'ws'
+import { type ServerOptions, WebSocketServer } from 'ws'
 import { isPatternName, plainName } from '../../core/channels/names.js'
 import { BusError, type Code } from '../../core/errors.js'
 import { isSameOrigin } from '../../http/access/cors.js'
@@ -20,7 +19,7 @@ import { authorize } from '../subscribing.js'
 import { publish } from './publish.js'
 import { readQuery, type StreamQuery } from './query.js'
 import { promisesToResume, readSubscriptionId, readWanted, Subscriptions } from './subscriptions.js'
-import { encodeFrame, type FrameListener, FrameReader, frames, jsonFrame, WebSocketLink } from './websocket-frames.js'
+import { encodeFrame, type FrameListener, FrameReader, frames, jsonFrame } from './websocket-frames.js'
 
 export const subprotocol = 'carillon.v1'
 
@@ -154,6 +153,7 @@ const ownFormat = frames.createFormat(undefined)
 class WebSocketProtocol implements StreamTransport, FrameListener {
   readonly format = ownFormat
   readonly stream: Stream
+  readonly reader: FrameReader
   #subscriptions: Subscriptions | undefined
   /** The number of publishes on this socket that have not been answered yet. */
   #publishing = 0
@@ -171,18 +171,17 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   /** Creates the protocol handler of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
   constructor(
     readonly request: HttpRequest,
-    private readonly ws: WebSocket,
+    server: WebSocketServer,
     private readonly streams: Streams,
     readonly counts: TransportCounts,
   ) {
     this.stream = new Stream(streams, request, this)
     this.#promisesToResume = promisesToResume(request)
-    // Stop the stream on an error, because the `ws` library has then already sent a close frame, and no frame may
-    // follow that.
-    ws.on('error', () => this.stream.close())
-    ws.on('pong', () => {
-      this.#isResponsive = true
-    })
+    this.reader = new FrameReader(request, server, this)
+  }
+
+  ponged(): void {
+    this.#isResponsive = true
   }
 
   /**
@@ -191,10 +190,6 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
    */
   get resumes(): boolean {
     return this.#promisesToResume && this.#publishing === 0
-  }
-
-  get #isOpen(): boolean {
-    return this.ws.readyState === this.ws.OPEN && !this.request.connection.ended
   }
 
   get #options(): HttpOptions {
@@ -232,7 +227,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
 
   /** Closes the WebSocket if nothing has arrived since the last ping, and otherwise sends another ping. */
   checkClient(): void {
-    if (!this.#isResponsive) this.ws.terminate()
+    if (!this.#isResponsive) this.request.connection.destroy()
     this.#isResponsive = false
     this.stream.write(pingFrame)
   }
@@ -283,7 +278,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
 
   #handle(fields: FrameFields, data: Buffer): void {
     const { type, id = 0, subscription = 0 } = fields
-    if (type !== 'publish' && !this.#isOpen) return
+    if (type !== 'publish' && !this.reader.isOpen) return
     try {
       if (type === 'subscribe') this.#addSubscription(data)
       else if (type === 'unsubscribe') this.#removeSubscription(subscription)
@@ -316,7 +311,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
       // stable, handle the frame with the old claims.
       const refusal = request.toRefusal(error)
       if (refusal.code === 'forbidden' && !this.#hasStableSession) this.#handle(fields, data)
-      else if (this.#isOpen) this.#endWith(refusal.code === 'forbidden' ? sessionChanged : refusal, fields.id)
+      else if (this.reader.isOpen) this.#endWith(refusal.code === 'forbidden' ? sessionChanged : refusal, fields.id)
     } finally {
       request.connection.resume()
     }
@@ -382,7 +377,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
 
   #close(code: number, reason: string): void {
     this.stream.close()
-    this.ws.close(code, reason)
+    this.reader.close(code, reason)
   }
 }
 
@@ -413,18 +408,22 @@ const shedFrames =
   withHead('"type":"error"', shedding.body) +
   String.fromCharCode(0x88, 2, closeCodes.tryLater >> 8, closeCodes.tryLater & 0xff)
 
-/**
- * Sheds a WebSocket by completing its handshake (RFC 6455, section 4.2.2) and closing it. A browser hides the status of
- * a failed upgrade, so its client could not tell overload from a proxy that blocks WebSockets.
- */
-const formatRefusal: Route['formatRefusal'] = (request, { limit }) => {
-  const { 'sec-websocket-key': key, 'sec-websocket-protocol': offered = '' } = request.headers
-  if (limit !== 'queue_delay' || !asksForWebSocket(request)) return undefined
+/** Returns the response that completes the handshake (RFC 6455, section 4.2.2). */
+const formatUpgrade = ({ headers }: HttpRequest): string => {
+  const { 'sec-websocket-key': key, 'sec-websocket-protocol': offered = '' } = headers
   const accept = hash('sha1', `${key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`, 'base64')
-  const protocol = offered.split(/ *, */).includes(subprotocol) ? `Sec-WebSocket-Protocol: ${subprotocol}\r\n` : ''
+  const isOffered = offered.split(',').some((each) => each.trim() === subprotocol)
+  const protocol = isOffered ? `Sec-WebSocket-Protocol: ${subprotocol}\r\n` : ''
   const head = 'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n'
-  return `${head}Sec-WebSocket-Accept: ${accept}\r\n${protocol}\r\n${shedFrames}`
+  return `${head}Sec-WebSocket-Accept: ${accept}\r\n${protocol}\r\n`
 }
+
+/**
+ * Sheds a WebSocket by completing its handshake and closing it. A browser hides the status of a failed upgrade, so its
+ * client could not tell overload from a proxy that blocks WebSockets.
+ */
+const formatRefusal: Route['formatRefusal'] = (request, { limit }) =>
+  limit === 'queue_delay' && asksForWebSocket(request) ? formatUpgrade(request) + shedFrames : undefined
 
 /** How long the node waits for a client to answer a close frame, before it destroys the socket. */
 const closeMs = 2000
@@ -442,33 +441,29 @@ export const socketRoute = (streams: Streams, directory: Directory): Route => {
     maxPayload: streams.options.frameBytes,
     maxFragments: streams.options.fragmentsMax,
     closeTimeout: closeMs,
-    handleProtocols: (offered) => (offered.has(subprotocol) ? subprotocol : false),
   }
-  // Throw on an invalid upgrade request, so that it is refused like any other bad request. This works because `ws`
-  // emits `wsClientError` synchronously inside `handleUpgrade`.
-  const server = new WebSocketServer(options).on('wsClientError', ({ message }) => refuse(message))
+  const server = new WebSocketServer(options)
 
   const handle = (request: HttpRequest): void => {
     if (!asksForWebSocket(request)) throw new BusError('upgrade_required', 'this path speaks WebSocket only')
     checkOrigin(request)
     streams.checkRoom(request)
     const query = readQuery(request.query, streams.options)
-    // Normalize the header, because `ws` rejects a list of protocols, although RFC 6455, section 4.2.1, allows one.
-    request.headers.upgrade = 'websocket'
-    const link = new WebSocketLink(request)
-    const { socket } = request.connection
+    const { 'sec-websocket-key': key = '', 'sec-websocket-version': version } = request.headers
+    if (!/^[+/\dA-Za-z]{22}==$/.test(key)) refuse('Missing or invalid Sec-WebSocket-Key header')
+    if (version !== '13' && version !== '8') refuse('Missing or invalid Sec-WebSocket-Version header')
+    const { connection } = request
     // Cork the socket, so that the upgrade response and the first frame are sent in one packet.
-    socket.cork()
+    connection.socket.cork()
     try {
-      server.handleUpgrade(request.head as unknown as IncomingMessage, link, Buffer.alloc(0), (ws) => {
-        const protocol = new WebSocketProtocol(request, ws, streams, counts)
-        request.connection.protocol = new FrameReader(request, link, ws, protocol)
-        protocol.begin(query, directory)
-        request.dropHead()
-        request.connection.proceed()
-      })
+      connection.socket.write(formatUpgrade(request), 'latin1')
+      const protocol = new WebSocketProtocol(request, server, streams, counts)
+      connection.protocol = protocol.reader
+      protocol.begin(query, directory)
+      request.dropHead()
+      connection.proceed()
     } finally {
-      socket.uncork()
+      connection.socket.uncork()
     }
   }
   return { path: '/{database}/bus/socket', methods: ['GET'], right: 'connect', handle, formatRefusal }
