@@ -187,6 +187,9 @@ const describeOverload = (result: OverloadResult, { maxP99 }: Settings): string 
     `The goodput was ${format(goodput)}.${isLimited ? ' The load generator was the limit of the offered load.' : ''}`,
     `Operations not sent: ${whole(skipped)}, rejected: ${whole(rejected)}, with unknown outcome: ${whole(unknown)}.`,
     `The nodes shed ${formatCount(shed, 'request')}.`,
+    ...(goodput >= rate * offeredShareMin
+      ? ['They kept up, so this was no overload: raise --rate or --overload.']
+      : []),
     recoveryMs === null
       ? `There was no recovery: ${seconds} s at half the capacity did not end with a stretch in which ${goal}.`
       : `Recovery took ${formatFigure(recoveryMs / 1000)} s at half the capacity: from then on ${goal}.`,

@@ -108,6 +108,7 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - { name: CARILLON_NAME, value: $(POD_NAME) }
             - { name: CARILLON_LISTEN, value: 0.0.0.0:7400 }
+            - { name: CARILLON_ADMIN_LISTEN, value: 127.0.0.1:7401 }
             - { name: CARILLON_URL, value: http://$(POD_NAME).carillon-peers:7400 }
             - { name: CARILLON_PEER_LISTEN, value: 0.0.0.0:7500 }
             - { name: CARILLON_ADVERTISE, value: $(POD_NAME).carillon-peers:7500 }
@@ -129,9 +130,10 @@ spec:
             periodSeconds: 1
             failureThreshold: 60
           livenessProbe:
-            httpGet: { path: /livez, port: http }
+            # This asks the admin port, which also answers while a reconnect storm fills the client port.
+            exec: { command: [carillon, health, --live, --timeout, "5"] }
             periodSeconds: 10
-            timeoutSeconds: 5
+            timeoutSeconds: 8
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 2

@@ -43,6 +43,7 @@ const isAdminPort = async (response: Response): Promise<boolean> =>
 const explainRefusal = (events: string): string => {
   const data = parseJson(/^data: ?(.*)$/m.exec(events)?.[1] ?? '')
   const { message, limit } = (data as { error?: { message: string; limit?: string } } | undefined)?.error ?? {}
+  if (limit === 'queue_delay') return 'is overloaded, so it sheds new subscribers'
   if (limit) return `is full at its limit of ${limit}, so it refuses subscribers`
   return `refuses subscribers: ${message ?? 'its nodes are not ready, are full or have other access settings'}`
 }
@@ -102,10 +103,14 @@ const isHidden = (answer: ClusterAnswer): boolean =>
 const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
   !(answer instanceof CarillonError) && !isHidden(answer)
 
+/** A node in a flood of connections is silent on its client port, although it runs. */
+const hintAtOverload = (why: string): string =>
+  /no answer within/.test(why) ? ' If it runs, it may be overloaded: see docs/overload.md.' : ''
+
 const remedyFor = ({ message }: CarillonError, url: string): string =>
   /certificate/i.test(message)
     ? 'If its CA is your own, set NODE_EXTRA_CA_CERTS to the file of the CA.'
-    : `Open the port of ${url}, or correct its --url.`
+    : `Open the port of ${url}, or correct its --url.${hintAtOverload(message)}`
 
 /**
  * Returns the findings about one node. `answer` is undefined if the node has no client URL to ask, as with an embedded
@@ -263,7 +268,9 @@ const checkReach = (
   const known = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
   const failures = given.flatMap((url) => (known.has(url) ? [] : (answers.get(url) ?? [])))
   const describe = (error: CarillonError): string =>
-    error instanceof UnreachableError ? `No node serves at ${error.why}. Start it, or correct --server.` : error.message
+    error instanceof UnreachableError
+      ? `No node serves at ${error.why}. Start it, or correct --server.${hintAtOverload(error.why)}`
+      : error.message
   const all = [...answers.values()].flat()
   const hidden = 'The state of the cluster is hidden at some addresses, so it was not checked there.'
   return [

@@ -1,4 +1,4 @@
-// `carillon health`: checks `/readyz`, for use as the health check of a container or a service.
+// `carillon health`: checks `/readyz` or `/livez`, for use as the health check of a container or a service.
 import { readFileSync } from 'node:fs'
 import { get as getPlain } from 'node:http'
 import { get as getSecure } from 'node:https'
@@ -6,7 +6,7 @@ import { Command, Option } from 'commander'
 import { wordsFor } from '../client/node-errors.js'
 import { defaults } from '../config/options.js'
 import { givenOptions } from '../config/sources.js'
-import { formatAddress, parseAddress } from '../runtime/address.js'
+import { formatAddress, isLoopback, parseAddress } from '../runtime/address.js'
 import { addNodeFlags, configOption, createCommand, parseServers, secondsFrom } from './flags.js'
 import { CommandError } from './terminal.js'
 
@@ -14,6 +14,7 @@ interface HealthFlags {
   readonly server?: readonly string[]
   /** How long to wait for a node's answer, in seconds. */
   readonly timeout: number
+  readonly live?: true
 }
 
 /** Returns the flags with which the container's node was started, read from the command line of process 1. */
@@ -29,32 +30,33 @@ const flagsOfContainer = (): readonly string[] => {
 
 /**
  * Returns the URL of the node on this machine, derived from the same flags, variables and file that configure that
- * node.
+ * node. The admin port is preferred, because a flood of clients cannot fill its accept queue.
  */
 const ownUrl = (): string => {
   const start = addNodeFlags(new Command().addOption(configOption)).allowUnknownOption().allowExcessArguments()
   const flags = start.parse(flagsOfContainer(), { from: 'user' }).opts()
-  const { listen, tlsCert } = { ...defaults, ...givenOptions(flags, process.env) }
-  const { host = '', port = 0 } = parseAddress(listen) ?? {}
+  const { listen, adminListen, tlsCert } = { ...defaults, ...givenOptions(flags, process.env) }
+  const { host = '', port = 0 } = parseAddress(adminListen || listen) ?? {}
   const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host
-  return `${tlsCert === '' ? 'http' : 'https'}://${formatAddress({ host: reachable, port })}`
+  const isPlain = tlsCert === '' || (adminListen !== '' && isLoopback(host))
+  return `${isPlain ? 'http' : 'https'}://${formatAddress({ host: reachable, port })}`
 }
 
 /**
- * Asks `/readyz`, and returns why the node is not ready, or undefined if it is ready. For the local node (`isOwn`), the
+ * Asks `/readyz` or `/livez`, and returns why the node is not ready, or undefined if it is ready. For the local node, the
  * TLS certificate is not verified: it is issued for a public host name, and the request carries no secret.
  */
-const findProblem = (url: string, timeoutMs: number, isOwn: boolean): Promise<string | undefined> =>
+const findProblem = (url: string, { server, timeout, live }: HealthFlags): Promise<string | undefined> =>
   new Promise((resolve) => {
     const options = {
-      signal: AbortSignal.timeout(timeoutMs),
+      signal: AbortSignal.timeout(timeout * 1000),
       agent: false,
-      ...(isOwn && { rejectUnauthorized: false }),
+      ...(!server && { rejectUnauthorized: false }),
     }
     const get = url.startsWith('https:') ? getSecure : getPlain
-    get(`${url}/readyz`, options, (response) => {
+    get(`${url}/${live ? 'livez' : 'readyz'}`, options, (response) => {
       const { statusCode } = response.resume()
-      resolve(statusCode === 200 ? undefined : `${url} is not ready (${statusCode})`)
+      resolve(statusCode === 200 ? undefined : `${url} is not ${live ? 'live' : 'ready'} (${statusCode})`)
     }).on('error', (error) => resolve(`${url} does not answer: ${wordsFor(url, error)}`))
   })
 
@@ -62,8 +64,8 @@ const findProblem = (url: string, timeoutMs: number, isOwn: boolean): Promise<st
  * Exits with status 1 unless all nodes are ready. Docker's health checks accept only 0 and 1, so no other status is
  * used.
  */
-const health = async ({ server, timeout }: HealthFlags): Promise<void> => {
-  const problems = await Promise.all((server ?? [ownUrl()]).map((url) => findProblem(url, timeout * 1000, !server)))
+const health = async (flags: HealthFlags): Promise<void> => {
+  const problems = await Promise.all((flags.server ?? [ownUrl()]).map((url) => findProblem(url, flags)))
   const words = problems.filter((problem) => problem !== undefined).join('; ')
   if (words !== '') throw new CommandError(1, words)
 }
@@ -76,5 +78,6 @@ export const command = (): Command =>
         .env('CARILLON_SERVER')
         .argParser(parseServers),
     )
+    .option('--live', 'check only that the node runs, for a liveness probe')
     .option('--timeout <seconds>', 'time limit', secondsFrom(0.1, 3600), 3)
     .action(health)

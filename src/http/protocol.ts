@@ -163,7 +163,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     const { router, workQueue } = this.context.requests
     const path = /^[A-Z]+ ([^ ?]+)[ ?]/.exec(bytes.toString('latin1', at, Math.min(size, at + pathMax)))?.[1] ?? ''
     const right = router.findBelowDatabase(path)?.right
-    if (right === undefined || right === 'publish') return false
+    if (right !== 'subscribe' && right !== 'connect') return false
     this.#isNew = false
     this.connection.pause()
     // If the client has given up in the accept queue, the end of its input is read only in the next turn of the event loop.

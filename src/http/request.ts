@@ -291,12 +291,12 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * False for the routes of the node itself, and for the next poll of a connected subscriber. Such a subscriber has only
+   * False for the routes of operators, such as a revocation, and for the next poll of a connected subscriber. Such a subscriber has only
    * one poll at a time, so the delay alone slows it down.
    */
   get #isSheddable(): boolean {
     const right = this.#target?.route.right
-    return right === 'publish' || (right !== undefined && this.priority !== 'connected')
+    return right === 'publish' || ((right === 'subscribe' || right === 'connect') && this.priority !== 'connected')
   }
 
   get isAbandoned(): boolean {

@@ -54,7 +54,7 @@ const outvoted =
   'it gets no new clients, and no subscribers are moved, until its access settings equal those of the other nodes'
 
 const overloaded =
-  'it is overloaded, and sheds requests with status 503: add nodes, workers or CPU, or reduce the load. See docs/overload.md'
+  'it is overloaded, and sheds requests: give it more CPU or workers, or reduce the load. See docs/overload.md'
 
 export class Monitor {
   standing: Standing = {}

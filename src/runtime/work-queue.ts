@@ -49,6 +49,11 @@ export const sheddingLimits = {
   overloadMs: 2000,
   /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
   floodMs: 2000,
+  /**
+   * In a flood, the queue stops leaving turns empty while this many new subscribers are waiting. So the port accepts them
+   * as fast as they are served. Publishers do not count, because they reuse their connections.
+   */
+  floodWaiting: 32,
   /** `delayMs` is the longest wait within this time. */
   windowMs: 5000,
 }
@@ -300,8 +305,8 @@ export class WorkQueue {
     const hasAccepted = this.#hasAccepted
     this.#hasAccepted = false
     this.#acceptingSinceMs = hasAccepted ? Math.min(this.#acceptingSinceMs, nowMs) : Number.POSITIVE_INFINITY
-    // Publishers reuse their connections, so accepting those pays off even in a flood.
-    const isServingFlood = this.#accounts.has(ownWork.connections) && this.isFlooded
+    const subscribers = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
+    const isServingFlood = subscribers >= sheddingLimits.floodWaiting && this.isFlooded
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)

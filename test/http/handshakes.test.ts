@@ -4,10 +4,10 @@ import { PassThrough } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Server } from 'node:tls'
 import { type Test, test } from 'tap'
-import { Handshakes } from '../../src/http/connections/handshakes.js'
+import { Handshakes, handshakePace } from '../../src/http/connections/handshakes.js'
 import { Counters } from '../../src/http/counters.js'
 import { httpDefaults } from '../../src/http/limits.js'
-import { sheddingLimits, WorkQueue } from '../../src/runtime/work-queue.js'
+import { sheddingLimits } from '../../src/runtime/work-queue.js'
 import { stopClock } from '../support/clock.js'
 import { compare } from '../support/compare.js'
 import { until } from '../support/until.js'
@@ -18,7 +18,7 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
   t.capture(Server.prototype, 'emit', (event, socket) => event === 'connection' && started.push(socket.remoteAddress))
   const options = { ...httpDefaults, headerTimeoutMs: timeoutMs }
   const counters = new Counters(0, ({ detail }) => timedOut.push(String(detail?.address)))
-  const handshakes = new Handshakes({ cert: '', key: '' }, { options, counters, workQueue: new WorkQueue(options) })
+  const handshakes = new Handshakes({ cert: '', key: '' }, { options, counters })
   let remotePort = 0
   const connect = (address: string): Socket => {
     const ends = { remoteAddress: address, remotePort: ++remotePort }
@@ -30,6 +30,7 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
 }
 
 test('one handshake begins in each turn, and addresses take turns', async (t) => {
+  stopClock(t)
   const { started, connect } = setUp(t)
   const [many, one] = ['127.0.0.2', '127.0.0.3']
   for (const address of [many, many, many, one]) connect(address).write('hello')
@@ -38,6 +39,19 @@ test('one handshake begins in each turn, and addresses take turns', async (t) =>
     compare(t, started.length, '<=', count + 1)
   }
   t.strictSame(started, [many, one, many, many])
+})
+
+test('after a long turn more handshakes begin, and the newest of an address with a backlog go first', async (t) => {
+  const clock = stopClock(t)
+  const { connect } = setUp(t)
+  const started: number[] = []
+  t.capture(Server.prototype, 'emit', (_, socket) => started.push(sockets.indexOf(socket)) > 0)
+  const sockets = Array.from({ length: 2 * handshakePace.turnMax }, () => connect('127.0.0.2'))
+  await Promise.all(sockets.map((socket) => socket.write('hello') && once(socket, 'readable')))
+  clock.ms += sheddingLimits.targetMs
+  await nextTurn()
+  t.strictSame(started, [...sockets.keys()].slice(handshakePace.turnMax).reverse())
+  for (const socket of sockets) socket.destroy()
 })
 
 test('no handshake is spent on a client that has gone, or has waited too long', async (t) => {

@@ -2,6 +2,7 @@
 import { type Test, test } from 'tap'
 import { anonymous } from '../../src/http/access/authenticator.js'
 import type { HttpOptions } from '../../src/http/limits.js'
+import type { HttpRequest } from '../../src/http/request.js'
 import { sheddingLimits } from '../../src/runtime/work-queue.js'
 import { empty } from '../support/fake-bus.js'
 import { frame } from '../support/raw-socket.js'
@@ -123,7 +124,9 @@ test('nothing is spent on a client that has gone', async (t) => {
   const { connect, deliver, delay, bus, counters, checked } = openBusyPort(t)
   const leave = (request: string): MemorySocket => {
     const socket = deliver(connect(), request)
-    socket.emit('end')
+    // As on a real socket, the end of a subscriber's input is read after the turn in which its request has arrived.
+    if (request === upgrade()) setImmediate(() => socket.emit('end'))
+    else socket.emit('end')
     return socket
   }
   const subscriber = await delay(targetMs, () => leave(upgrade()))
@@ -160,6 +163,13 @@ test('probes and publishes do not wait behind new subscribers, and probes are ne
   t.ok(bus.polls.length < 100)
   for (const path of ['/livez', '/readyz', '/readyz?balance'])
     t.strictSame((await ask(get(path))).statuses, [200], path)
+})
+
+test('a revocation is never shed', async (t) => {
+  const { ask, server } = openBusyPort(t)
+  const handle = (request: HttpRequest): void => request.respond(200, [], '')
+  server.context.router.add([{ path: '/{database}/bus/revoke', methods: ['POST'], right: 'admin', handle }])
+  t.strictSame((await ask(post('/main/bus/revoke', {}))).statuses, [200])
 })
 
 test('a full node answers probes, and refuses clients in the form that they retry', async (t) => {

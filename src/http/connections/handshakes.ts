@@ -23,10 +23,16 @@ export interface TlsHandshake {
 
 type Waiting = Pick<TlsHandshake, 'socket' | 'address'> & { readonly queuedMs: number }
 
+/**
+ * A turn of the event loop starts one handshake for each `everyMs` that the last turn took, and at most `turnMax`. So
+ * handshakes get about half of a busy node's time.
+ */
+export const handshakePace = { everyMs: 2, turnMax: 8 }
+
 const ignore = (): void => {}
 
 /**
- * Starts one TLS handshake in each turn of the event loop, taking the clients' addresses in rotation. A handshake takes
+ * Starts a few TLS handshakes in each turn of the event loop, taking the clients' addresses in rotation. A handshake takes
  * about a millisecond, so hundreds together would stall other clients. A connection that sends nothing gets no TLS
  * state. A handshake that has waited too long is shed by closing its connection, because a response would need the
  * handshake.
@@ -37,11 +43,12 @@ export class Handshakes {
   readonly #open = new Map<string, TlsHandshake>()
   /** The waiting handshakes, by address. The order of the entries is the order of turns. */
   readonly #turns = new Map<string, Queue<Waiting>>()
+  #scheduledMs = 0
 
   /** A client has `headerTimeoutMs` to begin its handshake, and the same time again to finish it. */
   constructor(
     tls: Tls,
-    private readonly context: Pick<BusContext, 'options' | 'counters' | 'workQueue'>,
+    private readonly context: Pick<BusContext, 'options' | 'counters'>,
   ) {
     const handshakeTimeout = context.options.headerTimeoutMs
     this.#server = createServer({ ...clientPort(tls), handshakeTimeout, ALPNProtocols: ['http/1.1'] })
@@ -106,19 +113,23 @@ export class Handshakes {
     this.#turns.set(customer, queue)
   }
 
-  /** The handshake's work follows in later callbacks, so the next one must not start in the same run of the queue. */
   #schedule(): void {
-    setImmediate(() => this.context.workQueue.defer(this.#next))
+    this.#scheduledMs = performance.now()
+    setImmediate(this.#next)
   }
 
+  /** Starts the handshakes of one turn. If an address has a backlog, its newest client goes first, as in `WorkQueue`. */
   readonly #next = (): void => {
-    let hasStarted = false
-    while (!hasStarted && this.#turns.size > 0) {
+    const nowMs = performance.now()
+    let left = Math.min(handshakePace.turnMax, Math.max(1, (nowMs - this.#scheduledMs) / handshakePace.everyMs))
+    while (left >= 1 && this.#turns.size > 0) {
       const [customer, queue] = this.#turns.entries().next().value ?? missing()
-      const waiting = queue.take() ?? missing()
+      const waitedMs = nowMs - (queue.first ?? missing()).queuedMs
+      const isLifo = waitedMs >= sheddingLimits.targetMs && waitedMs < sheddingLimits.delayMaxMs
+      const waiting = (isLifo ? queue.takeLast() : queue.take()) ?? missing()
       this.#turns.delete(customer)
       if (queue.length > 0) this.#turns.set(customer, queue)
-      hasStarted = this.#start(waiting)
+      if (this.#start(waiting)) left--
     }
     if (this.#turns.size > 0) this.#schedule()
   }

@@ -255,7 +255,7 @@ interface Pod {
     readonly env: readonly { readonly name: string; readonly value?: string }[]
     readonly ports: readonly { readonly containerPort: number }[]
     readonly startupProbe: Probe
-    readonly livenessProbe: Probe
+    readonly livenessProbe: { readonly exec: { readonly command: readonly string[] } }
     readonly readinessProbe: Probe
     readonly lifecycle: { readonly preStop: { readonly exec: { readonly command: readonly string[] } } }
   }[]
@@ -293,10 +293,9 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
     ingress: [{ ports: [{ port: 'http' }] }, { ports: [{ port: 'peer' }], from: [labels] }],
   })
   const { startupProbe, livenessProbe, readinessProbe, lifecycle } = container
-  t.strictSame(
-    [startupProbe, livenessProbe, readinessProbe].map(({ httpGet }) => httpGet.path),
-    ['/livez', '/livez', '/readyz'],
-  )
+  t.strictSame([startupProbe.httpGet.path, readinessProbe.httpGet.path], ['/livez', '/readyz'])
+  t.strictSame(livenessProbe.exec.command.slice(0, 3), ['carillon', 'health', '--live'])
+  t.match(options.adminListen, /^127\.0\.0\.1:/, 'the liveness probe has an accept queue of its own')
   const pause = Number(lifecycle.preStop.exec.command[1])
   compare(t, set.spec.template.spec.terminationGracePeriodSeconds, '>', pause + options.drainTimeout)
   t.end()

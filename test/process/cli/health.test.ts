@@ -3,6 +3,8 @@ import { test } from 'tap'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
 import { embed, serve } from '../../support/embedded.js'
+import { freePort } from '../../support/free-port.js'
+import { secret, startNode } from '../../support/test-nodes.js'
 
 test('the check passes only if every given node is ready', async (t) => {
   const { url } = await embed(t, { listen: '127.0.0.1:0' })
@@ -22,4 +24,13 @@ test('only the node on this machine, found by its own options, needs no valid ce
     code: 1,
     stderr: /does not answer.*certificate/,
   })
+})
+
+test('--live passes for a node that is not ready, and the admin port is preferred', async (t) => {
+  const adminListen = `127.0.0.1:${await freePort()}`
+  const { cert, key } = new Authority(t.testdir(), 'authority').issue('node')
+  await startNode(t, { adminListen, tlsCert: cert, tlsKey: key, secret, observe: ['127.0.0.1:1'] })
+  const env = { CARILLON_LISTEN: '127.0.0.1:1', CARILLON_ADMIN_LISTEN: adminListen, CARILLON_TLS_CERT: cert }
+  t.match(await run(['health', '--timeout', '60'], '', env), { code: 1, stderr: /is not ready \(503\)/ })
+  t.equal((await run(['health', '--live', '--timeout', '60'], '', env)).code, 0)
 })
