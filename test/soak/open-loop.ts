@@ -33,12 +33,18 @@ export class Publishers {
     return confirmed / seconds
   }
 
-  /** Starts `rate` batches a second, whatever becomes of the earlier ones. */
-  async offer(rate: number, seconds: number, attempts: number): Promise<void> {
-    const startMs = performance.now()
-    for (let started = 0; started < rate * seconds; await sleep(2))
-      for (; started < ((performance.now() - startMs) * rate) / 1000; started++)
-        this.#batches.push(this.#publish(attempts))
+  /**
+   * Starts `multiple` batches for each that the saturated `reference` gets confirmed meanwhile, whatever becomes of the
+   * earlier ones. Returns the reference's capacity.
+   */
+  async offer(multiple: number, reference: Publishers, seconds: number, attempts: number): Promise<number> {
+    const countConfirmed = (): number => reference.statuses.get(200) ?? 0
+    const first = countConfirmed()
+    let started = 0
+    const timer = setInterval(() => {
+      for (; started < multiple * (countConfirmed() - first); started++) this.#batches.push(this.#publish(attempts))
+    }, 2)
+    return await reference.measureCapacity(seconds).finally(() => clearInterval(timer))
   }
 
   /** Resolves with all batches that were offered since the last call. */

@@ -8,14 +8,17 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 const periodMs = 100
 
 interface CpuShare {
-  readonly cpuShareOf: readonly number[]
+  readonly cpuShareOf: readonly (readonly number[])[]
   readonly share: number
 }
 
-/** Lets these processes run for `share` of the time, until the returned function is called. */
-export const limitCpu = (pids: readonly number[], share: number): (() => Promise<void>) => {
+/**
+ * Lets each group of processes run for `share` of the time, until the returned function is called. The groups take
+ * turns, so that they do not compete for cores.
+ */
+export const limitCpu = (groups: CpuShare['cpuShareOf'], share: number): (() => Promise<void>) => {
   // A thread keeps the rhythm, however busy the test is.
-  const thread = new Worker(new URL(import.meta.url), { workerData: { cpuShareOf: pids, share } satisfies CpuShare })
+  const thread = new Worker(new URL(import.meta.url), { workerData: { cpuShareOf: groups, share } satisfies CpuShare })
   const ended = once(thread, 'exit')
   return async () => {
     thread.postMessage('end')
@@ -33,17 +36,20 @@ const signalAll = (pids: readonly number[], signal: NodeJS.Signals): void => {
 }
 
 if (!isMainThread && workerData?.cpuShareOf) {
-  const { cpuShareOf: pids, share } = workerData as CpuShare
+  const { cpuShareOf: groups, share } = workerData as CpuShare
   let isLimited = true
   parentPort?.once('message', () => {
     isLimited = false
   })
-  while (isLimited) {
-    const startMs = performance.now()
-    await sleep(periodMs * share)
-    signalAll(pids, 'SIGSTOP')
-    // Timers are late on a busy machine, so the pause follows the time for which the processes have really run.
-    await sleep(((performance.now() - startMs) * (1 - share)) / share)
-    signalAll(pids, 'SIGCONT')
-  }
+  signalAll(groups.flat(), 'SIGSTOP')
+  while (isLimited)
+    for (const pids of groups) {
+      const startMs = performance.now()
+      signalAll(pids, 'SIGCONT')
+      await sleep(periodMs * share)
+      signalAll(pids, 'SIGSTOP')
+      // Timers are late on a busy machine, so the pause follows the time for which the processes have really run.
+      await sleep((performance.now() - startMs) * (1 / share / groups.length - 1))
+    }
+  signalAll(groups.flat(), 'SIGCONT')
 }

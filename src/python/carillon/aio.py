@@ -356,7 +356,7 @@ class _LoopState:
 
     async def _attempt(self, call: Call, pause: float, turns: asyncio.Semaphore) -> JsonObject | None:
         await asyncio.sleep(pause)
-        tokens = self.client._tokens
+        tokens, is_queued = self.client._tokens, turns.locked()
         async with turns:
             async with self._token_lock:
                 try:
@@ -365,7 +365,7 @@ class _LoopState:
                         tokens.store(await token if inspect.isawaitable(token) else token)
                 except Exception as error:
                     tokens.fall_back(error)
-            if turns.locked() and not call.wait and call.drop_if_late():
+            if is_queued and not call.wait and call.drop_if_late():
                 return None
             headers, pieces = call.start(), []
             async with self.http.post(call.url + call.path, data=_Body(call), headers=headers, allow_redirects=False,
