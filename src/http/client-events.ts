@@ -13,8 +13,9 @@ export const readsTooSlowly = 'the client reads too slowly'
 /** Whom an event concerns. */
 export type Concerned = Pick<ClientEvent, 'subject' | 'address' | 'database'>
 
-interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'subject'> {
-  readonly wallMs: number
+interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'subject' | 'count'> {
+  wallMs: number
+  count: number
 }
 
 /** Returns a short copy of a text, which does not keep the request that it came from in memory. */
@@ -29,6 +30,13 @@ export class ClientEvents {
 
   add(type: ClientEvent['type'], reason: string, { subject = '', address, database }: Concerned): void {
     if (subject === '' && type !== 'refusal') return
+    // An event that repeats the last one is only counted, because a refusal must cost less than a request.
+    const last = this.#bySubject.get(subject)?.at(-1)
+    if (last?.type === type && last.reason === reason && last.address === address && last.database === database) {
+      last.count++
+      last.wallMs = Date.now()
+      return
+    }
     const key = shorten(subject)
     const event = { type, reason: shorten(reason), address: shorten(address), database: shorten(database) }
     const earlier = this.#bySubject.get(key) ?? []

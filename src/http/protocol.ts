@@ -65,6 +65,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   #lastHead: KnownHead | undefined
   /** The client that was authenticated with `#lastHead`. If the head repeats, its token need not be verified again. */
   #lastIdentity: Identity | undefined
+  #lastExpiry: ErrorResponse | undefined
   /**
    * When the current timeout began: when the connection opened, a request began, or the last response was sent. The
    * time is rounded to an integer, because V8 would allocate a heap object for a fractional number.
@@ -148,9 +149,11 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     const request = this.#open(head, true)
     const end = at + head.size + head.length
     if (end > size) this.#sinceMs = Math.ceil(performance.now())
+    if (head === last) request.expiry = this.#lastExpiry
     request.begin(head.target, head === last ? this.#lastIdentity : undefined)
     this.#lastHead = head
     this.#lastIdentity = request.identity
+    this.#lastExpiry = request.expiry
     request.receive(bytes, at + head.size, Math.min(end, size))
     return Math.min(end, size)
   }

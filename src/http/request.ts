@@ -15,7 +15,7 @@ import { anonymous, type Identity, type Right } from './access/authenticator.js'
 import { type Authorized, type BusContext, BusRequest, type PublishCommand } from './bus-request.js'
 import { RequestBody } from './connections/body.js'
 import type { Connection } from './connections/connection.js'
-import { checkReady, type ErrorResponse, ErrorWithHeaders, shedding } from './errors.js'
+import { checkReady, type ErrorResponse, ErrorWithHeaders, hasExpired, shedding } from './errors.js'
 import type { RequestHead } from './parser.js'
 import { json, type PollFormat } from './response.js'
 import type { Routable, RouteMatch, Router } from './router.js'
@@ -100,6 +100,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   reader: RequestReader | undefined
   /** `shed` if the request has waited too long before it was read, and `connected` if it follows a long poll. */
   priority: 'shed' | 'connected' | undefined
+  /** The response if the token has expired. A request that repeats the same head gets it without another check. */
+  expiry: ErrorResponse | undefined
   #target: RouteMatch<Route> | undefined
   #body: RequestBody | undefined
   #isAuthenticating = false
@@ -158,10 +160,9 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
       this.database = database
       if (limit && database !== '') throw new BusError('overloaded', 'too many connections', { limit })
       if (!hasRoom) throw new BusError('overloaded', 'the memory for requests is full', { limit: 'request_memory' })
-      if (this.priority === 'shed') {
-        this.shed()
-        return
-      }
+      if (this.priority === 'shed') this.shed()
+      else if (this.expiry) this.refuse(this.expiry)
+      if (this.answered) return
       if (target.query !== '') this.#checkCluster(target)
       // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
       if (route.right) this.#admit(route.right, target, before)
@@ -351,6 +352,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   refuse(refusal: ErrorResponse, holdMs = 0): void {
     if (this.answered) return
     const { counters, publishRate, bus } = this.context
+    if (refusal.message === hasExpired) this.expiry = refusal
     counters.refuse(refusal, this.concerned)
     const own = this.#target?.route.formatRefusal?.(this, refusal)
     if (own) {

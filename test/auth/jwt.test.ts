@@ -1,6 +1,7 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { fileKeys, secretKeys } from '../../src/auth/keys.js'
-import { cachedTokenBytes, TokenAuthenticator } from '../../src/auth/token-authenticator.js'
+import { cachedTokenBytes, refusedTokens, TokenAuthenticator } from '../../src/auth/token-authenticator.js'
 import { authDefaults } from '../../src/config/limits.js'
 import { defaults } from '../../src/config/options.js'
 import { BusError } from '../../src/core/errors.js'
@@ -267,4 +268,19 @@ test('a refused token is verified only once, however often it is repeated', asyn
   for (let i = 0; i < 5; i++) t.match(await poll(server, token), { status: 401, body: /has expired/ })
   t.equal(server.server.counters().auth_checks, 1)
   t.notMatch(new BusError('unauthorized', 'no').stack, '\n', 'and no stack trace is captured')
+})
+
+test('a connection that repeats an expired token is refused without a check, until it sends another', async (t) => {
+  const { server } = await startAuthServer(t)
+  const clock = stopClock(t)
+  const connection = await server.open()
+  const [expired, valid] = await Promise.all([-3600, 3600].map((expires) => mint({ subscribe: ['a'] }, { expires })))
+  const statuses: number[] = []
+  for (const token of [expired, expired, valid]) {
+    clock.ms += 2 * refusedTokens.ttl
+    await sleep(2)
+    statuses.push((await connection.send('POST', '/main/bus/poll', pollOf('a'), [bearer(token ?? '')]).reply()).status)
+  }
+  t.strictSame(statuses, [401, 401, 200])
+  t.equal(server.server.counters().auth_checks, 2)
 })

@@ -12,7 +12,7 @@ import type { Tally, UsersPlan } from './lean-users.js'
 tap.setTimeout(2_400_000)
 
 const secret = 'a secret that signs the tokens of this test'
-const apiKey = 'the API key of the backend of this test'
+const apiKey = 'the-API-key-of-the-backend-of-this-test'
 /** A process may open only so many files. */
 const usersPerProcess = 17_000
 const patienceMs = 600_000

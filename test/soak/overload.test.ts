@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { connect as connectTcp } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
+import { outboxLimits } from '../../src/client/core/outbox.js'
 import { connect, UnknownOutcomeError } from '../../src/client/index.js'
 import { poll } from '../http/in-memory.js'
 import { startNats } from '../interop/jetstream/nats.js'
@@ -130,7 +131,8 @@ test('a library client that offers too much keeps its goodput, and knows what wa
   await offer(capacity / 2, 10)
   t.comment(`capacity ${capacity}, goodput ${goodput}`, counts)
   compare(t, goodput, '>=', 0.8)
-  compare(t, counts.unknown, '<=', rejected / 100)
+  // One garbage collection takes seconds at this share, so the two requests in flight may miss their deadline.
+  compare(t, counts.unknown, '<=', 2 * outboxLimits.batchCount)
   t.equal(counts.rejected, rejected, 'it has recovered')
 })
 
