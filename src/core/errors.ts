@@ -161,7 +161,7 @@ export class BusError extends Error {
     options: ErrorOptions & Circumstances = {},
   ) {
     // Capturing a stack trace costs more than serving a request. Only a bad option needs one, for the caller's program.
-    const { stackTraceLimit } = Error
+    const stackTraceLimit = Reflect.get(Error, 'stackTraceLimit')
     if (code !== 'bad_option') Reflect.set(Error, 'stackTraceLimit', 0)
     super(message, options)
     Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
