@@ -28,8 +28,9 @@ const startUsers = (users: number, ports: readonly number[]) => {
   const delays: number[] = []
   const count = async (name: Exclude<keyof Tally, 'delays'>): Promise<number> => {
     await sleep(250)
-    const replies = await Promise.all(processes.map((child) => child.send('tally') && once(child, 'message')))
-    const tallies = replies.flat() as Tally[]
+    for (const child of processes) child.send('tally')
+    const replies = await Promise.all(processes.map((child) => once(child, 'message')))
+    const tallies = replies.map(([tally]) => tally as Tally)
     for (const tally of tallies) delays.push(...tally.delays)
     return tallies.reduce((sum, tally) => sum + tally[name], 0)
   }
