@@ -364,8 +364,8 @@ export class Stream implements ResultHandler {
 const expired = new BusError('unauthorized', 'the token has expired')
 
 /**
- * The number of connections that are checked or ended before other work gets a turn. Thousands of tokens may expire in the
- * same second.
+ * The number of streams that are checked or ended before other work gets a turn. Thousands of tokens may expire in the
+ * same second, and one connection may carry a thousand subscriptions.
  */
 const checkedMax = 32
 
@@ -496,47 +496,39 @@ export class Streams {
       else if (this.#hasExpired(stream) || this.#isStale(stream) || this.#isIdle(stream))
         due.add(stream.parent ?? stream)
     }
-    const connections = [...due]
-    for (let at = 0; at < connections.length; at += checkedMax) {
-      const attend = (): void => this.#attend(connections.slice(at, at + checkedMax))
-      if (at === 0) attend()
-      else workQueue.defer(attend)
-    }
+    const streams = [...due].flatMap(({ family }) => family)
+    this.#attend(streams.slice(0, checkedMax))
+    for (let at = checkedMax; at < streams.length; at += checkedMax)
+      workQueue.defer(() => this.#attend(streams.slice(at, at + checkedMax)))
     for (const stream of this.#postponed) this.resumeSoon(stream)
     this.#postponed.clear()
   }
 
   /**
-   * Sends pings and heartbeats to the streams of these connections, or ends them. Each stream's state is tested again,
-   * because it may have changed while this work was queued.
+   * Sends pings and heartbeats to these streams, or ends them. Each stream's state is tested again, because it may have
+   * changed while this work was queued.
    */
-  #attend(connections: readonly Stream[]): void {
+  #attend(streams: readonly Stream[]): void {
+    // Send a heartbeat early if it can share a packet with a ping or another heartbeat, because an idle connection
+    // costs little besides its system calls. Pings are spread evenly, so heartbeats stay spread after a broadcast, too.
+    const idle = new Set(streams.filter((stream) => this.#isIdle(stream, earlyShare * this.options.heartbeatMs)))
     const current: Stream[] = []
-    const corked: Socket[] = []
-    for (const connection of connections) {
-      if (connection.isClosed) continue
-      if (this.#hasExpired(connection)) {
-        connection.request.reportAccess('connected', undefined, expired)
-        connection.end(toErrorResponse(expired))
-      } else if (this.#isStale(connection)) void this.#recheck(connection)
-      if (connection.isClosed) continue
-      // Send a heartbeat early if it can share a packet with a ping or another heartbeat, because an idle connection
-      // costs little besides its system calls. Pings are spread evenly, so heartbeats stay spread after a broadcast, too.
-      const idle = connection.family.filter((stream) => this.#isIdle(stream, earlyShare * this.options.heartbeatMs))
-      if (idle.length > 0) {
-        connection.socket.cork()
-        corked.push(connection.socket)
-      }
-      connection.watch?.attend(this.nowMs)
-      for (const stream of idle) {
-        stream.probedMs &&= this.nowMs
-        stream.transport.checkClient?.()
-        if (stream.isCurrent) current.push(stream)
-        else stream.heartbeat()
-      }
+    for (const { socket } of idle) socket.cork()
+    for (const stream of streams) {
+      if (stream.isClosed) continue
+      stream.watch?.attend(this.nowMs)
+      if (this.#hasExpired(stream)) {
+        stream.request.reportAccess('connected', undefined, expired)
+        stream.end(toErrorResponse(expired))
+      } else if (this.#isStale(stream)) void this.#recheck(stream)
+      if (stream.isClosed || !idle.has(stream)) continue
+      stream.probedMs &&= this.nowMs
+      stream.transport.checkClient?.()
+      if (stream.isCurrent) current.push(stream)
+      else stream.heartbeat()
     }
     if (current.length > 0) this.bus.step({ type: 'refreshCursors', subscribers: current })
-    for (const socket of corked) socket.uncork()
+    for (const { socket } of idle) socket.uncork()
   }
 
   /** Ends all streams, also those without a subscription. */

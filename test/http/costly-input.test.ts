@@ -187,8 +187,15 @@ test('streams whose tokens expire together end in several turns', async (t) => {
     const end = (): void => streams.remove(Object.assign(stream, { isClosed: true }))
     const identity = { ...anonymous, untilMs: 0 }
     const request = { database: 'main', identity, reportAccess() {} }
-    const fields = { transport: { counts }, end, identity, request, socket: { writableLength: 0 } }
+    const fields = {
+      transport: { counts },
+      end,
+      identity,
+      request,
+      socket: { writableLength: 0, cork() {}, uncork() {} },
+    }
     const stream = fields as unknown as Stream
+    Object.assign(stream, { family: [stream] })
     streams.add(stream)
   }
   streams.check(performance.now())

@@ -8,7 +8,13 @@ import { FakeBus } from '../support/fake-bus.js'
 
 const open = (t: Test, from: From) => {
   const [bus, written, deferred] = [new FakeBus(), [] as string[], [] as (() => void)[]]
-  const socket = { writableNeedDrain: false, writableLength: 0, write: (text: string) => written.push(text) }
+  const socket = {
+    writableNeedDrain: false,
+    writableLength: 0,
+    write: (text: string) => written.push(text),
+    cork() {},
+    uncork() {},
+  }
   const connections = { unsent: { used: 0 }, isBacklogged: () => true }
   const workQueue = { defer: (work: () => void) => deferred.push(work) }
   const context = { bus, options: httpDefaults, connections, workQueue, counters: { events: { add() {} } } }
@@ -41,7 +47,7 @@ const open = (t: Test, from: From) => {
     socket.writableNeedDrain = false
     stream.drained()
   }
-  return { stream, streams, socket, connections, written, give, asked, drain }
+  return { stream, streams, bus, socket, connections, written, give, asked, drain }
 }
 
 test('a client is told once where it starts, and once that it has caught up', (t) => {
@@ -116,5 +122,21 @@ test('a deferred stream goes on from the engine’s cursor, unless it has closed
   stream.write('late')
   t.strictSame(asked(), ['now', '2'])
   t.strictSame(written, ['started 1'])
+  t.end()
+})
+
+test('the heartbeats of a connection with many subscriptions are sent in slices', (t) => {
+  const { stream, streams, bus, asked } = open(t, 'now')
+  const children = Array.from({ length: 100 }, () => new Stream(streams, stream.request, stream.transport, stream))
+  for (const child of children) {
+    streams.add(child)
+    child.settle({ type: 'subscribed', cursor: '1', channels: ['a'] } as never)
+  }
+  const sizes: number[] = []
+  bus.step = (input) => void (input.type === 'refreshCursors' && sizes.push(input.subscribers.length))
+  streams.check(streams.nowMs + httpDefaults.heartbeatMs)
+  t.strictSame(sizes, [31], 'the first slice also has the stream of the connection')
+  asked()
+  t.strictSame(sizes, [31, 32, 32, 5])
   t.end()
 })
