@@ -69,10 +69,9 @@ export class Counters {
     this.refused++
     count(this.refusals, code)
     if (limit) count(this.limits, limit)
-    // The monitor logs load shedding once for each episode, and not for each of the thousands of clients.
-    if (limit === 'queue_delay' && subject === undefined) return
-    if (limit !== 'queue_delay' && (status < 500 || code === 'overloaded'))
-      this.#logOncePerAddress(client.address, limit ?? code)
+    // Shed requests are only counted. The monitor logs one event per overload episode, not one per client.
+    if (limit === 'queue_delay') return
+    if (status < 500 || code === 'overloaded') this.#logOncePerAddress(client.address, limit ?? code)
     // Leave out health checks, unknown paths and the like, which say nothing about any user's messages.
     if (client.database !== '' || limit) this.events.add('refusal', describeRefusal(refusal), { ...client, subject })
   }
