@@ -129,15 +129,16 @@ spec:
             httpGet: { path: /livez, port: http }
             periodSeconds: 1
             failureThreshold: 60
+          # These two probes use the admin port, which also responds while a reconnect storm fills the client port.
           livenessProbe:
-            # This asks the admin port, which also answers while a reconnect storm fills the client port.
             exec: { command: [carillon, health, --live, --timeout, "5"] }
             periodSeconds: 10
             timeoutSeconds: 8
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
-            periodSeconds: 2
-            timeoutSeconds: 2
+            exec: { command: [carillon, health, --timeout, "3"] }
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 2
           lifecycle:
             # The service stops sending clients here before the node stops.
             preStop:

@@ -47,6 +47,11 @@ export const sheddingLimits = {
   holdMs: 1000,
   /** The queue counts as overloaded for this long after it has shed a request. */
   overloadMs: 2000,
+  /**
+   * The port may accept this many connections before queued work runs again. The limit is a count and not a time, because
+   * a container's CPU limit pauses the process, and a pause would use up the time.
+   */
+  emptyTurnsMax: 32,
   /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
   floodMs: 2000,
   /**
@@ -110,6 +115,8 @@ export class WorkQueue {
   /** Since when work has been waiting for the next run. That run measures by it how long other events have taken. */
   #pausedMs = 0
   #hasAccepted = false
+  /** The number of consecutive turns that were left empty so that the port could accept connections. */
+  #emptyTurns = 0
   /** Since when every turn of the event loop has accepted a connection. Infinity if the last turn has accepted none. */
   #acceptingSinceMs = Number.POSITIVE_INFINITY
   #overloadedUntilMs = 0
@@ -133,12 +140,12 @@ export class WorkQueue {
     return this.now() - this.#acceptingSinceMs >= sheddingLimits.floodMs
   }
 
-  /** True if a request has been shed lately. */
+  /** True if the queue has shed a request within the last `overloadMs`. */
   get #isOverloaded(): boolean {
     return this.now() < this.#overloadedUntilMs
   }
 
-  /** The queueing delay: the longest time that a task has waited lately, in milliseconds. */
+  /** The queueing delay: the longest time that a task has waited within the last `windowMs`, in milliseconds. */
   get delayMs(): number {
     return this.now() < this.#longestWait.untilMs ? this.#longestWait.ms : 0
   }
@@ -310,7 +317,8 @@ export class WorkQueue {
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
-    if (hasAccepted && sliceMs < stretchMax * turnMs) return
+    if (hasAccepted && !isServingFlood && this.#emptyTurns++ < sheddingLimits.emptyTurnsMax) return
+    this.#emptyTurns = 0
     const untilMs = nowMs + Math.max(turnMs, sliceMs)
     this.#untilMs = nowMs + turnMs
     try {

@@ -120,17 +120,18 @@ test('pings and deliveries get most of the time beside a thousand users, but not
   compare(t, order.lastIndexOf('ping'), '>', 390)
 })
 
-test('the queue leaves turns empty while connections are being accepted, for half of the time at most', async (t) => {
+test('the queue leaves turns empty while connections are being accepted, however long those turns take', async (t) => {
   const { add, drain, queue, log, clock } = setUp()
   for (let i = 0; i < 100; i++) add('ann', 'a')
   const counts: number[] = []
-  for (const hasAccepted of [true, true, true, true, true, false]) {
+  const empty = Array<number>(sheddingLimits.emptyTurnsMax).fill(0)
+  for (const hasAccepted of [...empty.map(() => true), true, true, false]) {
     if (hasAccepted) queue.accepted()
-    clock.ms += 5
+    clock.ms += 15
     await nextTurn()
     counts.push(log.splice(0).length)
   }
-  t.strictSame(counts, [0, 0, 0, 20, 0, 10])
+  t.strictSame(counts, [...empty, 20, 0, 20])
   await drain()
 })
 

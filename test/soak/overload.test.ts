@@ -8,7 +8,7 @@ import { outboxLimits } from '../../src/client/core/outbox.js'
 import { connect, UnknownOutcomeError } from '../../src/client/index.js'
 import { poll } from '../http/in-memory.js'
 import { startNats } from '../interop/jetstream/nats.js'
-import { eventSource } from '../interop/proxies/plain-clients.js'
+import { eventSource, trytonClient } from '../interop/proxies/plain-clients.js'
 import { startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
@@ -16,7 +16,7 @@ import { compare } from '../support/compare.js'
 import { limitCpu } from '../support/cpu-share.js'
 import { host } from '../support/free-port.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
-import { StartedNode } from '../support/started-node.js'
+import { askAnew, StartedNode } from '../support/started-node.js'
 import { until } from '../support/until.js'
 import { Publishers } from './open-loop.js'
 
@@ -26,6 +26,8 @@ const timeout = 400_000
 interface Target {
   readonly urls: readonly string[]
   readonly pids: readonly number[]
+  /** Behind a proxy, a node sheds with 429. So 503 means that the proxy has taken all nodes out of rotation. */
+  readonly isProxied?: boolean
   /** What the nodes have logged. */
   said(): string
 }
@@ -48,7 +50,12 @@ const targets: { readonly [name: string]: (t: Test) => Promise<Target> } = {
   'three nodes': (t) => launch(t, 3),
   'three nodes behind HAProxy': async (t) => {
     const nodes = await launch(t, 3, ['--trust-proxy', host])
-    return { ...nodes, urls: [await startProxy(Site.bare(t), 'haproxy', nodes.urls)] }
+    return { ...nodes, urls: [await startProxy(Site.bare(t), 'haproxy', nodes.urls)], isProxied: true }
+  },
+  'a node with a worker': async (t) => {
+    const node = await StartedNode.start(t, ['--workers', '1'])
+    const pids = [node.cli.pid, ...(await node.workers(1))]
+    return { urls: [`http://${host}:${node.port}`], pids, said: () => node.cli.stderr }
   },
   'a node on JetStream': async (t) => {
     const node = await StartedNode.start(t, ['--jetstream', (await startNats(t))[0]?.url ?? ''])
@@ -79,6 +86,7 @@ const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: 
   const recovery = (lastFailed - fellMs) / 1000
   t.comment(`capacity ${capacity}; goodput ${goodput}; recovery ${recovery} s`, publishers.statuses)
   t.notMatch(target.said(), /member_lost|member_stalled|not_ready/, 'no node has looked dead')
+  if (target.isProxied) t.notOk(publishers.statuses.has(503), 'the proxy has always had a node')
   return { goodput, recovery }
 }
 
@@ -157,6 +165,28 @@ test('800 library clients and 200 EventSources that connect at once are all serv
   await until('each EventSource has the message', () => sources.every(({ seen }) => seen.length === 1), timeout)
   t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms`)
   t.pass('all are served')
+})
+
+test('2,000 Tryton clients that connect at once are all served, and the probes pass meanwhile', {
+  timeout,
+}, async (t) => {
+  const node = await StartedNode.start(t, [])
+  await node.answers('/readyz', 200)
+  await askAnew(node.port, '/main/bus/publish', { channel: 'news', message: { n: 'first' } })
+  t.teardown(limitCpu([[node.cli.pid]], 0.05))
+  const startMs = performance.now()
+  const clients = Array.from({ length: 2000 }, (_, i) =>
+    trytonClient(`http://${host}:${node.port}`, 'news', i % 2 === 0),
+  )
+  t.teardown(() => clients.forEach((client) => void client.close()))
+  const statuses = new Set<number>()
+  const areServed = async (): Promise<boolean> => {
+    for (const path of ['/livez', '/readyz']) statuses.add((await askAnew(node.adminPort, path)).status)
+    return clients.every(({ seen }) => seen.length === 1)
+  }
+  await until('each client has the message', areServed, timeout)
+  t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms`)
+  t.strictSame([...statuses], [200])
 })
 
 test('subscribers at an observer keep up as well as those at a member', { timeout }, async (t) => {

@@ -254,15 +254,15 @@ interface Pod {
   readonly containers: readonly {
     readonly env: readonly { readonly name: string; readonly value?: string }[]
     readonly ports: readonly { readonly containerPort: number }[]
-    readonly startupProbe: Probe
-    readonly livenessProbe: { readonly exec: { readonly command: readonly string[] } }
+    readonly startupProbe: { readonly httpGet: { readonly path: string } }
+    readonly livenessProbe: Probe
     readonly readinessProbe: Probe
     readonly lifecycle: { readonly preStop: { readonly exec: { readonly command: readonly string[] } } }
   }[]
 }
 
 interface Probe {
-  readonly httpGet: { readonly path: string }
+  readonly exec: { readonly command: readonly string[] }
 }
 
 test('kubernetes.yaml: its options hold, and its nodes find each other by the headless service', (t) => {
@@ -293,9 +293,10 @@ test('kubernetes.yaml: its options hold, and its nodes find each other by the he
     ingress: [{ ports: [{ port: 'http' }] }, { ports: [{ port: 'peer' }], from: [labels] }],
   })
   const { startupProbe, livenessProbe, readinessProbe, lifecycle } = container
-  t.strictSame([startupProbe.httpGet.path, readinessProbe.httpGet.path], ['/livez', '/readyz'])
+  t.equal(startupProbe.httpGet.path, '/livez')
+  t.strictSame(readinessProbe.exec.command.slice(0, 3), ['carillon', 'health', '--timeout'])
   t.strictSame(livenessProbe.exec.command.slice(0, 3), ['carillon', 'health', '--live'])
-  t.match(options.adminListen, /^127\.0\.0\.1:/, 'the liveness probe has an accept queue of its own')
+  t.match(options.adminListen, /^127\.0\.0\.1:/, 'the probes have an accept queue of their own')
   const pause = Number(lifecycle.preStop.exec.command[1])
   compare(t, set.spec.template.spec.terminationGracePeriodSeconds, '>', pause + options.drainTimeout)
   t.end()
