@@ -36,7 +36,7 @@ x-environment: &environment
   CARILLON_LISTEN: 0.0.0.0:7400
   CARILLON_PEER_LISTEN: 0.0.0.0:7500
   CARILLON_JOIN: a:7500,b:7500,c:7500
-  CARILLON_MIN_MEMBERS: '2'
+  CARILLON_QUORUM: '2'
   CARILLON_SECRET_FILE: /run/secrets/peer-secret
   CARILLON_AUTH: jwt
   CARILLON_JWT_SECRET_FILE: /run/secrets/jwt-secret

@@ -31,7 +31,7 @@ import {
 import { isFaulty, type Run, Runner, type Step } from './run.js'
 import { searchLimits } from './search.js'
 
-type Defaulted = 'observers' | 'workers' | 'database' | 'size' | 'maxP99' | 'warmup'
+type Defaulted = 'observers' | 'workers' | 'tenant' | 'size' | 'maxP99' | 'warmup'
 
 interface BenchFlags extends Pick<Settings, Defaulted>, Partial<Omit<Settings, Defaulted | 'nodes'>> {
   /** Cluster sizes to measure, one after the other. */
@@ -102,7 +102,7 @@ const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly 
 
 /** Fills in the defaults of a workload, and refuses combinations that cannot be measured. */
 const resolveSettings = (workload: Workload, nodes: number, server: readonly string[], flags: BenchFlags): Settings => {
-  const { observers, workers, database, size, maxP99, warmup, keys = false, kill = false, rate = 'search' } = flags
+  const { observers, workers, tenant, size, maxP99, warmup, keys = false, kill = false, rate = 'search' } = flags
   const { overload, overloadDuration = overloadDefaults.seconds } = flags
   const usual = workloads[workload]
   const isVisiting = usual.operation === 'visit'
@@ -132,7 +132,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     nodes,
     observers,
     workers,
-    database,
+    tenant,
     transport: workload === 'catch-up' ? 'poll' : (flags.transport ?? 'ws'),
     tokens: flags.tokens ?? hasSecret,
     keys,
@@ -174,7 +174,7 @@ const checkServers = async (urls: readonly string[]): Promise<void> => {
   const clusters = new Map<string, string>()
   for (const url of urls) {
     await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: answerMs }))
-    // All nodes of a cluster name the same oldest member. If a proxy hides it, the report still shows the copies.
+    // All nodes of a cluster name the same oldest member. If a proxy hides it, the report still shows the replicas.
     const { oldest } = JSON.parse((await askCluster([url], answerMs).catch(() => ({ text: '{}' }))).text)
     if (oldest) clusters.set(oldest, url)
   }
@@ -354,7 +354,7 @@ export const command = (): Command =>
         .env('CARILLON_SERVER')
         .argParser(parseServers),
     )
-    .option('--database <name>', 'database for the channels of the benchmark', 'bench')
+    .option('--tenant <name>', 'tenant for the channels of the benchmark', 'bench')
     .option('--allow-overload', "allow a search or --overload, which may evict real users' messages")
     .optionsGroup('Results:')
     .option('--repeat <number>', 'runs (default: 3 with --save or --baseline, else 1)', numberFrom(1, 100, true))

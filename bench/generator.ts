@@ -55,7 +55,7 @@ const createTally = (offer: Offer) => ({
   offer,
   counts: { published: 0, delivered: 0, wasCapped: false, endedAt: 0, course: upTo(slices).fill(0) },
   timeline: createTimeline(),
-  copies: new Set<number>(),
+  replicas: new Set<number>(),
   latency: histogram(),
   acknowledgement: histogram(),
   cpu: process.cpuUsage(),
@@ -162,10 +162,10 @@ class LoadGenerator implements Calls {
     await this.#waitUntil(() => listReconnects().every(Number.isFinite), limits.patienceMs)
     for (const { check } of this.#subscribers) check.countMissing(published)
     for (const { check } of this.#subscribers) check.excuse(failed)
-    const { counts, timeline, copies, latency, acknowledgement, cpu } = this.#tally
+    const { counts, timeline, replicas, latency, acknowledgement, cpu } = this.#tally
     const { user, system } = process.cpuUsage(cpu)
     const times = { latency: pack(latency), acknowledgement: pack(acknowledgement), reconnectMs: listReconnects() }
-    return { ...counts, ...times, timeline, copies, cpuMs: (user + system) / 1000, faults: this.#faults }
+    return { ...counts, ...times, timeline, replicas, cpuMs: (user + system) / 1000, faults: this.#faults }
   }
 
   get #isVisiting(): boolean {
@@ -191,15 +191,15 @@ class LoadGenerator implements Calls {
    * starts at the first of them, because a random choice would make runs differ.
    */
   #createClient(servers: readonly string[], token: string | undefined): Client {
-    const { database, transport } = this.#job
-    const options = { servers, database, token: token || undefined, onError: fail }
+    const { tenant, transport } = this.#job
+    const options = { servers, tenant, token: token || undefined, onError: fail }
     return new Client({ ...options, transport: transport === 'bus' ? 'poll' : transport }, this.#open, servers[0])
   }
 
   /** Creates the subscriber with this number. A probe reads the history of its channels, and counts no faults. */
   #subscribe(id: number, onMessage: BenchSubscription['onMessage'], isProbe = false): BenchSubscriber {
     const job = this.#job
-    const { workload, urls, observers, database, prefix } = job
+    const { workload, urls, observers, tenant, prefix } = job
     const { CARILLON_JWT_SECRET: secret = '', CARILLON_TOKEN: key } = process.env
     const numbers = listChannels(job, id)
     const channels = numbers.map((channel) => prefix + channel)
@@ -210,7 +210,7 @@ class LoadGenerator implements Calls {
     if (workload === 'app' && !isProbe) return subscribeWith(this.#createClient(servers, token), subscription)
     const from = workload === 'catch-up' || isProbe ? 'earliest' : 'now'
     const transport = isProbe ? 'poll' : job.transport
-    return new MinimalSubscriber({ open: this.#open, servers, database, transport, token, from }, subscription)
+    return new MinimalSubscriber({ open: this.#open, servers, tenant, transport, token, from }, subscription)
   }
 
   /** Publishes the next message of the next lane. A failure that overload explains is counted, and others are thrown. */
@@ -224,7 +224,7 @@ class LoadGenerator implements Calls {
     this.#note('offered')
     try {
       const result = await this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
-      if (result) this.#tally.copies.add(result.copies)
+      if (result) this.#tally.replicas.add(result.replicas)
     } catch (error) {
       const { code } = error as CarillonError
       // The history of `catch-up` must be complete.
@@ -310,19 +310,20 @@ class LoadGenerator implements Calls {
   }
 
   /** Ends the benchmark at a refusal. Clients would retry it or change their transport, and so falsify the result. */
-  #noteTrouble({ url, why, limit, isRefusal, status, code }: Trouble): void {
+  #noteTrouble({ url, reason, limit, isRefusal, status, code }: Trouble): void {
     const { host, pathname } = new URL(url)
-    this.#lastTrouble = `${host}: ${why}`
-    if (/\b(EMFILE|ENFILE)\b/.test(why)) fail(exhausted.files)
-    if (why.includes('EADDRNOTAVAIL')) fail(exhausted.ports)
+    this.#lastTrouble = `${host}: ${reason}`
+    if (/\b(EMFILE|ENFILE)\b/.test(reason)) fail(exhausted.files)
+    if (reason.includes('EADDRNOTAVAIL')) fail(exhausted.ports)
     // The library also asks for /cluster, which a proxy may hide.
     if (!/\/bus(\/\w+)?$/.test(pathname)) return
     if (limit === 'queue_delay') this.#note('shed')
     if (limit && !backPressure.test(limit))
-      fail(`${host} refused the load at its limit "${limit}": ${why}. ${adviseOnLimit(limit)}`)
-    else if (code === 'unauthorized' || code === 'forbidden') fail(`${host} refused the load: ${why}. ${accessAdvice}`)
+      fail(`${host} refused the load at its limit "${limit}": ${reason}. ${adviseOnLimit(limit)}`)
+    else if (code === 'unauthorized' || code === 'forbidden')
+      fail(`${host} refused the load: ${reason}. ${accessAdvice}`)
     // An error within a stream has no status. It may only ask the client to reconnect.
-    else if (isRefusal && status) fail(`${host} refused the load: ${why}`)
+    else if (isRefusal && status) fail(`${host} refused the load: ${reason}`)
   }
 }
 
@@ -340,7 +341,7 @@ const exhausted = {
   ports: 'the load generator has no local address or port left to connect from. Lower --subscribers or --rate.',
 }
 
-const accessAdvice = 'Check CARILLON_TOKEN (an API key), CARILLON_JWT_SECRET and --database.'
+const accessAdvice = 'Check CARILLON_TOKEN (an API key), CARILLON_JWT_SECRET and --tenant.'
 
 const adviseOnLimit = (limit: string): string => {
   const option = optionNames.find((name) => kebab(name).replace(/^max-/, '') === limit.replaceAll('_', '-'))

@@ -30,8 +30,8 @@ export interface Counts {
   readonly reconnectMs: readonly number[]
   /** True if operations had to wait because the generator allows only so many to be unfinished. */
   wasCapped: boolean
-  /** The distinct numbers of copies that acknowledgements have confirmed. */
-  readonly copies: Set<number>
+  /** The distinct numbers of replicas that acknowledgements have confirmed. */
+  readonly replicas: Set<number>
   /** When the last operation or delivery ended, by the shared clock. */
   endedAt: number
   /** The highest latency in each of `slices` equal parts of the step, by planned time. */

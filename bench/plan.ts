@@ -28,7 +28,7 @@ export interface Settings {
   readonly nodes: number
   readonly observers: number
   readonly workers: number
-  readonly database: string
+  readonly tenant: string
   readonly transport: BenchTransport
   /** True if each subscriber has a token of its own. */
   readonly tokens: boolean

@@ -142,12 +142,14 @@ export const describeCheck = ({ runs }: BenchResult): string => {
 }
 
 /**
- * Returns what the acknowledgements of these steps have confirmed, such as "2 to 3 copies", or '' if there were none.
+ * Returns what the acknowledgements of these steps have confirmed, such as "2 to 3 replicas", or '' if there were none.
  */
-const describeCopies = (steps: readonly Step[]): string => {
-  const copies = steps.flatMap((step) => step.copies)
-  const [fewest, most] = [Math.min(...copies), Math.max(...copies)]
-  return copies.length === 0 ? '' : `${fewest < most ? `${fewest} to ` : ''}${most} ${most > 1 ? 'copies' : 'copy'}`
+const describeReplicas = (steps: readonly Step[]): string => {
+  const replicas = steps.flatMap((step) => step.replicas)
+  const [fewest, most] = [Math.min(...replicas), Math.max(...replicas)]
+  return replicas.length === 0
+    ? ''
+    : `${fewest < most ? `${fewest} to ` : ''}${most} ${most > 1 ? 'replicas' : 'replica'}`
 }
 
 /** Names the highest latency. With `--kill`, it names one for before the kill and one for after it. */
@@ -201,7 +203,7 @@ export const listNotes = (result: Judged): readonly string[] => {
   const { settings, runs } = result
   const [steps, shown] = [runs.flatMap((run) => run.steps), selectRows(result).flat()]
   const otherCores = Math.max(...steps.map((step) => step.otherCores))
-  const copies = describeCopies(steps)
+  const replicas = describeReplicas(steps)
   const fate =
     settings.server.length > 0 ? 'fell silent, or another process responded for it,' : 'died or lost a worker'
   return [
@@ -212,7 +214,7 @@ export const listNotes = (result: Judged): readonly string[] => {
       'The load generator reached its own limit of unfinished operations, and held others back.',
     otherCores > 0 &&
       `The machine was busy: other programs used up to ${otherCores.toFixed(1)} cores, which adds latency.`,
-    copies && `Acknowledgements confirmed ${copies} of each message.`,
+    replicas && `Acknowledgements confirmed ${replicas} of each message.`,
     shown.length > 0 && describePause(steps, settings),
     ...steps.map(describeReconnects),
     ...runs.map(({ overload }) => overload && describeOverload(overload, settings)),
@@ -235,8 +237,10 @@ export const summarize = (result: BenchResult): string => {
   if (!best && rate === 'search') return `No rate was good enough: at ${headline.rate} a second, p99 was ${p99} ms.`
   const verb = subscribers > 0 ? 'delivered' : 'acknowledged'
   const did = workload === 'connect' ? `accepted ${amount} subscribers` : `${verb} ${amount} messages`
-  const copies = steps.some((step) => step.copies.some((n) => n !== nodes)) ? `, with ${describeCopies(steps)}` : ''
-  const sentence = `${formatCount(nodes, 'node')} ${did} a second at p50 ${p50} ms and p99 ${p99} ms${copies}`
+  const replicas = steps.some((step) => step.replicas.some((n) => n !== nodes))
+    ? `, with ${describeReplicas(steps)}`
+    : ''
+  const sentence = `${formatCount(nodes, 'node')} ${did} a second at p50 ${p50} ms and p99 ${p99} ms${replicas}`
   const failed = run.steps
     .filter((step) => step.overload && step.overload !== 'one pause' && step.rate > (best?.rate ?? 0))
     .toSorted((a, b) => a.rate - b.rate)

@@ -55,8 +55,8 @@ export interface Step {
   readonly otherCores: number
   /** True if operations had to wait because the generator allows only so many to be unfinished. */
   readonly wasCapped: boolean
-  /** The distinct numbers of copies that acknowledgements have confirmed. */
-  readonly copies: readonly number[]
+  /** The distinct numbers of replicas that acknowledgements have confirmed. */
+  readonly replicas: readonly number[]
   /** When `--kill` struck, in milliseconds from the start of this step. That is halfway, or later on a busy machine. */
   readonly killMs: number | undefined
   /**
@@ -128,7 +128,7 @@ export class Runner {
     if (warmup > 0) await this.#measure(first, warmup, false)
     const capacity = rate === 'search' ? await searchRate((each) => this.#keepsUp(each), first) : (rate.at(-1) ?? 0)
     if (rate !== 'search') for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
-    // At half the highest rate, the remaining nodes have room for the clients of the dead one.
+    // At half the highest rate, the remaining nodes have capacity for the clients of the dead one.
     else if (kill && capacity > 0) await this.#step(capacity / 2, true)
     if (!overload || capacity === 0) return
     options.onPhase(`offering ${overload} × the capacity, and then half the capacity`)
@@ -213,7 +213,7 @@ export class Runner {
       overload,
       ...judgeUtilization({ cores: availableParallelism(), machineBusy, generatorCores, nodes }, settings),
       wasCapped: counts.some(({ wasCapped }) => wasCapped),
-      copies: [...new Set(counts.flatMap(({ copies }) => [...copies]))],
+      replicas: [...new Set(counts.flatMap(({ replicas }) => [...replicas]))],
       killMs: kill && kill.at - startAt,
       ...(kill && {
         reconnects: { disconnected: times.length, medianMs: median(times), longestMs: times.at(-1) ?? 0 },

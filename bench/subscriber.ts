@@ -62,7 +62,7 @@ export interface SubscriberRoute {
   readonly open: Open
   /** The nodes, in the order in which they are tried. */
   readonly servers: readonly string[]
-  readonly database: string
+  readonly tenant: string
   readonly transport: BenchTransport
   readonly token: string | undefined
   /** Where the subscription starts. `earliest` works only with long polls. */
@@ -118,9 +118,9 @@ export class MinimalSubscriber implements BenchSubscriber {
   }
 
   #connect(): void {
-    const { open, database, transport, token = '' } = this.route
+    const { open, tenant, transport, token = '' } = this.route
     const { channels } = this.subscription
-    const base = `${this.#server}/${encodeURIComponent(database)}/bus`
+    const base = `${this.#server}/${encodeURIComponent(tenant)}/bus`
     const tell = (input: NetworkInput): void => this.#receive(input)
     const fetch = (path: string, terms?: object): Io => {
       const body = terms && JSON.stringify({ channels, ...terms })
@@ -177,6 +177,6 @@ const tokenSeconds = 2 * 86_400
 export const tokenFor = (channels: readonly string[], secret: string): string => {
   const { CARILLON_JWT_ISSUER: iss, CARILLON_JWT_AUDIENCE: aud } = process.env
   const iat = Math.floor(Date.now() / 1000)
-  const claims = { sub: randomUUID(), subscribe: channels, databases: '*', iss, aud, iat, exp: iat + tokenSeconds }
+  const claims = { sub: randomUUID(), subscribe: channels, tenants: '*', iss, aud, iat, exp: iat + tokenSeconds }
   return sign(claims, Buffer.from(secret), {})
 }

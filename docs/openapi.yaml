@@ -9,11 +9,11 @@ info:
     Requests may have unknown members; responses have none.
 
 paths:
-  /{database}/bus/publish:
+  /{tenant}/bus/publish:
     post:
       summary: Publish one message, or a batch
       parameters:
-        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/cluster'
         - $ref: '#/components/parameters/idempotencyKey'
         - $ref: '#/components/parameters/traceparent'
@@ -22,16 +22,16 @@ paths:
         content: { application/json: { schema: { $ref: '#/components/schemas/Publish' } } }
       responses:
         '200':
-          description: The messages are in the memory of `copies` nodes.
+          description: The messages are in the memory of `replicas` nodes.
           content: { application/json: { schema: { $ref: '#/components/schemas/Published' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
-  /{database}/bus/poll:
+  /{tenant}/bus/poll:
     post:
       summary: Wait for messages after a cursor
       parameters:
-        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/tenant'
         - { name: Prefer, in: header, schema: { type: string }, description: '`wait=N` is the same as `timeout`.' }
       requestBody:
         required: true
@@ -43,15 +43,15 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
-  /{database}/bus/events:
+  /{tenant}/bus/events:
     get:
       summary: Subscribe with server-sent events
       parameters:
-        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/channel'
         - $ref: '#/components/parameters/pattern'
         - $ref: '#/components/parameters/member'
-        - $ref: '#/components/parameters/visit'
+        - $ref: '#/components/parameters/presence_session'
         - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
@@ -76,7 +76,7 @@ paths:
         - $ref: '#/components/parameters/server'
         - $ref: '#/components/parameters/cluster'
         - $ref: '#/components/parameters/resumes'
-        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/tenant'
       requestBody:
         required: true
         content: { application/json: { schema: { $ref: '#/components/schemas/Subscriptions' } } }
@@ -87,7 +87,7 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
-  /{database}/bus/socket:
+  /{tenant}/bus/socket:
     get:
       summary: Subscribe and publish over a WebSocket
       parameters:
@@ -96,11 +96,11 @@ paths:
         - $ref: '#/components/parameters/server'
         - $ref: '#/components/parameters/cluster'
         - $ref: '#/components/parameters/resumes'
-        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/channel'
         - $ref: '#/components/parameters/pattern'
         - $ref: '#/components/parameters/member'
-        - $ref: '#/components/parameters/visit'
+        - $ref: '#/components/parameters/presence_session'
         - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
@@ -112,11 +112,11 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
-  /{database}/bus/ticket:
+  /{tenant}/bus/ticket:
     post:
       summary: Exchange a token for a short-lived ticket that may go into a URL
       parameters:
-        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/tenant'
       responses:
         '200':
           description: The ticket.
@@ -124,11 +124,11 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
-  /{database}/bus/revoke:
+  /{tenant}/bus/revoke:
     post:
-      summary: Lock a user out of this database, or of all if it is *. Only admins may do that
+      summary: Lock a user out of this tenant, or of all if it is *. Only admins may do that
       parameters:
-        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/tenant'
       requestBody:
         required: true
         content: { application/json: { schema: { $ref: '#/components/schemas/Revoke' } } }
@@ -139,11 +139,11 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
-  /{database}/bus:
+  /{tenant}/bus:
     post:
       summary: Wait for one message, as Tryton's clients do
       parameters:
-        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/tenant'
       requestBody:
         required: true
         content: { application/json: { schema: { $ref: '#/components/schemas/TrytonPoll' } } }
@@ -154,11 +154,11 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
-  /{database}/bus/notify:
+  /{tenant}/bus/notify:
     post:
       summary: Send a notification to a Tryton user or client
       parameters:
-        - $ref: '#/components/parameters/database'
+        - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/idempotencyKey'
         - $ref: '#/components/parameters/traceparent'
       requestBody:
@@ -219,8 +219,8 @@ paths:
     get:
       summary: List the clients of all nodes
       parameters:
-        - { name: user, in: query, schema: { type: string }, description: 'Only this subject, with its latest events.' }
-        - { name: database, in: query, schema: { type: string }, description: 'Only this database.' }
+        - { name: user, in: query, schema: { type: string }, description: 'Only this user, with its latest events.' }
+        - { name: tenant, in: query, schema: { type: string }, description: 'Only this tenant.' }
         - { name: channel, in: query, schema: { type: string }, description: 'Only this channel. A star matches any characters.' }
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The most rows.' }
       responses:
@@ -232,10 +232,10 @@ paths:
 
   /top:
     get:
-      summary: Rank the channels, databases and subjects of the cluster
+      summary: Rank the channels, tenants and users of the cluster
       parameters:
         - { name: sort, in: query, schema: { enum: [rate, bytes, subscribers], default: rate }, description: 'What to rank by.' }
-        - { name: database, in: query, schema: { type: string }, description: 'Only this database.' }
+        - { name: tenant, in: query, schema: { type: string }, description: 'Only this tenant.' }
         - { name: channel, in: query, schema: { type: string }, description: 'Only this channel. A star matches any characters.' }
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 100, default: 10 }, description: 'The most rows.' }
       responses:
@@ -250,7 +250,7 @@ paths:
       summary: Read one page of the kept messages of a channel
       parameters:
         - { name: channel, in: query, required: true, schema: { type: string }, description: 'The admin must be allowed to subscribe to it.' }
-        - { name: database, in: query, schema: { type: string, default: main }, description: 'The database of the channel.' }
+        - { name: tenant, in: query, schema: { type: string, default: main }, description: 'The tenant of the channel.' }
         - { name: from, in: query, schema: { type: string, default: earliest }, description: 'earliest, last:N, last:Ns, or next of the previous page.' }
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The most rows.' }
       responses:
@@ -264,8 +264,8 @@ paths:
     get:
       summary: List the revocations and bans that are in force
       parameters:
-        - { name: user, in: query, schema: { type: string }, description: Only this subject. }
-        - { name: database, in: query, schema: { type: string }, description: Only those that apply to this database. }
+        - { name: user, in: query, schema: { type: string }, description: Only this user. }
+        - { name: tenant, in: query, schema: { type: string }, description: Only those that apply to this tenant. }
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 10000, default: 1000 } }
       responses:
         '200':
@@ -309,16 +309,16 @@ paths:
 
 components:
   parameters:
-    database:
-      { name: database, in: path, required: true, schema: { $ref: '#/components/schemas/Name' }, description: The tenant. }
+    tenant:
+      { name: tenant, in: path, required: true, schema: { $ref: '#/components/schemas/Name' }, description: The tenant. }
     channel:
       { name: channel, in: query, schema: { $ref: '#/components/schemas/Channels' }, description: Once for each channel. }
     pattern:
       { name: pattern, in: query, schema: { $ref: '#/components/schemas/Patterns' }, description: Once for each pattern. }
     member:
       { name: member, in: query, schema: { $ref: '#/components/schemas/Member' } }
-    visit:
-      { name: visit, in: query, schema: { $ref: '#/components/schemas/Visit' } }
+    presence_session:
+      { name: presence_session, in: query, schema: { $ref: '#/components/schemas/PresenceSession' } }
     info:
       { name: info, in: query, content: { application/json: { schema: { $ref: '#/components/schemas/Info' } } } }
     from:
@@ -379,17 +379,17 @@ components:
     Unavailable:
       description: |
         Try another node, or try again after `Retry-After`. The codes:
-        - 503: not_ready, draining, auth_unavailable, overloaded, too_few_copies, outcome_unknown, moved, wrong_cluster
+        - 503: not_ready, draining, auth_unavailable, overloaded, too_few_replicas, outcome_unknown, moved, wrong_cluster
       content: { application/json: { schema: { $ref: '#/components/schemas/Error' } } }
 
   schemas:
     Name:
-      description: The name of a channel or a database. 1 to 256 bytes of UTF-8 without control characters.
+      description: The name of a channel or a tenant. 1 to 256 bytes of UTF-8 without control characters.
       type: string
       minLength: 1
       maxLength: 256
     Channels: { type: array, items: { $ref: '#/components/schemas/Name' }, minItems: 1, maxItems: 1000 }
-    Cursor: { type: string, description: A position in the order of a database. It is valid on every node. }
+    Cursor: { type: string, description: A position in the order of a tenant. It is valid on every node. }
     Patterns:
       description: Each `*` matches any characters. A pattern has at most 8. A token needs the claim `patterns`.
       type: array
@@ -400,19 +400,19 @@ components:
       type: string
       minLength: 1
       maxLength: 128
-    Visit: { type: string, pattern: '^[A-Za-z0-9_-]{1,64}$', description: 'A random id for one stay of a member, which `leave` ends.' }
+    PresenceSession: { type: string, pattern: '^[A-Za-z0-9_-]{1,64}$', description: 'A random id for one stay of a member, which `leave` ends.' }
     Info: { type: object, description: 'What lists show about the member, at most 512 bytes. With a token, its claim `info`.' }
     From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*s?$' }, { $ref: '#/components/schemas/Cursor' }] }
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
-    Copies: { type: integer, minimum: 1, description: A number of nodes that hold a message. }
+    Replicas: { type: integer, minimum: 1, description: A number of nodes that hold a message. }
     StateVersion: { type: integer, minimum: 0, description: 'Answers a `state` or a `leave`, in place of a message id.' }
-    GapReason: { enum: [evicted, unknown_origin, other_log] }
+    GapReason: { enum: [evicted, unknown_cursor, log_replaced] }
 
     # Publishing
     NewMessage:
       type: object
       oneOf: [{ required: [channel] }, { required: [channels] }]
-      anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, visit, leave] }]
+      anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, presence_session, leave] }]
       properties:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
@@ -421,10 +421,10 @@ components:
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
         member: { $ref: '#/components/schemas/Member', description: The member whose state or leave this is. }
-        visit: { $ref: '#/components/schemas/Visit' }
+        presence_session: { $ref: '#/components/schemas/PresenceSession' }
         state_version: { type: integer, minimum: 0, description: 'With `state`: repeats the update that had this version, without replacing a later one.' }
         state: { type: object, description: 'In place of `message` on a `presence:` channel: what lists show of the member, at most 512 bytes.' }
-        leave: { const: true, description: 'In place of `message` on a `presence:` channel: ends the visit immediately.' }
+        leave: { const: true, description: 'In place of `message` on a `presence:` channel: ends the presence session immediately.' }
     Batch:
       type: object
       required: [messages]
@@ -435,29 +435,29 @@ components:
       anyOf: [{ $ref: '#/components/schemas/NewMessage' }, { $ref: '#/components/schemas/Batch' }]
       properties:
         ack: { enum: [all, local], default: all }
-        min_copies: { $ref: '#/components/schemas/Copies', default: 1 }
+        min_replicas: { $ref: '#/components/schemas/Replicas', default: 1 }
         producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$', description: A random id of the publisher. It needs `sequence`. }
         sequence: { type: integer, minimum: 0, description: The number of the first message that has no key. The others follow it. }
-        settled: { type: integer, minimum: 0, description: 'The producer will not repeat a number below this one. Default: `sequence`.' }
+        acked_below: { type: integer, minimum: 0, description: 'The producer will not repeat a number below this one. Default: `sequence`.' }
     PublishedOne:
       type: object
       additionalProperties: false
-      required: [copies]
+      required: [replicas]
       oneOf: [{ required: [message_id] }, { required: [version] }]
       properties:
         version: { $ref: '#/components/schemas/StateVersion' }
         message_id: { $ref: '#/components/schemas/Cursor' }
-        copies: { $ref: '#/components/schemas/Copies' }
+        replicas: { $ref: '#/components/schemas/Replicas' }
         duplicate: { const: true, description: The key was used before. }
     PublishedBatch:
       type: object
       additionalProperties: false
-      required: [copies]
+      required: [replicas]
       oneOf: [{ required: [message_ids] }, { required: [versions] }]
       properties:
         versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
         message_ids: { type: array, items: { $ref: '#/components/schemas/Cursor' } }
-        copies: { $ref: '#/components/schemas/Copies' }
+        replicas: { $ref: '#/components/schemas/Replicas' }
         duplicates: { $ref: '#/components/schemas/Duplicates' }
     Duplicates:
       description: The indexes of the messages whose key was used before.
@@ -497,7 +497,7 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
-        visit: { $ref: '#/components/schemas/Visit' }
+        presence_session: { $ref: '#/components/schemas/PresenceSession' }
         info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
     Subscriptions:
@@ -513,7 +513,7 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
-        visit: { $ref: '#/components/schemas/Visit' }
+        presence_session: { $ref: '#/components/schemas/PresenceSession' }
         info: { $ref: '#/components/schemas/Info' }
         cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
         limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
@@ -582,7 +582,7 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
-        visit: { $ref: '#/components/schemas/Visit' }
+        presence_session: { $ref: '#/components/schemas/PresenceSession' }
         info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
     UnsubscribeFrame:
@@ -634,7 +634,7 @@ components:
     PublishedFrame:
       type: object
       additionalProperties: false
-      required: [type, id, copies]
+      required: [type, id, replicas]
       properties:
         type: { const: published }
         id: { $ref: '#/components/schemas/RequestId' }
@@ -642,7 +642,7 @@ components:
         version: { $ref: '#/components/schemas/StateVersion' }
         versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
         message_ids: { type: array, items: { $ref: '#/components/schemas/Cursor' } }
-        copies: { $ref: '#/components/schemas/Copies' }
+        replicas: { $ref: '#/components/schemas/Replicas' }
         duplicate: { const: true }
         duplicates: { $ref: '#/components/schemas/Duplicates' }
     MessageFrame:
@@ -735,7 +735,7 @@ components:
         priority: { type: [integer, 'null'], minimum: 0, maximum: 3, default: 1 }
         user: { type: [string, integer, 'null'] }
         client: { type: [string, integer, 'null'] }
-        min_copies: { type: [integer, 'null'], minimum: 1, default: 1 }
+        min_replicas: { type: [integer, 'null'], minimum: 1, default: 1 }
 
     # Other responses
     Error:
@@ -751,7 +751,7 @@ components:
             code: { type: string }
             message: { type: string }
             limit: { type: string, description: The limit that was reached. }
-            faults:
+            errors:
               description: The messages for which a batch is refused.
               type: array
               items:
@@ -767,10 +767,10 @@ components:
           enum: [unknown, partial]
           description: >-
             Without it, nothing was stored. With `unknown`, the message may still be delivered, so retry with the same key.
-            With `partial`, the batch is stored except for its `faults`, and the next four fields describe it.
+            With `partial`, the batch is stored except for its `errors`, and the next four fields describe it.
         message_ids: { type: array, items: { type: string } }
         versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
-        copies: { $ref: '#/components/schemas/Copies' }
+        replicas: { $ref: '#/components/schemas/Replicas' }
         duplicates: { $ref: '#/components/schemas/Duplicates' }
         retry_after: { type: number, description: 'Seconds, as in the header `Retry-After`.' }
     Ticket:
@@ -799,49 +799,49 @@ components:
     ConnectedClient:
       type: object
       additionalProperties: false
-      required: [node, address, database, transport, channels, channelCount, since, behindBytes, isBehind]
+      required: [node, address, tenant, transport, channels, channel_count, since, behind_bytes, behind]
       properties:
         node: { type: string }
-        subject: { type: string }
+        user: { type: string }
         address: { type: string }
-        database: { type: string }
+        tenant: { type: string }
         transport: { enum: [ws, sse, poll, embedded] }
         channels: { type: array, items: { type: string }, maxItems: 20 }
-        channelCount: { type: integer }
+        channel_count: { type: integer }
         since: { type: string, description: A time in ISO 8601. }
-        behindBytes: { type: integer }
-        isBehind: { type: boolean }
+        behind_bytes: { type: integer }
+        behind: { type: boolean }
         expires: { type: string, description: A time in ISO 8601. }
     UserIncident:
       type: object
       additionalProperties: false
-      required: [time, node, address, database, type, reason, count]
+      required: [time, node, address, tenant, type, reason, count]
       properties:
         time: { type: string, description: A time in ISO 8601. }
         node: { type: string }
-        subject: { type: string }
+        user: { type: string }
         address: { type: string }
-        database: { type: string }
+        tenant: { type: string }
         type: { enum: [refusal, gap, disconnect] }
         reason: { type: string }
         count: { type: integer }
     Top:
       type: object
       additionalProperties: false
-      required: [answered, missing, channels, databases, subjects]
+      required: [answered, missing, channels, tenants, users]
       properties:
         answered: { type: array, items: { type: string } }
         missing: { type: array, items: { type: string }, description: The nodes and workers that did not answer. }
         channels: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
-        databases: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
-        subjects: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
+        tenants: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
+        users: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
     TopRow:
       type: object
       additionalProperties: false
-      required: [database, name, rate, messages, bytes, subscribers]
+      required: [tenant, name, rate, messages, bytes, subscribers]
       properties:
-        database: { type: string }
-        name: { type: string, description: The channel or subject. Empty if there is none. }
+        tenant: { type: string }
+        name: { type: string, description: The channel or user. Empty if there is none. }
         rate: { type: integer, description: Messages in one second. }
         messages: { type: integer }
         bytes: { type: integer }
@@ -866,9 +866,9 @@ components:
         text: { type: string, description: The JSON of the message. }
     Revoke:
       type: object
-      required: [subject]
+      required: [user]
       properties:
-        subject: { $ref: '#/components/schemas/Name' }
+        user: { $ref: '#/components/schemas/Name' }
         ban: { type: string, description: 'A time in ISO 8601 with its zone, or forever. lift ends a ban, and revokes nothing.' }
     Revoked:
       type: object
@@ -889,10 +889,10 @@ components:
           items:
             type: object
             additionalProperties: false
-            required: [kind, subject, database, time]
+            required: [kind, user, tenant, time]
             properties:
               kind: { enum: [tokens, ban] }
-              subject: { type: string }
-              database: { type: string }
+              user: { type: string }
+              tenant: { type: string }
               time: { type: string, description: The kind tokens refuses the tokens that were issued before this time. }
               until: { type: string, description: Missing for a ban that lasts until it is lifted. }

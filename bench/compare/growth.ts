@@ -30,7 +30,7 @@ const simulate = (members: number, observers: number, options: Partial<CoreOptio
   const publish = (count: number, channels: number, perMs: number): void => {
     for (let i = 1; i <= count; i++) {
       const tail = `"text":"${'x'.repeat(190)}"}`
-      nodes[0]?.publish({ database: 'main', channel: `channel-${published++ % channels}`, head: '', tail })
+      nodes[0]?.publish({ tenant: 'main', channel: `channel-${published++ % channels}`, head: '', tail })
       if (i % perMs === 0) network.pass(1)
     }
     nodes[0]?.outcomes.clear()

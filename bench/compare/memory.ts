@@ -15,28 +15,28 @@ const large = 2 ** 40
 const now = { ms: 1000, wall: 1.7e12 }
 
 const publish = (channel: string, more: Partial<NewMessage> = {}): Input => {
-  const message = { database: 'main', channel, head: '', tail: '"n":1}', ...more }
-  return { type: 'publish', publisher: {}, ack: 'all', minCopies: 1, messages: [message] }
+  const message = { tenant: 'main', channel, head: '', tail: '"n":1}', ...more }
+  return { type: 'publish', publisher: {}, ack: 'all', minReplicas: 1, messages: [message] }
 }
 
 /**
  * Returns a publish with an idempotency key that is a UUID. The message is evicted immediately, so that only the key is
  * measured.
  */
-const claiming = (subject: string, digest?: number): Input => {
-  const claim = createClaim({ subject }, randomUUID(), digest, digest === undefined ? 0 : undefined)
+const claiming = (user: string, digest?: number): Input => {
+  const claim = createClaim({ user }, randomUUID(), digest, digest === undefined ? 0 : undefined)
   return publish('a', { claim, number: 0 })
 }
 
 const poll = (channels: readonly string[], more: Partial<Poll> = {}): Input => {
-  const terms = { database: 'main', channels, from: 'now', limit: 10, waitMs: 1e6 } as const
+  const terms = { tenant: 'main', channels, from: 'now', limit: 10, waitMs: 1e6 } as const
   return { type: 'poll', subscriber: {}, ...terms, ...more }
 }
 
 const hundred = Array.from({ length: 100 }, (_, i) => `shared ${i}`)
 
 const measureHeap = (make: (i: number) => Input, retentionCount = large): number => {
-  const options = { ...coreDefaults, retentionCount, retentionBytes: large, databaseShare: 100 }
+  const options = { ...coreDefaults, retentionCount, retentionBytes: large, maxTenantShare: 100 }
   const engine = new Engine({ options, random: Math.random, now, Log: MeshLog })
   const fill = (from: number, to: number): void => {
     for (let i = from; i < to; i++) engine.step(make(i), now)
@@ -64,7 +64,7 @@ const rows = [
   ['key, with its memory outside the heap', measureHeap(() => claiming('', 1), 1), costs.key],
   ['producer, likewise', measureHeap(() => claiming(''), 1), costs.key],
   [
-    'producer with a subject of its own, likewise',
+    'producer with a user of its own, likewise',
     measureHeap(() => claiming(randomUUID()), 1),
     costs.key * (1 + accountCost),
   ],

@@ -321,7 +321,7 @@ const comparisons = {
       { ...sockets, name: 'the start of the server', publishers: 0, subscribers: 0 },
     ],
   },
-  copies: { servers: [nats, carillon('Carillon', 3), redis], loads: [publish] },
+  replicas: { servers: [nats, carillon('Carillon', 3), redis], loads: [publish] },
   workers: {
     servers: [carillon('one process', 1), carillon('four workers', 1, 4)],
     loads: [{ ...events, name: 'server-sent events, 4,000 clients', subscribers: 4000 }],

@@ -9,7 +9,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not respond"
-          description: The other nodes continue, with one copy less of each message. Read the log of this node, and start it again.
+          description: The other nodes continue, with one replica less of each message. Read the log of this node, and start it again.
       - alert: CarillonAllDown
         expr: absent(carillon_ready{job="carillon"} == 1)
         for: 30s
@@ -25,7 +25,7 @@ groups:
           summary: "{{ $labels.instance }} is running but accepts no requests"
           description: Its /readyz and its log say why. `carillon doctor` names the remedy.
       - alert: CarillonSplit
-        expr: carillon_view_is_majority{job="carillon"} == 0
+        expr: carillon_has_quorum{job="carillon"} == 0
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -38,8 +38,8 @@ groups:
         annotations:
           summary: Subscribers are spread unevenly over the nodes
           description: The nodes cannot move their clients. Look for a sticky proxy, or one that lacks a node. See docs/load-balancing.md.
-      - alert: CarillonMemberApart
-        expr: carillon_cluster_members{job="carillon", state="apart"} > 0
+      - alert: CarillonMemberPartitioned
+        expr: carillon_cluster_members{job="carillon", state="partitioned"} > 0
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -88,27 +88,27 @@ groups:
           description: Connected users are still served. Add workers, nodes or CPU, or reduce the load. See docs/overload.md.
       - alert: CarillonNearLimit
         expr: >-
-          sum by (instance) (carillon_subscribers{job="carillon", transport!="poll"}) / on (instance) group_right carillon_limit{limit="streams"} > 0.75
+          sum by (instance) (carillon_subscribers{job="carillon", transport!="poll"}) / on (instance) group_right carillon_limit{limit="streaming_connections"} > 0.75
           or carillon_http_connections{job="carillon"} / on (instance) group_right carillon_limit{limit="connections"} > 0.75
           or carillon_memory_bytes{job="carillon"} / on (instance) group_right carillon_limit{limit="memory"} > 0.75
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of {{ $labels.limit }}"
-          description: Add a node, or raise that limit (--max-streams, --max-connections or --max-memory).
+          description: Add a node, or raise that limit (--max-streaming-connections, --max-connections or --max-memory).
       - alert: CarillonFull
-        expr: carillon_subscriber_room{job="carillon"} == 0
+        expr: carillon_subscriber_capacity_remaining{job="carillon"} == 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has no room for more subscribers"
+          summary: "{{ $labels.instance }} has no capacity for more subscribers"
           description: "`carillon doctor` names the limit. Raise it, or add a node."
-      - alert: CarillonNoFailoverRoom
+      - alert: CarillonNoFailoverCapacity
         expr: carillon_failover_shortfall{job="carillon"} > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "If {{ $labels.instance }} fails, {{ $value }} of its subscribers will find no room"
+          summary: "If {{ $labels.instance }} fails, {{ $value }} of its subscribers will find no capacity"
           description: The same holds for a rolling restart. Add a node, or raise the limits of all nodes.
       - alert: CarillonSlowConsumers
         expr: sum by (instance) (rate(carillon_slow_consumer_disconnects_total{job="carillon"}[5m])) > 1

@@ -113,7 +113,7 @@ spec:
             - { name: CARILLON_PEER_LISTEN, value: 0.0.0.0:7500 }
             - { name: CARILLON_ADVERTISE, value: $(POD_NAME).carillon-peers:7500 }
             - { name: CARILLON_JOIN, value: carillon-peers:7500 }
-            - { name: CARILLON_MIN_MEMBERS, value: '2' }
+            - { name: CARILLON_QUORUM, value: '2' }
             - { name: CARILLON_SECRET_FILE, value: /etc/carillon/peer-secret }
             - { name: CARILLON_AUTH, value: jwt }
             - { name: CARILLON_JWT_SECRET_FILE, value: /etc/carillon/jwt-secret }

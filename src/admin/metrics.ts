@@ -25,9 +25,9 @@ export interface Traffic {
   readonly subscribers: number
   /** How many of those subscribers are long polls. */
   readonly polls: number
-  /** An estimate of how many more subscribers the limits on streams, connections and memory allow. */
-  readonly room: number
-  /** The names of the limits that leave no room. */
+  /** An estimate of how many more subscribers the limits on streaming connections, connections and memory allow. */
+  readonly capacity: number
+  /** The names of the limits that leave no capacity. */
   readonly reached: readonly string[]
   /** The limits that each process has for its own clients, by name. */
   readonly maxima: Numbers
@@ -79,7 +79,7 @@ const measured = (name: string, gauge: string, help: string): Family => ({
   read: ({ status }) => status.gauges[gauge],
 })
 
-const memberStates = ['alive', 'suspect', 'down', 'left', 'apart'] as const
+const memberStates = ['alive', 'suspect', 'down', 'left', 'partitioned'] as const
 
 const delivered = ({ status, traffic }: Snapshot): Series[] => {
   const { delivered: all = 0, delivered_to_streams: pushed = 0 } = status.counters
@@ -92,8 +92,8 @@ const subscribers = ({ status, traffic }: Snapshot): Series[] => {
 }
 
 const gaps = ({ status }: Snapshot): Series[] => {
-  const { gaps: all = 0, gaps_unknown_origin: strange = 0, gaps_other_log: foreign = 0 } = status.counters
-  return Object.entries({ evicted: all - strange - foreign, unknown_origin: strange, other_log: foreign })
+  const { gaps: all = 0, gaps_unknown_cursor: strange = 0, gaps_log_replaced: foreign = 0 } = status.counters
+  return Object.entries({ evicted: all - strange - foreign, unknown_cursor: strange, log_replaced: foreign })
 }
 
 const members = ({ status }: Snapshot): Series[] =>
@@ -104,9 +104,9 @@ const lag = ({ status }: Snapshot): Series[] =>
 
 const hasQuorum = ({ status }: Snapshot): number => {
   const known = status.members.filter(({ state }) => state !== 'left')
-  // Count only the members that are reachable. A node that reaches fewer than `--min-members` nodes keeps its last
+  // Count only the members that are reachable. A node that reaches fewer than `--quorum` nodes keeps its last
   // member list, which may include nodes that are gone.
-  const present = known.filter(({ inView, state }) => inView && state !== 'down' && state !== 'suspect')
+  const present = known.filter(({ in_view: inView, state }) => inView && state !== 'down' && state !== 'suspect')
   return Number(!!status.observer || present.length * 2 > known.length)
 }
 
@@ -134,30 +134,30 @@ export const families: readonly Family[] = [
   { type: 'counter', name: 'carillon_messages_delivered_total', labels: ['transport'], read: delivered,
     help: 'Deliveries to subscribers of this node.' },
   { type: 'gauge', name: 'carillon_subscribers', labels: ['transport'], read: subscribers,
-    help: 'Waiting polls and open streams at this node.' },
+    help: 'Waiting polls and streaming connections at this node.' },
   measured('carillon_subscriber_skew', 'skew', "Largest difference between a node's subscribers and its fair share, as a fraction of that share."),
   { type: 'gauge', name: 'carillon_limit', labels: ['limit'], read: maxima,
-    help: 'The limits in effect, after they were fitted to the memory: streams, connections, memory, channels and retained_bytes.' },
-  { type: 'gauge', name: 'carillon_subscriber_room', read: ({ traffic }) => traffic.room,
+    help: 'The limits in effect, after they were fitted to the memory: streaming_connections, connections, memory, channels and retained_bytes.' },
+  { type: 'gauge', name: 'carillon_subscriber_capacity_remaining', read: ({ traffic }) => traffic.capacity,
     help: 'An estimate of how many more subscribers the tightest limit of this node allows.' },
-  measured('carillon_failover_shortfall', 'failover_shortfall', 'Subscribers of this node for whom the other nodes would have no room if it failed.'),
+  measured('carillon_failover_shortfall', 'failover_shortfall', 'Subscribers of this node for whom the other nodes would have no capacity if it failed.'),
   counted('carillon_subscribers_moved_total', 'moved', 'Connections that this node has ended to even out the load.'),
-  measured('carillon_subscriptions', 'subscriptions', 'Channels of all waiting polls and open streams together.'),
+  measured('carillon_subscriptions', 'subscriptions', 'Channels of all waiting polls and streaming connections together.'),
   measured('carillon_memory_bytes', 'memory_bytes', 'Heap for channels, messages and subscribers; see --max-memory.'),
   { type: 'histogram', name: 'carillon_publish_duration_seconds', spread: ({ status }) => status.times.publish,
     help: 'Time from a publish until all members of the view hold the message.' },
   { type: 'histogram', name: 'carillon_delivery_lag_seconds', spread: ({ status }) => status.times.delivery,
     help: 'Time from the acceptance of a message on any node until this node commits it, by the clocks of both nodes.' },
-  measured('carillon_log_messages', 'retained_messages', 'Retained messages.'),
+  measured('carillon_retained_messages', 'retained_messages', 'Retained messages.'),
   measured('carillon_retained_bytes', 'retained_bytes', 'Bytes of retained messages.'),
   measured('carillon_unacknowledged_bytes', 'unacknowledged_bytes', 'Bytes of messages that some member has not confirmed yet.'),
   measured('carillon_publishes_waiting', 'publishing', 'Publishes without a response.'),
   measured('carillon_observers', 'observers', 'Observers that follow this node, directly or through others.'),
   measured('carillon_channels', 'channels', 'Channels with messages.'),
-  measured('carillon_keys', 'keys', 'Retained idempotency keys.'),
+  measured('carillon_idempotency_keys', 'keys', 'Retained idempotency keys.'),
   measured('carillon_producer_records', 'producers', 'Records by which repeated messages of producers are recognized.'),
-  counted('carillon_keys_evicted_total', 'keys_evicted', 'Idempotency keys that were forgotten early, for lack of room.'),
-  counted('carillon_producers_evicted_total', 'producers_evicted', 'Producers that were forgotten early, for lack of room.'),
+  counted('carillon_keys_evicted_total', 'keys_evicted', 'Idempotency keys that were forgotten early, for lack of capacity.'),
+  counted('carillon_producers_evicted_total', 'producers_evicted', 'Producers that were forgotten early, for lack of capacity.'),
   counted('carillon_messages_evicted_total', 'evicted', 'Messages dropped by age, number or size.'),
   { type: 'counter', name: 'carillon_gaps_total', labels: ['reason'], read: gaps,
     help: 'Responses that reported missing messages.' },
@@ -168,7 +168,7 @@ export const families: readonly Family[] = [
     help: 'Messages of this node that a member has not confirmed yet.' },
   { type: 'gauge', name: 'carillon_cluster_members', labels: ['state'], read: members,
     help: 'Known nodes, including this one.' },
-  { type: 'gauge', name: 'carillon_view_is_majority', read: hasQuorum,
+  { type: 'gauge', name: 'carillon_has_quorum', read: hasQuorum,
     help: '1 if more than half of the known nodes are in the view of this node. Nodes that have left do not count. Nodes also serve without a majority.' },
   counted('carillon_view_changes_total', 'views', 'Membership changes.'),
   { type: 'gauge', name: 'carillon_ready', read: ({ status }) => Number(status.ready),

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseTime } from '../auth/revoked-tokens.js'
 import {
-  allDatabases,
+  allTenants,
   type Revocation,
   type Revocations,
   revocationLimits,
@@ -37,8 +37,8 @@ const unconfirmed = createErrorResponse(
   { unknown: true },
 )
 
-const fields = new Fields<{ subject: string; ban: string }, undefined>({
-  subject: (reader) => readString(reader, 'subject'),
+const fields = new Fields<{ user: string; ban: string }, undefined>({
+  user: (reader) => readString(reader, 'user'),
   ban: (reader) => readString(reader, 'ban'),
 })
 
@@ -52,33 +52,33 @@ const parseBan = (ban: string, atMs: number): number => {
   return refuse('ban must be "forever", "lift", or a time in the future with its zone, such as 2030-01-31T12:00:00Z')
 }
 
-const readRevocations = ({ database, context }: HttpRequest, body: JsonReader, known: Revocations | undefined) => {
-  const { subject = '', ban } = fields.readBody(body, undefined)
+const readRevocations = ({ tenant, context }: HttpRequest, body: JsonReader, known: Revocations | undefined) => {
+  const { user = '', ban } = fields.readBody(body, undefined)
   const { channelBytes } = context.options
-  if (!fits(subject, channelBytes)) refuse(`subject must be the sub of a token, of 1 to ${channelBytes} bytes`)
-  if (/^api-key(:|$)/.test(subject)) refuse('this subject is an API key: remove the key from --api-key-file instead')
-  const earlier = known?.bySubject.get(subject) ?? []
+  if (!fits(user, channelBytes)) refuse(`user must be the sub of a token, of 1 to ${channelBytes} bytes`)
+  if (/^api-key(:|$)/.test(user)) refuse('this user is an API key: remove the key from --api-key-file instead')
+  const earlier = known?.byUser.get(user) ?? []
   // `iat` counts whole seconds, so all tokens of the current second are revoked. `atMs` is never before that of an
   // earlier revocation, or a node with a slow clock would make revoked tokens valid again.
   const atMs = Math.max(1000 * Math.floor(Date.now() / 1000) + 999, ...earlier.map((each) => each.atMs))
-  const tokens: Revocation = { kind: 'tokens', database, subject, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
+  const tokens: Revocation = { kind: 'tokens', tenant, user, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
   if (ban === undefined) return [tokens]
   const banned: Revocation = { ...tokens, kind: 'ban', untilMs: parseBan(ban, atMs) }
   if (ban !== 'lift') return [tokens, banned]
   // A lift of a misspelt name, or one that would leave the user banned, must not look like a success.
   if (earlier.length === 0) refuse('no user of this name is locked out: see carillon revoke --list')
   const isElsewhere = (each: Revocation): boolean =>
-    each.database !== database && [database, each.database].includes(allDatabases)
+    each.tenant !== tenant && [tenant, each.tenant].includes(allTenants)
   const others = earlier.filter((each) => each.kind === 'ban' && each.untilMs > Date.now() && isElsewhere(each))
-  if (others.length > 0 && database !== allDatabases)
-    refuse('this user is banned from all databases: lift that ban in the database *')
-  return [banned, ...others.map((each) => ({ ...banned, database: each.database }))]
+  if (others.length > 0 && tenant !== allTenants)
+    refuse('this user is banned from all tenants: lift that ban in the tenant *')
+  return [banned, ...others.map((each) => ({ ...banned, tenant: each.tenant }))]
 }
 
 const publish = (bus: NodeHandle, revocations: readonly Revocation[]): Promise<Outcome> =>
   new Promise((resolve) => {
     const publisher = { settle: (effect: Effect) => effect.type === 'published' && resolve(effect.outcome) }
-    bus.step({ type: 'publish', publisher, messages: revocations.map(toMessage), ack: 'all', minCopies: 1 })
+    bus.step({ type: 'publish', publisher, messages: revocations.map(toMessage), ack: 'all', minReplicas: 1 })
   })
 
 export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, surveys: Surveys): Route => {
@@ -98,10 +98,10 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
     const nextSecond = sleep(1001 - (Date.now() % 1000))
     const outcome = await publish(bus, revocations)
     if (!outcome.ok) return request.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
-    for (const { kind, subject, database, untilMs } of revocations)
+    for (const { kind, user, tenant, untilMs } of revocations)
       bus.report({
         event: untilMs > 0 ? 'user_revoked' : 'ban_lifted',
-        detail: { kind, subject, database, by: request.identity.subject },
+        detail: { kind, user, tenant, by: request.identity.user },
       })
     const coverage = await askInTurn(revocations)
     if (!coverage) return request.refuse(unconfirmed)
@@ -117,21 +117,20 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
     if (bus.status().log.kind === 'jetstream') refuse('nodes on JetStream keep no lasting state: use --revoked-tokens')
     revoke(request, readRevocations(request, body, bus.revocations)).catch((error) => request.fail(error))
   }
-  return { path: '/{database}/bus/revoke', methods: ['POST'], right: 'admin', bodyLimit: 'bodyBytes', handle }
+  return { path: '/{tenant}/bus/revoke', methods: ['POST'], right: 'admin', bodyLimit: 'maxMessageBytes', handle }
 }
 
 /** Lists the revocations that are in force at this node. It yields wherever the work may pause. */
 export function* listRevocations(bus: NodeHandle, node: string, filter: Filter): Generator<void, RevocationList> {
   const revocations: RevocationList['revocations'][number][] = []
   let total = 0
-  for (const own of bus.revocations?.bySubject.values() ?? [])
-    for (const { kind, subject, database, atMs, untilMs } of own) {
+  for (const own of bus.revocations?.byUser.values() ?? [])
+    for (const { kind, user, tenant, atMs, untilMs } of own) {
       yield
-      const isInDatabase = database === allDatabases || database === (filter.database ?? database)
-      if (untilMs <= Date.now() || subject !== (filter.user ?? subject) || !isInDatabase || ++total > filter.limit)
-        continue
+      const isInTenant = tenant === allTenants || tenant === (filter.tenant ?? tenant)
+      if (untilMs <= Date.now() || user !== (filter.user ?? user) || !isInTenant || ++total > filter.limit) continue
       const until = untilMs - atMs < revocationLimits.keptMs.ban ? new Date(untilMs).toISOString() : undefined
-      revocations.push({ kind, subject, database, time: new Date(atMs).toISOString(), until })
+      revocations.push({ kind, user, tenant, time: new Date(atMs).toISOString(), until })
     }
   return { node, total, revocations }
 }

@@ -146,7 +146,7 @@ export class Admin {
     if (this.isStopping || bus.draining) return { code: 'draining', reason: 'the node is stopping' }
     if (bus.ready) return undefined
     const status = bus.status()
-    return { code: 'not_ready', reason: explainUnready(status) + (status.catchUp ? `; it is ${status.catchUp}` : '') }
+    return { code: 'not_ready', reason: explainUnready(status) + (status.catch_up ? `; it is ${status.catch_up}` : '') }
   }
 
   #readiness({ query }: HttpRequest, showsReason: boolean): PageView {
@@ -174,10 +174,13 @@ export class Admin {
       return { headers: json, body: isAdmin || this.directory.isShownTo(request) ? withLoads : hidden }
     }
     const { status } = this.snapshot()
-    const { connectionsMax, streamsMax } = this.context.options
+    const { maxConnections, maxStreamingConnections } = this.context.options
     // Each worker enforces the limits separately, so the node's limits are multiplied by the number of workers.
     const processes = status.workers?.length || 1
-    const limits = { connections: connectionsMax * processes, streams: streamsMax * processes }
+    const limits = {
+      connections: maxConnections * processes,
+      streaming_connections: maxStreamingConnections * processes,
+    }
     // Report the same readiness here as `/readyz` does.
     const unready = (this.parts.siblings?.unready ?? this.unready)?.reason
     const readiness = { ready: unready === undefined, unready, ...(this.isStopping && { state: 'draining' }) }
@@ -193,7 +196,7 @@ export class Admin {
     const name = new URLSearchParams(query).get('name') ?? ''
     const { members, observers = [], observer } = this.snapshot().status
     const member = members.find((each) => each.name === name)
-    if (member?.state === 'alive' || member?.state === 'apart' || observers.some((each) => each.name === name))
+    if (member?.state === 'alive' || member?.state === 'partitioned' || observers.some((each) => each.name === name))
       throw new BusError(
         'node_running',
         `${name} is running: stop it, and the other nodes will forget it by themselves`,
@@ -239,7 +242,7 @@ export class Admin {
 const withoutPeerFields = (name: string, value: unknown): unknown =>
   name === 'settings' || name === 'removed' ? undefined : value
 
-const observerReason = ({ source, behindMs }: ObserverStatus): string => {
+const observerReason = ({ source, behind_ms: behindMs }: ObserverStatus): string => {
   const where =
     source === '' ? 'this observer is not connected to any node that it could follow' : `it follows ${source}`
   return behindMs === undefined

@@ -21,18 +21,18 @@ export class ApiKey extends Permissions {
     key: string,
     claims: RawClaims,
   ) {
-    super({ databases: '*', ...claims })
+    super({ tenants: '*', ...claims })
     this.digest = hashKey(key)
   }
 }
 
-const lists = ['databases', 'publish', 'subscribe'] as const
+const lists = ['tenants', 'publish', 'subscribe'] as const
 
 /**
  * Matches a setting that has run into the previous one because a space is missing, as in `name=shop,publish=news`. Such
  * a line must be refused: the second setting would be ignored, and the key could end up with unrestricted access.
  */
-const hiddenSetting = /[,;#=](?:databases|publish|subscribe|name)=|^name=.*[,;#]admin\b/
+const hiddenSetting = /[,;#=](?:tenants|publish|subscribe|name)=|^name=.*[,;#]admin\b/
 
 const refuse = (rule: string): never => {
   throw new BusError('bad_option', rule)
@@ -47,7 +47,7 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
       value === undefined ? name === 'admin' || name === 'patterns' : value !== '' && (isList || name === 'name')
     if (!isKnown)
       refuse(
-        'may name databases=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key, and nothing else',
+        'may name tenants=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key, and nothing else',
       )
     if (hiddenSetting.test(setting)) refuse(`has another setting inside ${name}: separate settings by spaces`)
     if (claims[name] !== undefined) refuse(`names ${name} twice`)
@@ -57,7 +57,7 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
 }
 
 /**
- * Parses a line such as `KEY name=shop databases=shop publish=orders:*,news`. A key without settings may do everything.
+ * Parses a line such as `KEY name=shop tenants=shop publish=orders:*,news`. A key without settings may do everything.
  * Throws BusError `bad_option`, whose message the caller prefixes with the file name and line number.
  */
 export const readApiKey = (line: string): ApiKey => {
@@ -109,14 +109,14 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   #accept(identity: Identity, caller: AuthRequest): Identity {
-    const earlier = this.#revocations?.bySubject.get(identity.publisher ?? '')
+    const earlier = this.#revocations?.byUser.get(identity.publisher ?? '')
     if (!earlier) return identity
     if (identity !== caller.known) this.#outlivedMs.set(identity, Math.max(...earlier.map(({ atMs }) => atMs)))
     return this.#refuseRevoked(identity, caller)
   }
 
   #isSuspect({ publisher = '' }: Identity): boolean {
-    return this.#revocations?.bySubject.has(publisher) === true
+    return this.#revocations?.byUser.has(publisher) === true
   }
 
   /**
@@ -126,18 +126,18 @@ export class ApiKeyAuthenticator implements Authenticator {
    */
   #refuseRevoked(
     identity: Identity,
-    { database, right }: Pick<AuthRequest, 'database' | 'right'>,
+    { tenant, right }: Pick<AuthRequest, 'tenant' | 'right'>,
     sessionMs = Number.POSITIVE_INFINITY,
   ): Identity {
     if (!this.#isSuspect(identity)) return identity
-    // The right `admin` reaches beyond one database, so a revocation in any database of the token withdraws it.
+    // The right `admin` reaches beyond one tenant, so a revocation in any tenant of the token withdraws it.
     const isAdminIn = (name: string): boolean =>
-      right === 'admin' && identity instanceof Permissions && identity.isAdmin && identity.databases.allow(name)
+      right === 'admin' && identity instanceof Permissions && identity.isAdmin && identity.tenants.allow(name)
     const issuedMs =
       identity instanceof TokenPermissions ? identity.source.iat && 1000 * identity.source.iat : sessionMs
     const found = this.#revocations?.find(
       identity.publisher ?? '',
-      (name) => name === database || isAdminIn(name),
+      (name) => name === tenant || isAdminIn(name),
       issuedMs,
       Date.now(),
     )
@@ -150,10 +150,10 @@ export class ApiKeyAuthenticator implements Authenticator {
     return !this.#isSuspect(identity) && this.next.isUnchanged?.(identity) === true
   }
 
-  confirm(identity: Identity, database: string): void | Promise<void> {
+  confirm(identity: Identity, tenant: string): void | Promise<void> {
     if (!(identity instanceof ApiKey)) {
-      this.#refuseRevoked(identity, { database, right: 'connect' }, this.#outlivedMs.get(identity) ?? 0)
-      return this.next.confirm?.(identity, database)
+      this.#refuseRevoked(identity, { tenant, right: 'connect' }, this.#outlivedMs.get(identity) ?? 0)
+      return this.next.confirm?.(identity, tenant)
     }
     if (!this.#keys.includes(identity)) throw invalidToken('the API key or its rights have changed')
   }

@@ -94,7 +94,7 @@ export const invalidToken = (message: string): ErrorWithHeaders =>
 
 /**
  * Returns the 403 error for a valid token that does not permit the request. The error does not reveal whether the
- * channel or database exists.
+ * channel or tenant exists.
  */
 export const insufficient = (message: string): ErrorWithHeaders =>
   withChallenge('forbidden', message, challenge('insufficient_scope', message))

@@ -71,7 +71,7 @@ const messageFor = ({ code = '', message }: NodeJS.ErrnoException): string => {
   return claim ? wrongClaim(claim) : (messages[code] ?? malformed)
 }
 
-const subjectOf = (token: string): string | undefined => {
+const userOf = (token: string): string | undefined => {
   const { sub } = library().createDecoder()(token)
   return typeof sub === 'string' || typeof sub === 'number' ? String(sub) : undefined
 }
@@ -113,9 +113,9 @@ export class Verifier {
         return { claims: verify(token), key }
       } catch (error) {
         why = messageFor(error as Error)
-        // fast-jwt looks at the claims only after the signature, so the subject can be believed.
+        // fast-jwt looks at the claims only after the signature, so the user can be believed.
         if (why === hasExpired || why.startsWith('the claim'))
-          throw Object.assign(invalidToken(why), { subject: subjectOf(token) })
+          throw Object.assign(invalidToken(why), { user: userOf(token) })
         if (why !== wrongSignature) break
       }
     }

@@ -1,4 +1,4 @@
-// What a user token, an API key or a session permits: the channels to publish and subscribe to, and the databases.
+// What a user token, an API key or a session permits: the channels to publish and subscribe to, and the tenants.
 import { hash } from 'node:crypto'
 import { Glob } from '../core/channels/glob.js'
 import { plainName } from '../core/channels/names.js'
@@ -64,7 +64,7 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
  * Throws BusError if a user's `sub` has the form that is reserved for API keys, or for tokens without `sub`. Such a
  * user would share their quotas and idempotency keys, and appear under their name in the log.
  */
-export const checkUserSubject = (claims: RawClaims): void => {
+export const checkUserSub = (claims: RawClaims): void => {
   if (/^(api-key(:|$)|no-sub:)/.test(readIdClaim(claims, 'sub') ?? ''))
     throw invalidToken('this sub is reserved for API keys and for tokens without sub')
 }
@@ -81,11 +81,11 @@ export const senderBytes = 256
 export class Permissions implements Identity {
   readonly publish: Patterns
   readonly subscribe: Patterns
-  readonly databases: Patterns
+  readonly tenants: Patterns
   readonly readsPatterns: boolean
   readonly info: unknown
   readonly isAdmin: boolean
-  readonly subject: string | undefined
+  readonly user: string | undefined
   readonly publisher: string
   readonly isSender: boolean
   readonly payer: string | undefined
@@ -94,33 +94,33 @@ export class Permissions implements Identity {
   constructor(claims: RawClaims) {
     this.publish = readPatternsClaim(claims, 'publish') ?? nothing
     this.subscribe = readPatternsClaim(claims, 'subscribe') ?? nothing
-    this.databases = readPatternsClaim(claims, 'databases') ?? mainOnly
+    this.tenants = readPatternsClaim(claims, 'tenants') ?? mainOnly
     this.readsPatterns = claims.patterns === true
     this.info = claims.info
     this.isAdmin = claims.admin === true
-    this.subject = readIdClaim(claims, 'sub')
-    this.publisher = this.subject ?? `no-sub:${hash('sha256', this.publish.all.toSorted().join('\0')).slice(0, 16)}`
+    this.user = readIdClaim(claims, 'sub')
+    this.publisher = this.user ?? `no-sub:${hash('sha256', this.publish.all.toSorted().join('\0')).slice(0, 16)}`
     this.isSender = claims.sender === true
-    if (this.isSender && !fits(this.subject ?? '', senderBytes))
+    if (this.isSender && !fits(this.user ?? '', senderBytes))
       throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)
-    // Name the payer after the databases in the token, not the database of the request. Otherwise a token for many
-    // databases would get a separate quota in each.
-    this.payer = this.subject === undefined ? undefined : `${this.databases.all}\0${this.subject}`
+    // Name the payer after the tenants in the token, not the tenant of the request. Otherwise a token for many
+    // tenants would get a separate quota in each.
+    this.payer = this.user === undefined ? undefined : `${this.tenants.all}\0${this.user}`
   }
 
   /**
-   * Returns these permissions if the token is valid for the database and has the requested right for at least one
+   * Returns these permissions if the token is valid for the tenant and has the requested right for at least one
    * channel. Throws BusError `forbidden` otherwise.
    */
-  admit({ right, database }: AuthRequest): this {
+  admit({ right, tenant }: AuthRequest): this {
     if (!this.#has(right)) {
       const action = right === 'publish' ? 'publish' : 'subscribe'
       throw refusing(this, insufficient(`the token has no right to ${action}`))
     }
-    if (right !== 'admin' && !this.databases.allow(database))
+    if (right !== 'admin' && !this.tenants.allow(tenant))
       throw refusing(
         this,
-        insufficient(`the token is not for this database: add ${quoted(database)} to its claim "databases"`),
+        insufficient(`the token is not for this tenant: add ${quoted(tenant)} to its claim "tenants"`),
       )
     return this
   }

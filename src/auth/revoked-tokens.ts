@@ -9,14 +9,13 @@ export interface RevocableClaims {
   readonly iat?: number | undefined
 }
 
-const forms =
-  '"jti ID", "sub SUBJECT", "sub SUBJECT before TIME" or "before TIME", with a time such as 2026-12-18T10:00:00Z'
+const forms = '"jti ID", "sub USER", "sub USER before TIME" or "before TIME", with a time such as 2026-12-18T10:00:00Z'
 
 const syntax =
-  'Put an ID or SUBJECT in double quotes if it has spaces or signs other than "_.:@|+/=~$%-". Begin a comment with " # "'
+  'Put an ID or USER in double quotes if it has spaces or signs other than "_.:@|+/=~$%-". Begin a comment with " # "'
 
 /**
- * Matches a token id or subject that may be written without quotes. Other characters are refused there, because they
+ * Matches a token id or user that may be written without quotes. Other characters are refused there, because they
  * probably belong to a remark, a list or a pattern, and the rule would silently revoke nothing.
  */
 const bareValue = /[\p{L}\p{M}\p{N}_.:@|+/=~$%-]+/u.source
@@ -42,11 +41,11 @@ export const parseTime = (text: string): number | undefined => {
   return Number.isNaN(ms) ? undefined : ms / 1000
 }
 
-/** The rules that revoke tokens before they expire: by token id, by subject, or by time of issue. */
+/** The rules that revoke tokens before they expire: by token id, by user, or by time of issue. */
 export class RevokedTokens {
   readonly #ids = new Set<string>()
-  /** A cutoff time for each revoked subject. The subject's tokens that were issued before that time are revoked. */
-  readonly #subjects = new Map<string, number>()
+  /** A cutoff time for each revoked user. The user's tokens that were issued before that time are revoked. */
+  readonly #users = new Map<string, number>()
   #before = Number.NEGATIVE_INFINITY
 
   /** Adds one line of the file. Returns false if it has none of the known forms. */
@@ -56,7 +55,7 @@ export class RevokedTokens {
     const value = unquoted(written)
     if (before === undefined || value === undefined) return false
     if (claim === 'jti' && time === undefined) this.#ids.add(value)
-    else if (claim === 'sub') this.#subjects.set(value, Math.max(before, this.#subjects.get(value) ?? before))
+    else if (claim === 'sub') this.#users.set(value, Math.max(before, this.#users.get(value) ?? before))
     else if (claim === undefined && time !== undefined) this.#before = Math.max(before, this.#before)
     else return false
     return true
@@ -65,7 +64,7 @@ export class RevokedTokens {
   /** True if a rule revokes the token. A token without `iat` is treated as older than any time in a rule. */
   has({ jti, sub, iat = Number.NEGATIVE_INFINITY }: RevocableClaims): boolean {
     if (jti !== undefined && this.#ids.has(jti)) return true
-    const before = sub === undefined ? undefined : this.#subjects.get(sub)
+    const before = sub === undefined ? undefined : this.#users.get(sub)
     return iat < this.#before || (before !== undefined && iat < before)
   }
 }

@@ -6,7 +6,7 @@ import type { Authenticator, AuthRequest, Identity } from '../http/access/authen
 import { messageOf } from '../runtime/error-message.js'
 import { foreignCookie, invalidToken, readBearer, tokenNeeded, withOwnCookies } from './bearer.js'
 import { readTimeClaim } from './jwt.js'
-import { checkUserSubject, Permissions, type RawClaims } from './permissions.js'
+import { checkUserSub, Permissions, type RawClaims } from './permissions.js'
 import type { TokenClaims } from './sign-token.js'
 import { clockMs } from './tickets.js'
 
@@ -30,8 +30,8 @@ export type Authenticate = (
 ) => TokenClaims | undefined | null | PromiseLike<TokenClaims | undefined | null>
 
 /**
- * A long poll normally waits no longer than `authCache`, but it may always wait this long. Otherwise `authCache: 0`
- * would make clients poll in a tight loop.
+ * A long poll normally waits no longer than `authCacheTtl`, but it may always wait this long. Otherwise `authCacheTtl:
+ * 0` would make clients poll in a tight loop.
  */
 const waitMinMs = 1000
 
@@ -49,7 +49,7 @@ class SessionPermissions extends Permissions {
     readonly waitMaxMs: number,
   ) {
     super(claims)
-    checkUserSubject(claims)
+    checkUserSub(claims)
     this.untilMs = clockMs(readTimeClaim(claims, 'exp') ?? Number.POSITIVE_INFINITY)
     this.sessionText = JSON.stringify({ ...claims, exp: undefined, iat: undefined, nbf: undefined, jti: undefined })
   }
@@ -71,7 +71,7 @@ const copyClaims = (result: unknown): RawClaims => {
 }
 
 /**
- * Calls the program's `authenticate` function for each request, and again every `authCache` seconds for each open
+ * Calls the program's `authenticate` function for each request, and again every `authCacheTtl` seconds for each open
  * stream.
  *
  * @internal
@@ -84,13 +84,13 @@ export class SessionAuthenticator implements Authenticator {
   constructor(
     private readonly authenticate: Authenticate,
     {
-      authCache,
+      authCacheTtl,
       authTimeout,
       tlsCert,
-    }: { readonly authCache: number; readonly authTimeout: number; readonly tlsCert: string },
+    }: { readonly authCacheTtl: number; readonly authTimeout: number; readonly tlsCert: string },
     private readonly report: (report: Report) => void,
   ) {
-    this.validMs = authCache * 1000
+    this.validMs = authCacheTtl * 1000
     this.#timeoutMs = authTimeout * 1000
     this.#isTls = tlsCert !== ''
   }

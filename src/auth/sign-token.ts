@@ -21,8 +21,8 @@ export interface TokenClaims {
   readonly info?: object
   /** Subscribers see `sub` as the `sender` of each message that this token publishes. `sub` is then at most 256 bytes. */
   readonly sender?: boolean
-  /** Patterns of the databases that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
-  readonly databases?: string | readonly string[]
+  /** Patterns of the tenants that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
+  readonly tenants?: string | readonly string[]
   /** Allows the admin routes, which show the state of the nodes. */
   readonly admin?: boolean
   readonly [claim: string]: unknown

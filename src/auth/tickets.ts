@@ -51,17 +51,17 @@ export class Tickets {
 
   /** Issues a ticket with the same permissions as the token, except for admin rights. */
   issue(permissions: TokenPermissions, nowMs: number): Ticket {
-    const { publish, subscribe, databases, readsPatterns, isSender, info, expires, subject, source } = permissions
+    const { publish, subscribe, tenants, readsPatterns, isSender, info, expires, user, source } = permissions
     const [key] = this.#keys
     if (!key) throw new Error('there is always a key')
     // Round the current time up, so that the ticket lasts at least as long as `expires_in` says.
     const now = Math.ceil(nowMs / 1000)
-    const rights = { publish: publish.all, subscribe: subscribe.all, databases: databases.all }
+    const rights = { publish: publish.all, subscribe: subscribe.all, tenants: tenants.all }
     const claims = { ...rights, patterns: readsPatterns, sender: isSender, info, until: expires, source }
     const { ticketTimeout } = this.options
     const exp = Math.floor(Math.min(now + Math.ceil(ticketTimeout), expires))
-    // The ticket keeps the token's subject, so that it shares the token's rate limit and budget.
-    const ticket = sign({ ...claims, sub: subject, exp }, key, { typ })
+    // The ticket keeps the token's user, so that it shares the token's rate limit and quota.
+    const ticket = sign({ ...claims, sub: user, exp }, key, { typ })
     return { ticket, expires_in: Math.min(ticketTimeout, Math.max(0, exp - now)) }
   }
 

@@ -20,7 +20,7 @@ import {
 } from './bearer.js'
 import { parseHeader, readTimeClaim, Verifier, wrongAlgorithm } from './jwt.js'
 import { computeFingerprint, KeysUnavailable } from './keys.js'
-import { checkUserSubject, readIdClaim, TokenPermissions } from './permissions.js'
+import { checkUserSub, readIdClaim, TokenPermissions } from './permissions.js'
 import type { RevokedTokens } from './revoked-tokens.js'
 import type { Key, KeySource, Secrets, TokenHeader } from './secrets.js'
 import { clockMs, type TicketOptions, Tickets } from './tickets.js'
@@ -158,9 +158,8 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   #refuseRevoked(permissions: TokenPermissions): void {
-    const { source, subject } = permissions
-    if (this.#revoked?.has({ ...source, sub: subject }))
-      throw refusing(permissions, invalidToken('the token was revoked'))
+    const { source, user } = permissions
+    if (this.#revoked?.has({ ...source, sub: user })) throw refusing(permissions, invalidToken('the token was revoked'))
   }
 
   #isCurrent({ generation }: TokenPermissions): boolean {
@@ -244,7 +243,7 @@ export class TokenAuthenticator implements Authenticator {
   #verify(token: string, { alg, kid }: TokenHeader, keys: readonly Key[]): TokenPermissions {
     this.#reportAvailable()
     const { claims, key } = this.#verifier.verify(token, keys)
-    checkUserSubject(claims)
+    checkUserSub(claims)
     const source = {
       alg,
       kid,

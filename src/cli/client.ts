@@ -55,7 +55,7 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
   const message = needsToken ? `${error.server} refused: a token is needed` : error.message
   const words = place === undefined ? (needsToken ? tokenHint : '') : ` (${place})`
   const isDown =
-    error instanceof UnreachableError && error.why.split('; ').every((why) => why.includes('connection refused'))
+    error instanceof UnreachableError && error.reason.split('; ').every((why) => why.includes('connection refused'))
   const exitCode = error.code === 'unreachable' ? 3 : 1
   return new CommandError(exitCode, message + words + (isDown ? startHint : ''), { cause: error })
 }
@@ -70,7 +70,7 @@ export const statusReporter = (channels: readonly string[]): ((status: Subscript
   return (status) => {
     if (status.type === 'ended') return
     if (status.type === 'waiting') {
-      if (++waits === 2) say(`carillon: still trying: ${status.server}: ${status.why}`)
+      if (++waits === 2) say(`carillon: still trying: ${status.server}: ${status.reason}`)
       return
     }
     const { server } = status

@@ -9,16 +9,16 @@ import { print } from './terminal.js'
 const clients = async (flags: InspectFlags & { readonly user?: string }): Promise<void> => {
   const list = await inspect<ClientList>('/clients', flags, { user: flags.user })
   const lines = [describeTotal(list), '', ...tableLines(clientTable(list)), ...tableLines(eventTable(list))]
-  if (flags.user !== undefined && list.events.every(({ subject }) => subject === undefined))
+  if (flags.user !== undefined && list.events.every(({ user }) => user === undefined))
     lines.push('No refusal, gap or disconnect of this user is on record.')
   await print(flags.json ? JSON.stringify(list) : lines.join('\n').trimEnd())
   checkCoverage(list)
 }
 
 export const command = (): Command =>
-  createSurveyCommand('clients', ['carillon clients --user 42', 'carillon clients --channel orders --database shop'])
+  createSurveyCommand('clients', ['carillon clients --user 42', 'carillon clients --channel orders --tenant shop'])
     .description('List the clients of all nodes. Needs admin rights. Exit status 1 if a node does not answer.')
-    .option('--user <subject>', 'only this user, with the latest refusals, gaps and disconnects')
+    .option('--user <user>', 'only this user, with the latest refusals, gaps and disconnects')
     .option(
       '--limit <number>',
       'the most clients to list',

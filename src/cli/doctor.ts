@@ -21,7 +21,7 @@ export interface DoctorReport extends NodeStatus {
    * cluster.
    */
   readonly oldest?: string
-  readonly isAlone?: boolean
+  readonly alone?: boolean
 }
 
 const wrong = (text: string): DoctorFinding => ({ state: 'wrong', text })
@@ -49,11 +49,11 @@ const explainRefusal = (events: string): string => {
 }
 
 /** Opens an event stream, to detect a proxy that buffers responses until they are complete. */
-const checkEvents = async (url: string, database: string, timeoutMs: number): Promise<DoctorFinding | undefined> => {
+const checkEvents = async (url: string, tenant: string, timeoutMs: number): Promise<DoctorFinding | undefined> => {
   const headers = { Accept: 'text/event-stream', ...headersFor(tokenOfUser()) }
   const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
   try {
-    const path = `/${encodeURIComponent(database)}/bus/events?channel=carillon-doctor`
+    const path = `/${encodeURIComponent(tenant)}/bus/events?channel=carillon-doctor`
     const response = await fetch(url + path, { headers, signal })
     if (response.status === 401 || response.status === 403)
       return check(`Event streams are refused (${response.status}). Set CARILLON_TOKEN to a token that may subscribe.`)
@@ -124,12 +124,12 @@ const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): r
     const remedy = `If it is gone for good, run: carillon remove ${name}`
     if (state === 'down') return [wrong(`${name} is down. Its log says why. Start it again. ${remedy}`)]
     if (state === 'suspect') return [wrong(`${name} is silent. Check its process, machine and network. ${remedy}`)]
-    if (state === 'apart')
+    if (state === 'partitioned')
       return [wrong(`${name} is separated from the others. Check the network between their peer ports.`)]
     if (!answer || isHidden(answer)) return member.ready ? [] : [wrong(`${name} is not ready. Its log says why.`)]
     return [wrong(`${name} runs, but clients can't use it: ${answer.message}. ${remedyFor(answer, url)}`)]
   }
-  const { refusals = [], warnings = [], clockAheadSeconds: ahead = 0, unready } = answer
+  const { refusals = [], warnings = [], clock_ahead_seconds: ahead = 0, unready } = answer
   const found = [
     ...refusals.map(({ address, reason }) => wrong(`${name} can't connect to the node at ${address}: ${reason}.`)),
     ...warnings.map((warning) => wrong(`${name}: ${warning}.`)),
@@ -178,9 +178,9 @@ const checkVersions = (reports: readonly DoctorReport[]): readonly DoctorFinding
  * the old one.
  */
 const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
-  const known = reports.filter(({ secretFingerprint }) => secretFingerprint !== undefined)
-  if (new Set(known.map(({ secretFingerprint }) => secretFingerprint)).size < 2) return []
-  const list = known.map(({ name, secretFingerprint }) => `${name} ${secretFingerprint}`).join(', ')
+  const known = reports.filter(({ secret_fingerprint }) => secret_fingerprint !== undefined)
+  if (new Set(known.map(({ secret_fingerprint }) => secret_fingerprint)).size < 2) return []
+  const list = known.map(({ name, secret_fingerprint }) => `${name} ${secret_fingerprint}`).join(', ')
   const advice = [
     'Give all nodes the same --secret-file. If you are changing it, reload them all before you remove the old secret.',
     'If a node is not yours, replace the secret on your nodes and reload them: that disconnects it.',
@@ -192,15 +192,15 @@ const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[
  * Warns if the cluster has only one node. The warning is skipped if the node has reported errors or warnings of its
  * own, which may explain why it has no peers.
  */
-const checkCopies = ({ isAlone, refusals = [], warnings = [] }: DoctorReport): readonly DoctorFinding[] =>
-  isAlone && refusals.length + warnings.length === 0
+const checkReplicas = ({ alone, refusals = [], warnings = [] }: DoctorReport): readonly DoctorFinding[] =>
+  alone && refusals.length + warnings.length === 0
     ? [check('There is only one node. If it stops, its messages are lost. See docs/cluster.md for more nodes.')]
     : []
 
 const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: DoctorReport): readonly DoctorFinding[] => {
   const advice = 'Add a node, or raise the limits: see docs/sizing.md.'
   return count > 0
-    ? [check(`If ${name} fails, the others have no room for about ${count} of its subscribers. ${advice}`)]
+    ? [check(`If ${name} fails, the others have no capacity for about ${count} of its subscribers. ${advice}`)]
     : []
 }
 
@@ -269,7 +269,7 @@ const checkReach = (
   const failures = given.flatMap((url) => (known.has(url) ? [] : (answers.get(url) ?? [])))
   const describe = (error: CarillonError): string =>
     error instanceof UnreachableError
-      ? `No node serves at ${error.why}. Start it, or correct --server.${hintAtOverload(error.why)}`
+      ? `No node serves at ${error.reason}. Start it, or correct --server.${hintAtOverload(error.reason)}`
       : error.message
   const all = [...answers.values()].flat()
   const hidden = 'The state of the cluster is hidden at some addresses, so it was not checked there.'
@@ -287,7 +287,7 @@ const checkReach = (
 }
 
 /** Checks a running cluster from outside. Changes nothing. */
-export const examineCluster = async ({ server, database, timeout }: ServerFlags): Promise<readonly DoctorFinding[]> => {
+export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): Promise<readonly DoctorFinding[]> => {
   const timeoutMs = timeout * 1000
   const answers = await survey(server, timeoutMs)
   const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
@@ -304,7 +304,7 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
     ...reports.flatMap(checkFailover),
     ...checkVersions(reports),
     ...checkSecrets(reports),
-    ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkCopies(each))),
+    ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkReplicas(each))),
     ...reports.flatMap(({ skew }) => (skew ? check(skew) : [])).slice(0, 1),
     // Report unreachable URLs only if the user gave them. The default URLs are just a guess, and a small cluster does
     // not use all of them.
@@ -313,7 +313,7 @@ export const examineCluster = async ({ server, database, timeout }: ServerFlags)
   const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size
   const isWell = count > 0 && found.every(({ state }) => state !== 'wrong')
   const subject = count === 2 ? 'Both nodes' : `All ${count} nodes`
-  const events = await Promise.all(answering.map((url) => checkEvents(url, database, timeoutMs)))
+  const events = await Promise.all(answering.map((url) => checkEvents(url, tenant, timeoutMs)))
   const findings = [
     ...(isWell ? [ok(count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`)] : []),
     ...found,
@@ -328,7 +328,7 @@ interface DoctorFlags extends ServerFlags {
 }
 
 const examineTryton = (flags: ServerFlags, tryton: string) =>
-  examine({ ...flags, tryton }).catch((error) => {
+  examine({ ...flags, database: flags.tenant, tryton }).catch((error) => {
     throw error instanceof NoAnswerError ? new CommandError(3, error.message) : error
   })
 
@@ -347,7 +347,7 @@ export const command = (): Command =>
   createClientCommand('doctor', [
     'carillon doctor',
     'carillon doctor --server https://push.example.org',
-    'carillon doctor --tryton https://tryton.example.org --database mysite',
+    'carillon doctor --tryton https://tryton.example.org --tenant mysite',
   ])
     .description('Say what is wrong with a running cluster or a Tryton site, and what to do. Changes nothing.')
     .option('--tryton <url>', "check this Tryton site instead; its clients' address", (text) => parseServers(text)[0])

@@ -101,7 +101,7 @@ export const addNodeFlags = (command: Command, wanted: readonly OptionName[] = o
 /** Flags of all commands that connect to servers. */
 export interface ServerFlags {
   readonly server: readonly string[]
-  readonly database: string
+  readonly tenant: string
   /** How long the command keeps trying, in seconds. */
   readonly timeout: number
 }
@@ -178,10 +178,10 @@ export const addServerFlags = (command: Command, timeoutSeconds = 10): Command =
       new Option('--timeout <seconds>', 'how long to try').default(timeoutSeconds).argParser(secondsFrom(0.1, 3600)),
     )
 
-export const databaseOption = new Option('--database <name>', 'database (tenant) of the channel')
-  .env('CARILLON_DATABASE')
+export const tenantOption = new Option('--tenant <name>', 'tenant of the channel')
+  .env('CARILLON_TENANT')
   .default('main')
 
-/** Creates a command that talks to running nodes, with the flags `--server`, `--timeout` and `--database`. */
+/** Creates a command that talks to running nodes, with the flags `--server`, `--timeout` and `--tenant`. */
 export const createClientCommand = (name: string, examples: readonly string[]): Command =>
-  addServerFlags(createCommand(name, examples)).addOption(databaseOption)
+  addServerFlags(createCommand(name, examples)).addOption(tenantOption)

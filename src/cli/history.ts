@@ -27,7 +27,7 @@ const history = async (channel: string, flags: InspectFlags & { readonly from: s
     end ??= time
     from = (messages.at(-1)?.time ?? '') > end ? undefined : next
   }
-  say(`carillon: ${formatCount(count, 'message')} in ${channel}, database ${flags.database}`)
+  say(`carillon: ${formatCount(count, 'message')} in ${channel}, tenant ${flags.tenant}`)
 }
 
 export const command = (): Command =>

@@ -10,8 +10,8 @@ import { CommandError, formatTable } from './terminal.js'
 /** The default of `--timeout`. A busy node takes a while to count, and then waits for the nodes that do not answer. */
 export const surveySeconds = 30
 
-export interface InspectFlags extends Omit<ServerFlags, 'database'> {
-  readonly database?: string
+export interface InspectFlags extends Omit<ServerFlags, 'tenant'> {
+  readonly tenant?: string
   readonly channel?: string
   readonly limit?: number
   readonly json: boolean
@@ -19,8 +19,8 @@ export interface InspectFlags extends Omit<ServerFlags, 'database'> {
 
 /** Requests a route from the first node that answers. The query has the filters in `flags`, and those in `more`. */
 export const inspect = async <T>(route: string, flags: InspectFlags, more: object): Promise<T> => {
-  const { server, timeout, database, channel, limit } = flags
-  const given = Object.entries({ database, channel, limit, ...more }).filter(([, value]) => value !== undefined)
+  const { server, timeout, tenant, channel, limit } = flags
+  const given = Object.entries({ tenant, channel, limit, ...more }).filter(([, value]) => value !== undefined)
   const path = `${route}?${new URLSearchParams(given as [string, string][])}`
   const isAnswer = (json: unknown): boolean => json instanceof Object && ('answered' in json || 'node' in json)
   const answer = askAnyNode(server, { path, token: tokenOfUser(), timeoutMs: timeout * 1000, isAnswer })
@@ -41,6 +41,6 @@ export const checkCoverage = (coverage: Coverage): void => {
 /** Creates a command that asks the whole cluster, with the flags that narrow its question. */
 export const createSurveyCommand = (name: string, examples: readonly string[]): Command =>
   addServerFlags(createCommand(name, examples), surveySeconds)
-    .addOption(new Option('--database <name>', 'only this database').env('CARILLON_DATABASE'))
+    .addOption(new Option('--tenant <name>', 'only this tenant').env('CARILLON_TENANT'))
     .option('--channel <name>', 'only this channel; * matches any characters')
     .option('--json', 'print raw JSON', false)

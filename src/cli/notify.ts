@@ -8,7 +8,7 @@ import { CommandError, print } from './terminal.js'
 /** Runs `carillon notify`, which makes Tryton show a notification to a user, or in one particular client. */
 const notify = async (title: string, flags: ServerFlags & Notification): Promise<void> => {
   if (!flags.user === !flags.client) throw new CommandError(2, 'give either --user ID or --client ID')
-  const client = clientFor({ servers: flags.server, database: flags.database, discover: false })
+  const client = clientFor({ servers: flags.server, tenant: flags.tenant, discover: false })
   const ids: string[] = []
   for (const [channel, message] of messagesFor(title, flags))
     ids.push((await awaitOutcome(client.publish(channel, message, { timeoutMs: flags.timeout * 1000 }))).id)
@@ -17,8 +17,8 @@ const notify = async (title: string, flags: ServerFlags & Notification): Promise
 
 export const command = (): Command =>
   createClientCommand('notify', [
-    `carillon notify 'Backup done' --user 1 --database tryton`,
-    `carillon notify 'Hello' --body 'How are you?' --priority 2 --client 6f1c5f0e --database tryton`,
+    `carillon notify 'Backup done' --user 1 --tenant tryton`,
+    `carillon notify 'Hello' --body 'How are you?' --priority 2 --client 6f1c5f0e --tenant tryton`,
   ])
     .helpGroup('For Tryton:')
     .description('Show a notification in the Tryton clients of a user, or in one client. Prints its id.')

@@ -28,16 +28,16 @@ const printers = (): PresenceOptions<object> => {
 }
 
 const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
-  const { server: servers, database, timeout, member, info, state } = flags
+  const { server: servers, tenant, timeout, member, info, state } = flags
   if ((info ?? state) && member === undefined) throw new CommandError(2, `--${info ? 'info' : 'state'} needs --member`)
   const stays = flags.watch || member !== undefined
   // Silence the client's `onError`, because the command itself prints the error that ends it.
-  const client = clientFor({ servers, database, discover: stays, onError: () => {} })
+  const client = clientFor({ servers, tenant, discover: stays, onError: () => {} })
   const listeners = stays ? { ...printers(), onStatus: statusReporter([`presence:${room}`]) } : {}
   // On Ctrl-C, close the client before exiting, so that this member leaves the room at once.
   const release = onInterrupt(() => client.close())
   try {
-    const watched = client.presence<object>(room, { member, info, connectMs: timeout * 1000, ...listeners })
+    const watched = client.presence<object>(room, { member, info, connectTimeoutMs: timeout * 1000, ...listeners })
     if (state) await awaitOutcome(watched.ready.then(() => watched.update(state)))
     await awaitOutcome(stays ? watched.done : watched.ready)
     if (!stays) await print(JSON.stringify({ count: watched.count, members: watched.members }))

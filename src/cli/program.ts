@@ -52,7 +52,7 @@ export const program = async (wanted = commands, output: OutputConfiguration = {
     .helpOption('-h, --help', 'show this')
     .exitOverride()
     .configureOutput(output)
-    // List only the commands' names in the help, because their arguments would leave no room for the descriptions.
+    // List only the commands' names in the help, because their arguments would leave no space for the descriptions.
     .configureHelp({ ...helpLayout, subcommandTerm: (command) => [command.name(), ...command.aliases()].join(', ') })
   for (const { command } of await Promise.all(Object.values(wanted).map((load) => load())))
     root.addCommand(command().copyInheritedSettings(root).helpOption('-h, --help', 'show this'))

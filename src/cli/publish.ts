@@ -17,7 +17,7 @@ interface PublishFlags extends ServerFlags {
   readonly ttl?: number
   readonly key?: string
   readonly ack: 'all' | 'local'
-  readonly minCopies: number
+  readonly minReplicas: number
 }
 
 /**
@@ -170,16 +170,17 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
   ignoreClosedOutput()
   const [given] = words
   if (words.length > 1) throw new CommandError(2, `the message has ${words.length} arguments. ${quotesHint}`)
-  const { server: servers, database, key, timeout, ack, minCopies, also, ttl } = flags
+  const { server: servers, tenant, key, timeout, ack, minReplicas, also, ttl } = flags
   const channels = also ? [channel, ...also] : channel
   if (given === undefined && key !== undefined) throw new CommandError(2, '--key needs a message as argument')
   const json = given === undefined ? undefined : toMessageJson(given)
-  const onPublishTrouble = (why: string): void => say(`carillon: not published yet, trying for ${timeout} s: ${why}`)
+  const onPublishRetry = (reason: string): void =>
+    say(`carillon: not published yet, trying for ${timeout} s: ${reason}`)
   // Skip node discovery for a single message, because the message is sent before discovery could finish.
-  const client = clientFor({ servers, database, discover: json === undefined, onPublishTrouble })
+  const client = clientFor({ servers, tenant, discover: json === undefined, onPublishRetry })
   const terms = {
     ack,
-    minCopies,
+    minReplicas,
     timeoutMs: timeout * 1000,
     ttlMs: ttl && ttl * 1000,
     ...(key !== undefined && { key }),
@@ -192,9 +193,9 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
       await new LinePublisher(send).run()
       return
     }
-    const { id, copies } = await awaitOutcome(send(json), (error) => keyWords(error, key))
+    const { id, replicas } = await awaitOutcome(send(json), (error) => keyWords(error, key))
     if (process.stderr.isTTY)
-      say(`published to ${channels}; ${copies} ${copies === 1 ? 'node holds' : 'nodes hold'} it`)
+      say(`published to ${channels}; ${replicas} ${replicas === 1 ? 'node holds' : 'nodes hold'} it`)
     await print(id)
   } finally {
     await client.close()
@@ -206,7 +207,7 @@ export const command = (): Command =>
     `carillon publish hello '{"text":"hi"}'`,
     'carillon publish hello hi',
     'carillon publish events < events.ndjson',
-    `carillon publish orders '{"order":17}' --key order-17 --min-copies 2`,
+    `carillon publish orders '{"order":17}' --key order-17 --min-replicas 2`,
     'carillon publish user:ann --also user:bo hi',
     'carillon publish typing ann --ttl 5s',
   ])
@@ -226,5 +227,5 @@ export const command = (): Command =>
         .choices(['all', 'local'])
         .default('all'),
     )
-    .option('--min-copies <number>', 'refuse the message if fewer nodes can hold it', numberFrom(1, 256, true), 1)
+    .option('--min-replicas <number>', 'refuse the message if fewer nodes can hold it', numberFrom(1, 256, true), 1)
     .action(publish)

@@ -2,7 +2,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { formatCount, visible } from '../admin/page/format.js'
 import { parseSeconds } from '../config/validate.js'
-import { allDatabases } from '../core/channels/revocations.js'
+import { allTenants } from '../core/channels/revocations.js'
 import type { RevocationList } from '../core/inspection.js'
 import { awaitOutcome, clientFor } from './client.js'
 import { addServerFlags, createCommand } from './flags.js'
@@ -27,11 +27,11 @@ const parseBan = (text: string): Date | 'forever' => {
 const list = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
   const answer = await inspect<RevocationList>('/revocations', flags, { user })
   const { node, total, revocations } = answer
-  const rows = revocations.map(({ subject, database, kind, time, until = 'it is lifted' }) =>
-    [subject, database, kind === 'ban' ? 'all tokens' : `tokens before ${time}`, until].map(visible),
+  const rows = revocations.map(({ user, tenant, kind, time, until = 'it is lifted' }) =>
+    [user, tenant, kind === 'ban' ? 'all tokens' : `tokens before ${time}`, until].map(visible),
   )
   const shown = total > rows.length ? `, ${rows.length} shown` : ''
-  const lines = tableLines({ head: ['subject', 'database', 'refuses', 'until'], rows })
+  const lines = tableLines({ head: ['user', 'tenant', 'refuses', 'until'], rows })
   const summary = `${node} has ${formatCount(total, 'revocation')}${shown}.`
   await print(flags.json ? JSON.stringify(answer) : [...lines, summary].join('\n'))
 }
@@ -45,12 +45,12 @@ const describe = (user: string, { ban, lift }: RevokeFlags): string => {
 const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
   if (flags.list) return list(user, flags)
   if (user === undefined) throw new CommandError(2, 'name a user, or give --list')
-  const { server: servers, database = allDatabases, ban, lift, json, timeout } = flags
-  const client = clientFor({ servers, database })
+  const { server: servers, tenant = allTenants, ban, lift, json, timeout } = flags
+  const client = clientFor({ servers, tenant })
   const timeoutMs = timeout * 1000
   const call = lift ? client.liftBan(user, { timeoutMs }) : client.revoke(user, { ban, timeoutMs })
   const result = await awaitOutcome(call).finally(() => client.close())
-  const where = database === allDatabases ? 'all databases' : `the database ${database}`
+  const where = tenant === allTenants ? 'all tenants' : `the tenant ${tenant}`
   const [answered, missing] = [result.answered.join(', '), result.missing.join(', ')]
   await print(json ? JSON.stringify(result) : `${describe(user, flags)}, in ${where}.\nConfirmed by ${answered}.`)
   if (result.missing.length > 0)
@@ -72,6 +72,6 @@ export const command = (): Command =>
     .option('--ban <until>', 'refuse new tokens too: forever, a duration or a time', parseBan)
     .addOption(new Option('--lift', 'end the ban; revoked tokens stay revoked').conflicts('ban'))
     .addOption(new Option('--list', 'list the revocations and bans').conflicts(['ban', 'lift']))
-    .addOption(new Option('--database <name>', 'only in this database, instead of all').env('CARILLON_DATABASE'))
+    .addOption(new Option('--tenant <name>', 'only in this tenant, instead of all').env('CARILLON_TENANT'))
     .option('--json', 'print raw JSON', false)
     .action(revoke)

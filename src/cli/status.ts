@@ -15,13 +15,13 @@ const titled = (head: readonly string[], rows: readonly Cells[]): readonly strin
 }
 
 const describeState = (
-  { state, ready, inView, self, heardMs }: NodeStatus['members'][number],
+  { state, ready, in_view, self, heard_ms }: NodeStatus['members'][number],
   isObserver: boolean,
 ): string => {
-  if (state === 'apart') return ready ? 'separated' : 'joining'
-  if (state !== 'alive') return heardMs > 0 ? `${state} ${duration(heardMs)}` : state
+  if (state === 'partitioned') return ready ? 'separated' : 'joining'
+  if (state !== 'alive') return heard_ms > 0 ? `${state} ${duration(heard_ms)}` : state
   if (self && isObserver && ready) return 'observer'
-  return ready && inView ? 'ready' : 'not ready'
+  return ready && in_view ? 'ready' : 'not ready'
 }
 
 type Figures = Partial<NodeInfo> & { readonly url: string }
@@ -33,17 +33,17 @@ const figureTitles = ['VERSION', 'UP', 'SUBSCRIBERS', 'IN/s', 'OUT/s', 'URL']
  * left empty.
  */
 const formatFigures = (node: Figures): Cells => {
-  const { version = '', uptimeSeconds = 0, subscribers = 0, publishedPerSecond, deliveredPerSecond, url } = node
+  const { version = '', uptime_seconds = 0, subscribers = 0, published_per_second, delivered_per_second, url } = node
   if (version === '') return ['', '', '', '', '', url]
-  const rates = [publishedPerSecond, deliveredPerSecond].map((rate = 0) => whole(rate))
-  return [version, duration(Math.max(1, uptimeSeconds) * 1000), whole(subscribers), ...rates, url]
+  const rates = [published_per_second, delivered_per_second].map((rate = 0) => whole(rate))
+  return [version, duration(Math.max(1, uptime_seconds) * 1000), whole(subscribers), ...rates, url]
 }
 
 const membersTable = ({ members, observer }: NodeStatus): readonly string[] => {
   const rows = members.map((member) => [
     `${member.name}${member.self ? ' *' : ''}`,
     describeState(member, observer !== undefined),
-    ...formatFigures(member.state === 'alive' || member.state === 'apart' ? member : { url: member.url }),
+    ...formatFigures(member.state === 'alive' || member.state === 'partitioned' ? member : { url: member.url }),
   ])
   return titled(['NAME', 'STATE', ...figureTitles], rows)
 }
@@ -67,8 +67,8 @@ const workersTable = ({ workers = [] }: NodeStatus): readonly string[] =>
 
 /** Returns the table of the Tryton databases whose notifications this node receives. */
 const feedsTable = ({ feeds = [] }: NodeStatus): readonly string[] => {
-  const rows = feeds.map(({ database, state, heard, waiting, dropped, losses, lastLoss }) => {
-    return [database, state, heard, waiting, dropped, `${losses}${lastLoss === undefined ? '' : ` (${lastLoss})`}`]
+  const rows = feeds.map(({ database, state, heard, waiting, dropped, losses, last_loss }) => {
+    return [database, state, heard, waiting, dropped, `${losses}${last_loss === undefined ? '' : ` (${last_loss})`}`]
   })
   return titled(['DATABASE', 'STATE', 'HEARD', 'WAITING', 'DROPPED', 'CONNECTIONS LOST'], rows)
 }
@@ -76,28 +76,28 @@ const feedsTable = ({ feeds = [] }: NodeStatus): readonly string[] => {
 /** Returns the table of the JetStream streams that this node reads. */
 const streamsTable = ({ log }: NodeStatus): readonly string[] => {
   if (log?.kind !== 'jetstream') return []
-  const rows = log.streams.map(({ database, stream, state, committed, lag, messages, replicas }) => {
-    return [database, stream, state, committed, lag, messages, replicas]
+  const rows = log.streams.map(({ tenant, stream, state, committed, lag, messages, replicas }) => {
+    return [tenant, stream, state, committed, lag, messages, replicas]
   })
-  const head = ['DATABASE', 'STREAM', 'STATE', 'COMMITTED', 'LAG', 'MESSAGES', 'REPLICAS']
+  const head = ['TENANT', 'STREAM', 'STATE', 'COMMITTED', 'LAG', 'MESSAGES', 'REPLICAS']
   return [`log: JetStream, ${log.state}${log.reason ? `: ${log.reason}` : ''}`, '', ...titled(head, rows)]
 }
 
-const clockLines = ({ clockAheadSeconds: ahead }: NodeStatus): readonly string[] =>
+const clockLines = ({ clock_ahead_seconds: ahead }: NodeStatus): readonly string[] =>
   ahead === undefined
     ? []
     : [`its clock is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead of' : 'behind'} most other nodes: set all clocks by NTP`]
 
-/** Warns if the cluster has grown so much that `--min-members` is no longer a majority. */
-export const majorityLines = ({ minMembers = 1, view: { members } }: NodeStatus): readonly string[] =>
-  minMembers > 1 && 2 * minMembers <= members.length
-    ? [`--min-members ${minMembers} is not a majority of ${members.length} nodes: a split can give two orders.`]
+/** Warns if the cluster has grown so much that `--quorum` is no longer a majority. */
+export const majorityLines = ({ quorum = 1, view: { members } }: NodeStatus): readonly string[] =>
+  quorum > 1 && 2 * quorum <= members.length
+    ? [`--quorum ${quorum} is not a majority of ${members.length} nodes: a split can give two orders.`]
     : []
 
 /** Says how far each other node is behind that is still copying messages. */
 const catchUpLines = ({ members, observers = [], id: self }: NodeStatus): readonly string[] =>
-  [...members.filter(({ state }) => state === 'alive' || state === 'apart'), ...observers].flatMap(
-    ({ id, name, ready, catchUp }) => (catchUp && !ready && id !== self ? `${name} is ${catchUp}` : []),
+  [...members.filter(({ state }) => state === 'alive' || state === 'partitioned'), ...observers].flatMap(
+    ({ id, name, ready, catch_up }) => (catch_up && !ready && id !== self ? `${name} is ${catch_up}` : []),
   )
 
 const describePlace = ({ view, observer }: NodeStatus): string => {
@@ -116,7 +116,7 @@ export const statusLines = (status: NodeStatus, server: string): readonly string
     ...clockLines(status),
     ...majorityLines(status),
     ...(status.warnings ?? []),
-    ...(status.secretFingerprint ? [`fingerprint of the cluster secret: ${status.secretFingerprint}`] : []),
+    ...(status.secret_fingerprint ? [`fingerprint of the cluster secret: ${status.secret_fingerprint}`] : []),
     '',
     ...membersTable(status),
     ...observersTable(status),

@@ -17,11 +17,11 @@ interface SubscribeFlags extends ServerFlags {
  * How often the client checks that its node still responds. This detects a node that hangs without closing its
  * connections.
  */
-const checkMs = 3000
+const pingIntervalMs = 3000
 
 const gapWords: { readonly [reason: string]: string } = {
   evicted: 'they were evicted, or lost with the nodes that held them',
-  unknown_origin: 'the cursor comes from nodes that this cluster no longer knows',
+  unknown_cursor: 'the cursor comes from nodes that this cluster no longer knows',
 }
 
 /** Tells the user on standard error that messages were missed, even with `--quiet`. */
@@ -54,14 +54,14 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
 }
 
 const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promise<void> => {
-  const { server: servers, database, transport, from, count, quiet, timeout, pattern: patterns = [] } = flags
+  const { server: servers, tenant, transport, from, count, quiet, timeout, pattern: patterns = [] } = flags
   const channels = [...new Set(given)]
   if (channels.length + patterns.length === 0) throw new CommandError(2, 'name a channel, or give --pattern')
   for (const name of channels.filter((each) => each.includes('*')))
     say(`carillon: ${name} is one channel with * in its name. For all that match, use --pattern '${name}'`)
-  const client = clientFor({ servers, database, transport, checkMs })
+  const client = clientFor({ servers, tenant, transport, pingIntervalMs })
   const reporting = quiet ? {} : { onStatus: statusReporter([...channels, ...patterns]) }
-  const options = { from, text: true, connectMs: timeout * 1000, ...reporting }
+  const options = { from, text: true, connectTimeoutMs: timeout * 1000, ...reporting }
   const subscription = client.subscribe({ channels, patterns: flags.pattern }, options)
   const release = onInterrupt(() => {
     if (!quiet) say(`carillon: continue with --from ${subscription.cursor}`)

@@ -12,12 +12,12 @@ interface TokenFlags {
   readonly keyId?: string
   readonly publish: readonly string[]
   readonly subscribe: readonly string[]
-  readonly databases?: readonly string[]
+  readonly tenants?: readonly string[]
   readonly admin: boolean
   readonly patterns?: true
   readonly sender?: true
   readonly info?: object
-  readonly subject?: string
+  readonly user?: string
   readonly id?: string
   readonly issuer?: string
   readonly audience?: string
@@ -46,13 +46,13 @@ const keyFor = ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject
 /** Prints a signed token, for trials. Production systems sign tokens in their own backend. */
 const token = async (flags: TokenFlags): Promise<void> => {
   const key = await keyFor(flags)
-  const { publish, subscribe, databases, admin, patterns, info, expires, subject, issuer, audience, keyId } = flags
+  const { publish, subscribe, tenants, admin, patterns, info, expires, user, issuer, audience, keyId } = flags
   const claims = {
     publish,
     subscribe,
-    ...(databases && { databases: databases.flatMap((list) => list.split(',')) }),
+    ...(tenants && { tenants: tenants.flatMap((list) => list.split(',')) }),
     ...(admin ? { admin } : {}),
-    ...(subject === undefined ? {} : { sub: subject }),
+    ...(user === undefined ? {} : { sub: user }),
     ...(patterns && { patterns }),
     ...(info && { info }),
     ...(flags.sender && { sender: true }),
@@ -78,11 +78,11 @@ export const command = (): Command =>
     .option('--publish <pattern...>', 'channels that the token may publish to', [])
     .option('--subscribe <pattern...>', 'channels that the token may subscribe to', [])
     .option('--patterns', 'the token may subscribe to patterns that --subscribe covers')
-    .option('--databases <pattern...>', 'databases of the token; default: main')
+    .option('--tenants <pattern...>', 'tenants of the token; default: main')
     .option('--admin', 'the token may see the state of the nodes', false)
-    .option('--subject <text>', 'user of the token (sub)')
-    .option('--sender', 'subscribers see the subject as the sender of its messages')
-    .option('--info <json>', 'what others see of the subject in a room', objectFrom)
+    .option('--user <text>', 'user of the token (sub)')
+    .option('--sender', 'subscribers see the user as the sender of its messages')
+    .option('--info <json>', 'what others see of the user in a room', objectFrom)
     .option('--id <text>', 'id by which the token can be revoked (jti)')
     .option('--issuer <text>', 'issuer (iss)')
     .option('--audience <text>', 'audience (aud)')

@@ -1,4 +1,4 @@
-// `carillon top`: ranks the channels, databases and subjects of the whole cluster.
+// `carillon top`: ranks the channels, tenants and users of the whole cluster.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Command, Option } from 'commander'
 import { describeMissing, topTable } from '../admin/page/tables.js'
@@ -42,7 +42,7 @@ const top = async (flags: TopFlags): Promise<void> => {
 
 export const command = (): Command =>
   createSurveyCommand('top', ['carillon top', 'carillon top --sort bytes', 'carillon top --channel user:42 --once'])
-    .description('Show the busiest channels, databases and subjects. Needs admin rights. Refreshes on a terminal.')
+    .description('Show the busiest channels, tenants and users. Needs admin rights. Refreshes on a terminal.')
     .addOption(new Option('--sort <figure>', 'what to rank by').choices(topOrders).default('rate'))
     .option('--limit <number>', 'the most rows of each table', numberFrom(1, rowLimits.top[1], true), rowLimits.top[0])
     .option('--once', 'print once, as into a pipe', false)

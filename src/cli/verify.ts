@@ -12,7 +12,7 @@ import { ProxyNetwork } from '../verify/fault-network.js'
 import { type FaultKind, faultKinds } from '../verify/faults.js'
 import { probe, type RunProgress, type VerifyOptions, verify as verifyNodes } from '../verify/run.js'
 import { tokenOfUser } from './client.js'
-import { createCommand, databaseOption, numberFrom, parseServers, readGivenFile, secondsFrom } from './flags.js'
+import { createCommand, numberFrom, parseServers, readGivenFile, secondsFrom, tenantOption } from './flags.js'
 import { placesFor, plansFor } from './local-nodes.js'
 import { bar, CommandError, formatTable, ProgressLine, print, say, whole, wrapped } from './terminal.js'
 
@@ -45,7 +45,7 @@ interface NodeCounts {
   readonly observers: number
   /** True if the run will cut links between members, which requires proxies between them. */
   readonly areCut: boolean
-  readonly minMembers?: number
+  readonly quorum?: number
   /** The NATS servers, if the nodes are to run on JetStream. */
   readonly jetstream?: string | undefined
 }
@@ -54,11 +54,11 @@ interface NodeCounts {
  * Plans the nodes under test on free ports. If links are to be cut, the members connect to each other through proxies.
  */
 export const ownNodes = async (
-  { members, observers, areCut, minMembers = 1, jetstream }: NodeCounts,
+  { members, observers, areCut, quorum = 1, jetstream }: NodeCounts,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
   const places = await placesFor({ nodes: members, observers })
-  const options = { ...nodeOptions, minMembers, ...(jetstream && optionsOn(jetstream)) }
+  const options = { ...nodeOptions, quorum, ...(jetstream && optionsOn(jetstream)) }
   // Remove the user's `CARILLON_` environment variables, so that they do not configure the nodes under test.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
   const network = areCut ? new ProxyNetwork(places.slice(0, members)) : undefined
@@ -159,15 +159,15 @@ const nodesFor = async (
   token: string | undefined,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
-  const { server, nodes, observers = 0, faults, database, minMembers = 1, jetstream } = flags
-  if (!server && minMembers > nodes) throw new CommandError(2, '--min-members must not exceed --nodes')
+  const { server, nodes, observers = 0, faults, tenant, quorum = 1, jetstream } = flags
+  if (!server && quorum > nodes) throw new CommandError(2, '--quorum must not exceed --nodes')
   if (nodes < 2 && faults.includes('cut')) throw new CommandError(2, '--faults cut needs at least 2 nodes')
   const areCut = faults.includes('cut')
-  if (jetstream && (areCut || observers > 0 || minMembers > 1))
-    throw new CommandError(2, 'nodes on JetStream have no links, observers or --min-members: use --faults kill,pause')
-  if (!server) return ownNodes({ members: nodes, observers, minMembers, areCut, jetstream }, program)
+  if (jetstream && (areCut || observers > 0 || quorum > 1))
+    throw new CommandError(2, 'nodes on JetStream have no links, observers or --quorum: use --faults kill,pause')
+  if (!server) return ownNodes({ members: nodes, observers, quorum, areCut, jetstream }, program)
   if (faults.length > 0) throw new CommandError(2, '--faults cannot be used with --server')
-  return { targets: await probe(server, database, token) }
+  return { targets: await probe(server, tenant, token) }
 }
 
 /** Converts an error that the user can correct to a `CommandError`, which is printed without a stack trace. */
@@ -238,10 +238,10 @@ export const command = (): Command =>
     .description(
       'Test a cluster under load and faults: report messages that were lost, repeated, reordered or changed, and wrong lists of members. Exit status 1 if there are any.',
     )
-    .addOption(databaseOption)
+    .addOption(tenantOption)
     .option('--nodes <number>', 'nodes to start', numberFrom(1, 15, true), 3)
     .option(
-      '--min-members <number>',
+      '--quorum <number>',
       'passed to the nodes; with a majority, the guarantees must hold in a network split, too',
       numberFrom(1, 15, true),
     )

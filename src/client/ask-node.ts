@@ -31,7 +31,7 @@ export class AttemptFailed extends UnreachableError {
     server: string,
     readonly failure: Failure,
   ) {
-    super(`${server}: ${failure.why}`)
+    super(`${server}: ${failure.reason}`)
   }
 }
 
@@ -57,8 +57,8 @@ export const askNode = async (server: string, question: NodeQuestion): Promise<N
   } finally {
     clearTimeout(timer)
   }
-  const { isRefusal, code = 'refused', why, status = 0 } = failure
-  throw isRefusal ? new RefusedError(code, why, status, server) : new AttemptFailed(server, failure)
+  const { isRefusal, code = 'refused', reason, status = 0 } = failure
+  throw isRefusal ? new RefusedError(code, reason, status, server) : new AttemptFailed(server, failure)
 }
 
 /** Sends the request to each server in turn until one answers. Throws RefusedError or UnreachableError. */
@@ -69,7 +69,7 @@ export const askAnyNode = async (servers: readonly string[], question: NodeQuest
       return await askNode(server.replace(/\/+$/, ''), question)
     } catch (error) {
       if (!(error instanceof AttemptFailed)) throw error
-      reasons.push(error.why)
+      reasons.push(error.reason)
     }
   }
   throw new UnreachableError(reasons.join('; '))

@@ -12,7 +12,7 @@ const platform: Platform = {
   openSocket: (url, protocols) => new WebSocket(url, protocols),
   // Mark every failure as `inDoubt` (the server may have executed the request), because a browser does not reveal
   // whether a failed request reached the server.
-  failureOf: (_url, error) => ({ why: messageOf(error), inDoubt: true }),
+  failureOf: (_url, error) => ({ reason: messageOf(error), inDoubt: true }),
 }
 
 /**

@@ -13,7 +13,7 @@ import { type ConnectOptions, checkOptions, withDefaults } from './core/options.
 import { checkJson, encodeMessage, type PublishCall, type Published, type PublishOptions } from './core/outbox.js'
 import type { Revoked } from './core/revoke-call.js'
 import type { Io, Open } from './io.js'
-import { Presence, type PresenceOptions, type Visit } from './presence.js'
+import { Presence, type PresenceOptions, type PresenceSession } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
 /** The type of the messages of each channel, as in `{ orders: Order; [user: `user:${string}`]: Note }`. */
@@ -46,7 +46,7 @@ export interface HistoryOptions extends Pick<SubscribeOptions, 'text' | 'signal'
    */
   readonly from?: string | undefined
   /** Time limit in milliseconds for reaching a node. Default: 30 s. */
-  readonly connectMs?: number | undefined
+  readonly connectTimeoutMs?: number | undefined
 }
 
 /** The retained messages of some channels, as returned by `history`. */
@@ -69,9 +69,9 @@ const historyConnectMs = 30_000
 const revokeMs = 30_000
 
 const knownOptions = {
-  publish: ['key', 'traceparent', 'ack', 'minCopies', 'ttlMs', 'timeoutMs', 'signal'],
-  subscribe: ['from', 'store', 'signal', 'backlog', 'text', 'connectMs', 'onStatus', 'onCaughtUp', 'onError'],
-  history: ['from', 'text', 'connectMs', 'signal'],
+  publish: ['key', 'traceparent', 'ack', 'minReplicas', 'ttlMs', 'timeoutMs', 'signal'],
+  subscribe: ['from', 'store', 'signal', 'backlog', 'text', 'connectTimeoutMs', 'onStatus', 'onCaughtUp', 'onError'],
+  history: ['from', 'text', 'connectTimeoutMs', 'signal'],
   presence: [
     'member',
     'info',
@@ -80,7 +80,7 @@ const knownOptions = {
     'onUpdate',
     'onChange',
     'signal',
-    'connectMs',
+    'connectTimeoutMs',
     'onStatus',
     'onError',
   ],
@@ -108,8 +108,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   readonly #owner: Owner
   readonly #open = new Map<number, Io>()
   readonly #subscriptions = new Set<Pick<Subscription, 'close'>>()
-  /** The presence visits that this client has open, by channel and member id. */
-  readonly #visits = new Map<string, Visit>()
+  /** The presence sessions that this client has open, by channel and member id. */
+  readonly #presenceSessions = new Map<string, PresenceSession>()
   readonly #closed = new AbortController()
   #timer: ReturnType<typeof setTimeout> | undefined
   #timerAt = Number.POSITIVE_INFINITY
@@ -131,13 +131,13 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const servers = options.servers.map((server) => (isPath(server) ? new URL(server, page ?? noPage).href : server))
     this.#lacksPage = page === undefined && options.servers.some(isPath)
     const resolved = { ...options, servers, firstServer, isInPage: page !== undefined }
-    this.#machine = new ClientMachine(resolved, Math.random, randomText, given.onPublishTrouble)
+    this.#machine = new ClientMachine(resolved, Math.random, randomText, given.onPublishRetry)
     this.#options = given
     this.#openIo = open
     this.#owner = {
       step: (input) => this.#step(input),
       report: (error, onError, isHandled) => this.#report(error, onError, isHandled),
-      closeMs: Math.min(timerMaxMs, options.attemptMs),
+      closeMs: Math.min(timerMaxMs, options.attemptTimeoutMs),
     }
     watchPage(this.#closed.signal, (state) => this.#step({ type: 'page', state }))
     given.signal?.addEventListener('abort', this.#abort)
@@ -228,7 +228,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   /**
    * Returns the retained messages of some channels, up to the present. Rejects with `RefusedError`, with
-   * `UnreachableError` after `connectMs`, with `ClosedError`, or with the reason of the signal.
+   * `UnreachableError` after `connectTimeoutMs`, with `ClosedError`, or with the reason of the signal.
    */
   history<Name extends NameOf<Channels>>(
     channels: Names<Name>,
@@ -240,7 +240,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   ): Promise<History<BusEvent<Body>>>
   async history(channels: Names<string> | Selection, options: HistoryOptions = {}): Promise<History<unknown>> {
     checkOptions('history', options, knownOptions.history)
-    const { from = 'earliest', connectMs = historyConnectMs, text, signal } = options
+    const { from = 'earliest', connectTimeoutMs = historyConnectMs, text, signal } = options
     const messages: Message[] = []
     let gap: Gap | undefined
     let cursor: string | undefined
@@ -250,7 +250,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     }
     const subscription = this.#subscribe<BusEvent>(parseInterest(channels), undefined, {
       from,
-      connectMs,
+      connectTimeoutMs,
       text,
       signal,
       onCaughtUp,
@@ -281,24 +281,24 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     if (info !== undefined && (typeof info !== 'object' || info === null || Array.isArray(info)))
       throw new TypeError('info must be an object')
     const channel = `presence:${room}`
-    const visit = member === undefined ? undefined : this.#enter(channel, member)
-    const interest = { channels: [channel], member, visit: visit?.id, info, isState: true } as const
+    const presenceSession = member === undefined ? undefined : this.#enter(channel, member)
+    const interest = { channels: [channel], member, presenceSession: presenceSession?.id, info, isState: true } as const
     const subscribe = (handler: Handler, terms: SubscribeOptions) => this.#subscribe(interest, handler, terms)
-    return this.#track(new Presence(this.#owner, subscribe, options, visit))
+    return this.#track(new Presence(this.#owner, subscribe, options, presenceSession))
   }
 
   /**
-   * Ends a user's connections to this database at all nodes, and makes them refuse the tokens that were issued so far.
-   * `subject` is the claim `sub`. The client needs the right `admin`. Rejects with the same errors as `publish`, and
+   * Ends a user's connections to this tenant at all nodes, and makes them refuse the tokens that were issued so far.
+   * `user` is the claim `sub`. The client needs the right `admin`. Rejects with the same errors as `publish`, and
    * may be repeated after any of them.
    */
-  revoke(subject: string, options: RevokeOptions = {}): Promise<Revoked> {
-    return this.#revoke({ subject, ban: options.ban }, options, ['ban', 'timeoutMs'])
+  revoke(user: string, options: RevokeOptions = {}): Promise<Revoked> {
+    return this.#revoke({ user, ban: options.ban }, options, ['ban', 'timeoutMs'])
   }
 
-  /** Ends the ban of a user in this database. Tokens that were revoked stay revoked. */
-  liftBan(subject: string, options: Pick<RevokeOptions, 'timeoutMs'> = {}): Promise<Revoked> {
-    return this.#revoke({ subject, ban: 'lift' }, options, ['timeoutMs'])
+  /** Ends the ban of a user in this tenant. Tokens that were revoked stay revoked. */
+  liftBan(user: string, options: Pick<RevokeOptions, 'timeoutMs'> = {}): Promise<Revoked> {
+    return this.#revoke({ user, ban: 'lift' }, options, ['timeoutMs'])
   }
 
   #revoke(fields: object, options: RevokeOptions, known: readonly string[]): Promise<Revoked> {
@@ -311,17 +311,22 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     })
   }
 
-  #enter(channel: string, member: string): Visit {
+  #enter(channel: string, member: string): PresenceSession {
     const key = `${channel}\0${member}`
-    const visit: Visit = this.#visits.get(key) ?? {
+    const presenceSession: PresenceSession = this.#presenceSessions.get(key) ?? {
       id: randomText(),
       users: 0,
       send: (field, json, options, version) =>
-        this.#publish(channel, () => json, options, { field, member, visit: visit.id, state_version: version }),
-      forget: () => this.#visits.delete(key),
+        this.#publish(channel, () => json, options, {
+          field,
+          member,
+          presence_session: presenceSession.id,
+          state_version: version,
+        }),
+      forget: () => this.#presenceSessions.delete(key),
     }
-    this.#visits.set(key, visit)
-    return visit
+    this.#presenceSessions.set(key, presenceSession)
+    return presenceSession
   }
 
   #subscribe<Events>(

@@ -51,7 +51,7 @@ const protocolsFor = (token: string): string[] => {
 /** The close code for a frame that exceeds the limit of its receiver (RFC 6455, section 7.4.1). */
 const messageTooBig = 1009
 const tooLarge = {
-  why: 'the subscription is too large',
+  reason: 'the subscription is too large',
   code: 'too_large',
   status: 413,
   isFromNode: true,

@@ -58,6 +58,6 @@ export const wordsFor = (server: string, error: unknown): string => {
 
 /** Describes an error of `fetch`, `ws` or a socket. Unlike browsers, Node.js tells why a connection has failed. */
 export const describeNetworkError = (url: string, error: unknown): Failure => ({
-  why: wordsFor(url, error),
+  reason: wordsFor(url, error),
   inDoubt: !notSent.has(codeOf(error)),
 })

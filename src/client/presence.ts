@@ -18,8 +18,8 @@ export interface Member<Info = Content> {
 }
 
 /**
- * Who is in a room. If the room has more members than the server's `--presence-members` limit, `count` is still correct
- * but `members` is empty.
+ * Who is in a room. If the room has more members than the server's `--max-presence-members` limit, `count` is still
+ * correct but `members` is empty.
  */
 export interface Room<Info = Content> {
   readonly count: number
@@ -27,7 +27,7 @@ export interface Room<Info = Content> {
 }
 
 export interface PresenceOptions<Info = Content>
-  extends Pick<SubscribeOptions, 'signal' | 'connectMs' | 'onStatus' | 'onError'> {
+  extends Pick<SubscribeOptions, 'signal' | 'connectTimeoutMs' | 'onStatus' | 'onError'> {
   /**
    * The member id under which this client joins the room, at most 128 bytes. If the client has a token, the id must
    * equal the token's `sub` claim. Without this option, the client only watches the room.
@@ -71,13 +71,15 @@ const leaveDelayMs = 100
 const leaveTimeoutMs = 3000
 
 /**
- * One stay of a member in a room, which may span several connections and nodes. Each visit has its own id, and a
- * request to leave carries that id. So a delayed request can neither end a later visit nor affect another browser tab.
+ * One stay of a member in a room, which may span several connections and nodes. Each session has its own id, and a
+ * request to leave carries that id. So a delayed request can neither end a later session nor affect another browser
+ * tab.
  */
-export interface Visit {
+export interface PresenceSession {
   readonly id: string
   /**
-   * The number of open `Presence` objects that share this visit. Once it reaches zero, the visit is never used again.
+   * The number of open `Presence` objects that share this session. Once it reaches zero, the session is never used
+   * again.
    */
   users: number
   send(field: 'state' | 'leave', json: string, options: PublishOptions, version?: number): Promise<Receipt>
@@ -91,7 +93,7 @@ export interface Visit {
 export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   readonly #owner: Owner
   readonly #options: PresenceOptions<Info>
-  readonly #visit: Visit | undefined
+  readonly #presenceSession: PresenceSession | undefined
   readonly #ready = deferred()
   readonly #done = deferred()
   readonly #subscription: Subscription
@@ -112,11 +114,16 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   #hasGrace = false
 
   /** Use `Client.presence` to create a `Presence`. @internal */
-  constructor(owner: Owner, subscribe: SubscribeFunction, options: PresenceOptions<Info>, visit?: Visit) {
-    const { signal, connectMs, onStatus, onError } = options
+  constructor(
+    owner: Owner,
+    subscribe: SubscribeFunction,
+    options: PresenceOptions<Info>,
+    presenceSession?: PresenceSession,
+  ) {
+    const { signal, connectTimeoutMs, onStatus, onError } = options
     this.#owner = owner
     this.#options = options
-    this.#visit = visit
+    this.#presenceSession = presenceSession
     // Show each member list that arrives. A gap event without `oldest` means that the node has no list for this room,
     // so show the room as empty.
     const handler = (event: BusEvent): void => {
@@ -125,12 +132,12 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     }
     const end = async (error?: unknown): Promise<void> => {
       this.#isClosed = true
-      if (visit) await this.#release(visit, error === undefined && !this.#hasGrace)
+      if (presenceSession) await this.#release(presenceSession, error === undefined && !this.#hasGrace)
       for (const each of [this.#ready, this.#done]) each.settle(error)
     }
-    this.#subscription = subscribe(handler, { from: 'last', signal, connectMs, onStatus, onError })
+    this.#subscription = subscribe(handler, { from: 'last', signal, connectTimeoutMs, onStatus, onError })
     this.#subscription.done.then(end, end)
-    if (visit) visit.users++
+    if (presenceSession) presenceSession.users++
   }
 
   /** The current members. The array never changes: a change replaces it. */
@@ -161,11 +168,11 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
    * Rejects like `Client.publish`.
    */
   async update(state: object): Promise<void> {
-    if (!this.#visit) throw new TypeError('update needs the option member')
+    if (!this.#presenceSession) throw new TypeError('update needs the option member')
     if (this.#isClosed) throw new ClosedError('this room is closed')
     if (Object(state) !== state) throw new TypeError('state must be an object')
     const json = encodeMessage(state)
-    const { version = 0 } = await this.#visit.send('state', json, {})
+    const { version = 0 } = await this.#presenceSession.send('state', json, {})
     if (version >= (this.#state?.version ?? 0)) this.#state = { json, version }
   }
 
@@ -185,11 +192,11 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     return this.close()
   }
 
-  async #release(visit: Visit, leaves: boolean): Promise<void> {
+  async #release(presenceSession: PresenceSession, leaves: boolean): Promise<void> {
     await new Promise((resolve) => setTimeout(resolve, leaveDelayMs))
-    if (--visit.users > 0) return
-    visit.forget()
-    if (leaves) await visit.send('leave', 'true', { timeoutMs: leaveTimeoutMs }).catch(() => {})
+    if (--presenceSession.users > 0) return
+    presenceSession.forget()
+    if (leaves) await presenceSession.send('leave', 'true', { timeoutMs: leaveTimeoutMs }).catch(() => {})
   }
 
   #show({ count, members }: ListMessage<Info>): void {
@@ -221,7 +228,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     const latest = this.#state
     if (!latest || version >= latest.version || json === latest.json) this.#state = own.state && { json, version }
     // Send the state again and ignore a failure, because the next member list triggers another attempt.
-    else this.#visit?.send('state', latest.json, {}, latest.version).catch(() => {})
+    else this.#presenceSession?.send('state', latest.json, {}, latest.version).catch(() => {})
   }
 
   /**

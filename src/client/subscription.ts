@@ -37,7 +37,7 @@ export interface SubscribeOptions {
    */
   readonly text?: boolean | undefined
   /** How long the first connection may take, in milliseconds, before the subscription fails. Default: no limit. */
-  readonly connectMs?: number | undefined
+  readonly connectTimeoutMs?: number | undefined
   /** Called when the subscription is connected, waits for a node, or has ended. */
   readonly onStatus?: ((status: SubscriptionStatus) => unknown) | undefined
   /**
@@ -189,7 +189,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   }
 
   async #start(interest: SubscriptionInterest): Promise<void> {
-    const { store, text = false, connectMs } = this.#options
+    const { store, text = false, connectTimeoutMs } = this.#options
     try {
       const stored = store && (await store.load())
       if (stored && typeof stored !== 'string') throw new TypeError('a cursor is a string')
@@ -207,7 +207,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
       this.#save()
     }
     const changed = (status: SubscriptionStatus): void => this.#changed(status)
-    this.#subscriber = { ...interest, backlog: this.#backlog, withText: text, connectMs, received, changed }
+    this.#subscriber = { ...interest, backlog: this.#backlog, withText: text, connectTimeoutMs, received, changed }
     this.#owner.step({ type: 'subscribe', subscriber: this.#subscriber })
   }
 

@@ -16,7 +16,7 @@ export const authDefaults = {
   authTimeout: 5,
   /**
    * The maximum number of concurrent requests to the Tryton server (trytond) to check sessions. One client or one
-   * database may use at most half of them.
+   * tenant may use at most half of them.
    */
   maxSessionChecks: 256,
   /** The lifetime of a ticket: a short-lived credential that a client puts in a URL in place of its token. */
@@ -75,22 +75,22 @@ const presenceTimeoutMsOf = (options: Options): number =>
 
 const coreLimitsFor = (options: Options): CoreOptions => ({
   ...coreDefaults,
-  minMembers: options.minMembers,
-  observerLagMs: toMs(options.observerLag),
-  suspectMs: toMs(options.suspectTimeout),
-  goneMs: toMs(options.goneTimeout),
+  quorum: options.quorum,
+  maxObserverLagMs: toMs(options.maxObserverLag),
+  suspectTimeoutMs: toMs(options.suspectTimeout),
+  deadNodeTimeoutMs: toMs(options.deadNodeTimeout),
   publishTimeoutMs: toMs(options.publishTimeout),
   retentionCount: options.retentionCount,
   channelRetention: options.channelRetention,
-  presenceMembersMax: options.presenceMembers,
+  maxPresenceMembers: options.maxPresenceMembers,
   presenceTimeoutMs: presenceTimeoutMsOf(options),
   presenceGraceMs: toMs(options.presenceGrace),
   retentionMs: toMs(options.retentionSeconds),
   retentionBytes: options.retentionBytes,
-  memoryBytes: options.maxMemory,
-  channelsMax: options.maxChannels,
+  maxMemory: options.maxMemory,
+  maxChannels: options.maxChannels,
   subscribersMax: Math.max(coreDefaults.subscribersMax, options.maxConnections),
-  databaseShare: options.maxDatabaseShare,
+  maxTenantShare: options.maxTenantShare,
 })
 
 /**
@@ -100,13 +100,13 @@ const coreLimitsFor = (options: Options): CoreOptions => ({
 const localProxies = ['127.0.0.0/8', '::1']
 
 /** Returns the settings of the client port that SIGHUP reloads. */
-export const accessSettingsFor = ({ auth, url, corsOrigin, allowHost, trustProxy, proxies }: Options) => {
-  const trustsLocal = parseTrytondUrl(auth) !== undefined && trustProxy.length === 0 && proxies === 0
+export const accessSettingsFor = ({ auth, url, corsOrigin, allowHost, trustProxy, proxyHops }: Options) => {
+  const trustsLocal = parseTrytondUrl(auth) !== undefined && trustProxy.length === 0 && proxyHops === 0
   return {
     corsOrigins: corsOrigin,
-    allowedHosts: url === '' ? allowHost : [...allowHost, new URL(url).hostname],
-    trustedProxies: trustsLocal ? localProxies : trustProxy,
-    proxyCount: proxies,
+    allowHost: url === '' ? allowHost : [...allowHost, new URL(url).hostname],
+    trustProxy: trustsLocal ? localProxies : trustProxy,
+    proxyHops: proxyHops,
   }
 }
 
@@ -117,23 +117,23 @@ export const accessSettingsFor = ({ auth, url, corsOrigin, allowHost, trustProxy
 const httpLimitsFor = (options: Options): HttpOptions => ({
   ...httpDefaults,
   ...accessSettingsFor(options),
-  bodyBytes: options.maxMessageBytes,
-  jsonValues: httpDefaults.jsonValues * Math.ceil(options.maxMessageBytes / httpDefaults.bodyBytes),
-  batchBytes: options.maxBatchBytes,
+  maxMessageBytes: options.maxMessageBytes,
+  jsonValues: httpDefaults.jsonValues * Math.ceil(options.maxMessageBytes / httpDefaults.maxMessageBytes),
+  maxBatchBytes: options.maxBatchBytes,
   frameBytes: options.maxBatchBytes,
   inboundBytes: Math.max(httpDefaults.inboundBytes, options.maxBatchBytes),
-  headerBytes: options.maxHeaderBytes,
-  urlBytes: options.maxUrlBytes,
+  maxHeaderBytes: options.maxHeaderBytes,
+  maxUrlBytes: options.maxUrlBytes,
   publishRate: options.publishRate,
   publishBurst: options.publishBurst,
   longPollTimeoutMs: toMs(options.longPollTimeout),
   presenceTimeoutMs: presenceTimeoutMsOf(options),
-  heartbeatMs: toMs(options.streamHeartbeat),
-  keepAliveMs: toMs(options.keepAliveTimeout),
-  streamsMax: options.maxStreams,
-  connectionsMax: options.maxConnections,
-  connectionsPerAddressMax: options.maxConnectionsPerAddress,
-  databaseShare: options.maxDatabaseShare,
+  heartbeatIntervalMs: toMs(options.heartbeatInterval),
+  keepAliveTimeoutMs: toMs(options.keepAliveTimeout),
+  maxStreamingConnections: options.maxStreamingConnections,
+  maxConnections: options.maxConnections,
+  maxConnectionsPerAddress: options.maxConnectionsPerAddress,
+  maxTenantShare: options.maxTenantShare,
   standardSockets: options.standardSockets,
 })
 

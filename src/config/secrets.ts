@@ -111,11 +111,11 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
 const keySetLimits = { timeoutMs: 5000, pauseMs: 30_000 }
 
 const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | undefined> => {
-  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCache } = options
+  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCacheTtl } = options
   if (auth !== 'jwt') return undefined
   if (jwtKeyFile !== '') return fileKeys(await read(jwtKeyFile), jwtKeyFile)
   if (jwksUrl === '') return secretKeys(await readLines('jwtSecret', jwtSecret, jwtSecretFile, read))
-  return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCache * 1000 })
+  return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCacheTtl * 1000 })
 }
 
 const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogin> => {

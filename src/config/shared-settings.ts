@@ -60,7 +60,7 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
     ['--retention-bytes', digest(options.retentionBytes)],
     ['--channel-retention', digest(options.channelRetention)],
     ['--max-message-bytes', digest(options.maxMessageBytes)],
-    ['--min-members', options.observe.length > 0 ? irrelevant : digest(options.minMembers)],
+    ['--quorum', options.observe.length > 0 ? irrelevant : digest(options.quorum)],
   ])
 }
 

@@ -1,7 +1,7 @@
 // Parses and checks the values of options, alone and in combination. `createNode` and the commands call
 // `resolveOptions`, which either returns a complete and consistent set of options or throws an error that names the
 // option and the rule. Combinations that would open a node to everyone by accident are refused.
-import { hasLastingRule, parseRetentionRule } from '../core/channels/retention.js'
+import { hasLastValueRule, parseRetentionRule } from '../core/channels/retention.js'
 import { BusError } from '../core/errors.js'
 import { missing } from '../core/log/missing.js'
 import { isOrigin } from '../http/access/cors.js'
@@ -243,7 +243,7 @@ const refuseOpenAccess = (options: Options): void => {
     refuse('apiKeyFile', 'and apiKey (CARILLON_API_KEY) have no effect without --auth: everyone may publish')
   }
   if (options.apiKey !== '' && options.apiKeyFile !== '') refuse('apiKeyFile', 'and apiKey exclude each other')
-  if (options.proxies > 0 && options.trustProxy.length > 0) refuse('proxies', 'and trustProxy exclude each other')
+  if (options.proxyHops > 0 && options.trustProxy.length > 0) refuse('proxyHops', 'and trustProxy exclude each other')
   if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret exclude each other')
   if (peer && !isLoopback(peer.host) && options.secret === '' && options.secretFile === '' && options.peerCa === '') {
     const advice = 'create one with "openssl rand -base64 32 > secret" and give each node --secret-file secret'
@@ -285,11 +285,11 @@ const refuseContradictions = (options: Options): void => {
     refuse('observe', 'and join exclude each other: a node follows a cluster or is a member of it')
   if (observe.length > 0 && jetstream !== '')
     refuse('observe', 'has no effect with jetstream (--jetstream): every node follows the streams there')
-  if (options.minMembers > 1 && jetstream !== '')
-    refuse('minMembers', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
+  if (options.quorum > 1 && jetstream !== '')
+    refuse('quorum', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start further nodes on other ports instead')
-  if (hasLastingRule(options.channelRetention) && jetstream !== '')
+  if (hasLastValueRule(options.channelRetention) && jetstream !== '')
     refuse('channelRetention', 'takes no age with jetstream (--jetstream): a stream has one age for all its channels')
   if (keptSeconds > 0 && keptSeconds < retentionSeconds)
     refuse(

@@ -5,9 +5,9 @@
 // until they have a result. Every publisher gets exactly one outcome, at the latest after `publishTimeoutMs`.
 import type { Channels } from './channels/channels.js'
 import { findConflicts, type Repeat } from './channels/claims.js'
-import { isLeaseDatabase, isPresenceName } from './channels/names.js'
+import { isLeaseTenant, isPresenceName } from './channels/names.js'
 import { Headroom, shareLimits } from './channels/quota.js'
-import { revocationDatabase } from './channels/revocations.js'
+import { revocationTenant } from './channels/revocations.js'
 import { internalError, overloaded, type Refusal } from './errors.js'
 import { countAll, detachBlock, hasOwnBuffer, sizeOfAll, splitAll } from './log/block.js'
 import { formatIds } from './log/cursor.js'
@@ -21,7 +21,7 @@ import type { Outcome, Poll, Publish, Publisher, Subscriber } from './step.js'
 /** A publish that this node has accepted, and whose messages are not all committed yet. */
 export class PendingPublish {
   readonly publisher: Publisher
-  readonly minCopies: number
+  readonly minReplicas: number
   /** The id of each message, or undefined while it is not committed. */
   readonly ids: (string | undefined)[]
   /** For each message, true if it is a duplicate of one that is already stored. */
@@ -37,13 +37,13 @@ export class PendingPublish {
   #conflicts: (Refusal | undefined)[] | undefined
 
   constructor(
-    { publisher, minCopies, messages }: Publish,
+    { publisher, minReplicas, messages }: Publish,
     readonly sinceMs: number,
     /** For each message, the stored message that it duplicates, if there is one. */
     repeats: readonly (Repeat | undefined)[],
   ) {
     this.publisher = publisher
-    this.minCopies = minCopies
+    this.minReplicas = minReplicas
     // Allocate the arrays at their final length, because V8 reserves 17 slots at the first push to an empty array.
     const length = countAll(messages)
     this.ids = new Array<string | undefined>(length)
@@ -78,18 +78,18 @@ export class PendingPublish {
     this.#conflicts[message] = first.conflict
   }
 
-  outcome(copies: number): Outcome {
-    const { ids, duplicates, minCopies } = this
+  outcome(replicas: number): Outcome {
+    const { ids, duplicates, minReplicas } = this
     if (this.#hasFailed) return { ok: false, ...internalError, unknown: true }
     const conflict = this.#conflicts && joinConflicts(this.#conflicts)
     // Records are committed one by one, so a conflict is a refusal only if no other message of the batch is new.
     if (conflict && !duplicates.includes(false)) return { ok: false, ...conflict, unknown: false }
-    if (copies < minCopies) {
-      const reason = `held by ${copies} node${copies === 1 ? '' : 's'}, not ${minCopies}: the view has shrunk meanwhile`
-      return { ok: false, code: 'too_few_copies', reason, unknown: true }
+    if (replicas < minReplicas) {
+      const reason = `held by ${replicas} node${replicas === 1 ? '' : 's'}, not ${minReplicas}: the view has shrunk meanwhile`
+      return { ok: false, code: 'too_few_replicas', reason, unknown: true }
     }
-    const stored = { ok: true, ids: ids as string[], copies, duplicates } as const
-    if (!ids.includes(undefined)) return conflict?.faults ? { ...stored, faults: conflict.faults } : stored
+    const stored = { ok: true, ids: ids as string[], replicas, duplicates } as const
+    if (!ids.includes(undefined)) return conflict?.errors ? { ...stored, errors: conflict.errors } : stored
     const reason = 'the other nodes continued while this node was cut off: retry with the same key'
     return { ok: false, code: 'outcome_unknown', reason, unknown: true }
   }
@@ -174,7 +174,7 @@ interface PublishingContext {
   /** False while the log cannot append, as during a view change. Publishes are queued meanwhile. */
   isOpen(): boolean
   /** Returns the number of nodes that will hold a message once it is acknowledged. */
-  copies(): number
+  replicas(): number
   /** Returns the total size of the messages that are queued or await confirmation. */
   unconfirmedBytes(): number
   /** A total to which the size of the queued messages is added, for a log that has many queues. */
@@ -189,7 +189,7 @@ const late: Refusal = {
 
 const outOfOrder = overloaded(
   'publish_queue',
-  'the previous request of this producer is not stored: repeat that first, or raise settled',
+  'the previous request of this producer is not stored: repeat that first, or raise acked_below',
 )
 
 /**
@@ -211,13 +211,13 @@ export class Publishing {
    */
   #checkedAt = 0
   readonly #context: PublishingContext
-  readonly #queueRoom: Headroom
-  readonly #earlyRoom = new Headroom(earlyLimits.count)
+  readonly #queueHeadroom: Headroom
+  readonly #earlyHeadroom = new Headroom(earlyLimits.count)
 
   constructor(context: PublishingContext) {
     this.#context = context
     this.queue = new RequestQueue(context.options.publishTimeoutMs, context.total)
-    this.#queueRoom = new Headroom(context.options.queueMax)
+    this.#queueHeadroom = new Headroom(context.options.queueMax)
   }
 
   /** The number of publishes that are queued or await confirmation. */
@@ -248,7 +248,7 @@ export class Publishing {
     if (refusal) results.refuse(publish, refusal)
     else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)
     else if (this.#context.isOpen()) this.#append(publish, sinceMs, repeats)
-    else if (this.#queueRoom.take(publish.payer, 1, this.queue.size)) this.queue.addPublish(publish, sinceMs)
+    else if (this.#queueHeadroom.take(publish.payer, 1, this.queue.size)) this.queue.addPublish(publish, sinceMs)
     else
       results.refuse(
         publish,
@@ -261,9 +261,9 @@ export class Publishing {
    * must then wait to keep the producer's order.
    */
   #isEarly({ messages }: Publish): boolean {
-    const { database = '', claim, number = 0 } = messages.find(({ claim }) => claim?.settled !== undefined) ?? {}
-    if (!claim || number <= (claim.settled ?? missing())) return false
-    return !this.#context.channels().claims.has(database, claim, number - 1)
+    const { tenant = '', claim, number = 0 } = messages.find(({ claim }) => claim?.ackedBelow !== undefined) ?? {}
+    if (!claim || number <= (claim.ackedBelow ?? missing())) return false
+    return !this.#context.channels().claims.has(tenant, claim, number - 1)
   }
 
   #postpone(publish: Publish, sinceMs: number): void {
@@ -273,29 +273,30 @@ export class Publishing {
     // One request can be as large as the whole queue, so a user gets only a part of what the others leave.
     const left = options.unacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - held)
     const fits = held + sizeOfAll(publish.messages) <= left * (user === undefined ? 1 : 1 - shareLimits.wideReserve)
-    if (fits && this.#earlyRoom.take(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
+    if (fits && this.#earlyHeadroom.take(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
     else results.refuse(publish, outOfOrder)
   }
 
-  /** Returns the refusal for a publish that would exceed a limit of this node, or undefined if there is room. */
-  #findRefusal({ messages, minCopies, payer }: Publish): Refusal | undefined {
+  /** Returns the refusal for a publish that would exceed a limit of this node, or undefined if there is capacity. */
+  #findRefusal({ messages, minReplicas, payer }: Publish): Refusal | undefined {
     const { results } = this.#context
     const channels = this.#context.channels()
-    const copies = this.#context.copies()
-    if (copies < minCopies) return { code: 'too_few_copies', reason: `the view has ${copies} of ${minCopies} nodes` }
+    const replicas = this.#context.replicas()
+    if (replicas < minReplicas)
+      return { code: 'too_few_replicas', reason: `the view has ${replicas} of ${minReplicas} nodes` }
     const used = this.#context.unconfirmedBytes() + channels.usage.eviction.excess
     if (!channels.usage.unconfirmed.take(payer, sizeOfAll(messages), used))
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
     // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked
-    // when each user joined the room, and a refusal here would affect every user in the batch.
-    const [{ database = '', channel = '' } = {}] = messages
-    if (isLeaseDatabase(database) || isPresenceName(channel)) return undefined
+    // when each user joined the capacity, and a refusal here would affect every user in the batch.
+    const [{ tenant = '', channel = '' } = {}] = messages
+    if (isLeaseTenant(tenant) || isPresenceName(channel)) return undefined
     // Revocations have a limit of their own, so that no user can prevent being locked out by filling the node.
-    if (database === revocationDatabase)
-      return channels.usage.revocations.checkRoom(
-        splitAll(messages).filter((each) => !channels.open(database, each.channel).hasValue).length,
+    if (tenant === revocationTenant)
+      return channels.usage.revocations.checkCapacity(
+        splitAll(messages).filter((each) => !channels.open(tenant, each.channel).hasValue).length,
       )
-    return channels.lasting.check(messages) ?? channels.reserve(database, messages, undefined, results.nowMs)
+    return channels.lastValues.check(messages) ?? channels.reserve(tenant, messages, undefined, results.nowMs)
   }
 
   #append(publish: Publish, sinceMs: number, repeats: readonly (Repeat | undefined)[]): void {
@@ -304,7 +305,7 @@ export class Publishing {
     results.counters.published += pending.fresh.length
     const fresh = repeats.some(Boolean) ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
     if (fresh.length > 0) log.append(pending, fresh, publish.ack)
-    else results.published(publish.publisher, pending.outcome(this.#context.copies()), sinceMs)
+    else results.published(publish.publisher, pending.outcome(this.#context.replicas()), sinceMs)
   }
 
   /** Handles the queued publishes, now that the log is open again. */
@@ -331,14 +332,14 @@ export class Publishing {
 
 /** Returns who is charged for an early request. One that an observer or a worker has forwarded has no payer. */
 const userOf = ({ payer, messages: [first] }: Publish): string | undefined =>
-  payer ?? (first?.publisher && `${first.database}\0${first.publisher}`)
+  payer ?? (first?.publisher && `${first.tenant}\0${first.publisher}`)
 
 /** Returns one refusal for the conflicts of a request's messages, if there are any. For a batch, it names them all. */
 const joinConflicts = (conflicts: readonly (Refusal | undefined)[]): Refusal | undefined => {
   const first = conflicts.find(Boolean)
   if (!first || conflicts.length === 1) return first
-  const faults = conflicts.flatMap((each, index) => (each ? { index, code: each.code, message: each.reason } : []))
-  return { ...first, faults }
+  const errors = conflicts.flatMap((each, index) => (each ? { index, code: each.code, message: each.reason } : []))
+  return { ...first, errors }
 }
 
 interface QueuedRequest {

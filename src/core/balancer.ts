@@ -14,8 +14,8 @@ export interface Load {
    * positive.
    */
   readonly weight: number
-  /** How many more subscribers this node or worker would accept. Its share is capped at `subscribers + room`. */
-  readonly room: number
+  /** How many more subscribers this node or worker would accept. Its share is capped at `subscribers + capacity`. */
+  readonly capacity: number
 }
 
 /** The load of a node or worker, with the number of its subscribers that are long polls. The others hold a stream. */
@@ -82,7 +82,7 @@ export const balancerLimits = {
 
 const countAll = (loads: readonly Load[]): number => loads.reduce((sum, { subscribers }) => sum + subscribers, 0)
 
-const capacityOf = ({ subscribers, room }: Load): number => subscribers + room
+const capacityOf = ({ subscribers, capacity }: Load): number => subscribers + capacity
 
 /**
  * Returns how many subscribers the given node would have if `total` were divided among `loads` by weight. A node that

@@ -6,7 +6,7 @@ import { stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
 import type { Channels, PresenceListener } from './channels/channels.js'
 import { auditHolders, auditPayers } from './channels/invariants.js'
-import { isLeaseDatabase, leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from './channels/names.js'
+import { isLeaseTenant, leaseName, leaseTenantOf, siblingName, splitPresenceName } from './channels/names.js'
 import type { Quota } from './channels/quota.js'
 import type { Revocations } from './channels/revocations.js'
 import { type Holding, Usage } from './channels/usage.js'
@@ -52,7 +52,7 @@ export type LogState = Omit<Status, 'id' | 'name' | 'ready' | 'times'>
  * of the mesh, for an observer, and for JetStream.
  */
 export interface ReplicatedLog {
-  /** The messages that this node keeps. The mesh has one store, JetStream one for each database. */
+  /** The messages that this node keeps. The mesh has one store, JetStream one for each tenant. */
   readonly stores: readonly MessageStore[]
   /**
    * The message stores that the current step may have changed, so that the engine can skip the others. Only a log with
@@ -82,15 +82,15 @@ export interface ReplicatedLog {
    */
   readonly announcerTerm: string | undefined
   /**
-   * True if this node is the one that publishes the presence member lists of this database. Only the JetStream log
-   * implements this, because there a node is chosen separately for each database.
+   * True if this node is the one that publishes the presence member lists of this tenant. Only the JetStream log
+   * implements this, because there a node is chosen separately for each tenant.
    */
-  announces?(database: string): boolean
+  announces?(tenant: string): boolean
   /**
-   * Returns the message store of a database, or undefined if the database is not open at this node. If `open` is true,
-   * the database is opened when necessary, at the expense of `payer`.
+   * Returns the message store of a tenant, or undefined if the tenant is not open at this node. If `open` is true,
+   * the tenant is opened when necessary, at the expense of `payer`.
    */
-  storeOf(database: string, open?: boolean, payer?: string): MessageStore | undefined
+  storeOf(tenant: string, open?: boolean, payer?: string): MessageStore | undefined
   /** Called at the start of every engine step, with the current time. */
   begin(now: Now): void
   publish(publish: Publish): void
@@ -151,8 +151,8 @@ export class Engine {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
-    this.#leases = new Leases(options, (database, name) => this.#log.storeOf(database)?.channels.find(database, name))
-    this.#rooms = new Rooms(options, this.#results, this.#leases, (database) => this.#log.announces?.(database) ?? true)
+    this.#leases = new Leases(options, (tenant, name) => this.#log.storeOf(tenant)?.channels.find(tenant, name))
+    this.#rooms = new Rooms(options, this.#results, this.#leases, (tenant) => this.#log.announces?.(tenant) ?? true)
     const onPresence: PresenceListener = (channel, isKept) => {
       this.#leases.changed(channel)
       this.#rooms.changed(channel, isKept)
@@ -265,14 +265,14 @@ export class Engine {
   }
 
   /**
-   * Checks a publish against the publisher's memory budget, and passes it to the log. The budget is charged here, at
+   * Checks a publish against the publisher's memory quota, and passes it to the log. The quota is charged here, at
    * the node that the client is connected to, because the log does not know the payer of a message.
    */
   #publish(publish: Publish): void {
     const { messages } = publish
     const refusal = this.#log.draining ? stopping : this.#admit(publish)
     if (refusal) this.#results.refuse(publish, refusal)
-    else if (isLeaseDatabase(messages[0]?.database ?? ''))
+    else if (isLeaseTenant(messages[0]?.tenant ?? ''))
       this.#log.publish({ ...publish, messages: messages.map((each) => this.#leases.keepLaterCopy(each)) })
     else if (messages.length === 1) this.#log.publish(publish)
     else this.#log.publish({ ...publish, messages: joinMessages(messages, this.#options.frameBytes) })
@@ -283,12 +283,12 @@ export class Engine {
    * also reserves a second channel, to which the cluster will later copy that state.
    */
   #admit({ messages, payer }: Publish): Refusal | undefined {
-    const database = messages[0]?.database ?? ''
-    if (!isLeaseDatabase(database)) return payer === undefined ? undefined : this.#reserve(database, messages, payer)
+    const tenant = messages[0]?.tenant ?? ''
+    if (!isLeaseTenant(tenant)) return payer === undefined ? undefined : this.#reserve(tenant, messages, payer)
     if (this.#leases.mayBeOutdated(this.#results.nowMs)) return outdated
     const updates = messages.filter(({ channel }) => splitPresenceName(channel)[3] === 'update')
-    const copies = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
-    return this.#reserve(database, [...messages, ...copies], payer)
+    const replicas = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
+    return this.#reserve(tenant, [...messages, ...replicas], payer)
   }
 
   /**
@@ -301,7 +301,7 @@ export class Engine {
     const { observer, number, messages, more } = input.message
     // Decide at the last part of a large publish. Otherwise its later parts could be stored after the refusal.
     if (more) return false
-    if (!isLeaseDatabase(messages[0]?.database ?? '') || !this.#leases.mayBeOutdated(this.#results.nowMs)) return false
+    if (!isLeaseTenant(messages[0]?.tenant ?? '') || !this.#leases.mayBeOutdated(this.#results.nowMs)) return false
     const publisher = new ForwardedPublisher(input.from, { observer, number })
     this.#results.published(publisher, { ok: false, ...outdated, unknown: false })
     return true
@@ -333,20 +333,20 @@ export class Engine {
         this.#emit({ type: 'refuse', subscriber: held.subscriber, ...displaced })
       }
       for (const channel of held instanceof Channel ? [held] : held.channels)
-        this.#log.storeOf(channel.database)?.channels.takeBack(channel)
+        this.#log.storeOf(channel.tenant)?.channels.takeBack(channel)
       if (this.#results.work > workMax) return
     }
   }
 
-  #reserveRooms({ subscriber: { payer }, database, memberships }: Poll): Refusal | undefined {
+  #reserveRooms({ subscriber: { payer }, tenant, memberships }: Poll): Refusal | undefined {
     if (!memberships) return undefined
     const leases = memberships.map((membership) => ({ channel: leaseName(membership) }))
-    return this.#reserve(leaseDatabaseOf(database), leases, payer) ?? this.#reserve(database, memberships, payer)
+    return this.#reserve(leaseTenantOf(tenant), leases, payer) ?? this.#reserve(tenant, memberships, payer)
   }
 
-  #reserve(database: string, items: readonly { readonly channel: string }[], payer?: string): Refusal | undefined {
+  #reserve(tenant: string, items: readonly { readonly channel: string }[], payer?: string): Refusal | undefined {
     if (!this.#log.serves) return undefined
-    return this.#log.storeOf(database, true, payer)?.channels.reserve(database, items, payer, this.#results.nowMs)
+    return this.#log.storeOf(tenant, true, payer)?.channels.reserve(tenant, items, payer, this.#results.nowMs)
   }
 
   #tick(nowMs: number): void {
@@ -395,11 +395,11 @@ export class Engine {
   }
 
   #gauges(): Status['gauges'] {
-    const { subscriptions, memory, eviction, budgets, memoryRoom, subscribers } = this.#usage
+    const { subscriptions, memory, eviction, budgets, memoryCapacity, subscribers } = this.#usage
     const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap }
-    const rooms = { room_memory: memoryRoom, room_subscribers: subscribers.leastRoom }
-    const { memoryBytes, channelsMax, retentionBytes } = this.#options
-    const limits = { max_memory: memoryBytes, max_channels: channelsMax, max_retained_bytes: retentionBytes }
+    const rooms = { capacity_memory: memoryCapacity, capacity_subscribers: subscribers.leastCapacity }
+    const { maxMemory, maxChannels, retentionBytes } = this.#options
+    const limits = { max_memory: maxMemory, max_channels: maxChannels, max_retained_bytes: retentionBytes }
     const claims = { keys: budgets.keys.holders, producers: budgets.producers.holders }
     const gauges = {
       ...kept,
@@ -420,8 +420,8 @@ export class Engine {
     return gauges
   }
 
-  countJoins(database: string, memberships: readonly Membership[], now: Now): number {
-    return this.#leases.countJoins(database, memberships, now.ms)
+  countJoins(tenant: string, memberships: readonly Membership[], now: Now): number {
+    return this.#leases.countJoins(tenant, memberships, now.ms)
   }
 
   get revocations(): Revocations {

@@ -25,7 +25,7 @@ export type Code =
   | 'draining'
   | 'auth_unavailable'
   | 'overloaded'
-  | 'too_few_copies'
+  | 'too_few_replicas'
   | 'outcome_unknown'
   | 'moved'
   | 'wrong_cluster'
@@ -41,13 +41,13 @@ export type Limit =
   | 'queue_delay'
   | 'subscribers'
   | 'subscriptions'
-  | 'streams'
+  | 'streaming_connections'
   | 'channels'
-  | 'budget'
+  | 'user_quota'
   | 'memory'
-  | 'databases'
+  | 'tenants'
   | 'history'
-  | 'lasting_values'
+  | 'last_values'
   | 'publish_rate'
   | 'auth_connections'
   | 'publish_queue'
@@ -57,7 +57,7 @@ export type Limit =
   | 'outbound_total_bytes'
 
 /** Why one message of a batch is refused. `index` is its position in the request, from 0. */
-export interface MessageFault {
+export interface MessageError {
   readonly index: number
   readonly code: Code
   readonly message: string
@@ -68,7 +68,7 @@ export interface Circumstances {
   readonly limit?: Limit | undefined
   /** The number of seconds after which a retry may succeed. It becomes the header `Retry-After`. */
   readonly retryAfterSeconds?: number | undefined
-  readonly faults?: readonly MessageFault[] | undefined
+  readonly errors?: readonly MessageError[] | undefined
 }
 
 /**
@@ -79,7 +79,7 @@ export const refusalCodes = [
   'not_ready',
   'draining',
   'overloaded',
-  'too_few_copies',
+  'too_few_replicas',
   'key_conflict',
   'outcome_unknown',
   'internal',
@@ -95,12 +95,12 @@ export const refusalLimits = [
   'publish_queue',
   'unacknowledged_bytes',
   'memory',
-  'budget',
+  'user_quota',
   'subscribers',
   'subscriptions',
-  'databases',
+  'tenants',
   'history',
-  'lasting_values',
+  'last_values',
 ] as const satisfies readonly (Limit | undefined)[]
 
 /** The core's reason for refusing a request, with a text for the client. */
@@ -109,7 +109,7 @@ export interface Refusal {
   readonly reason: string
   readonly limit?: (typeof refusalLimits)[number]
   /** The messages of a batch that have caused the refusal. */
-  readonly faults?: readonly MessageFault[]
+  readonly errors?: readonly MessageError[]
 }
 
 /** The result of a publish: the ids of its messages, or why it failed. */
@@ -117,14 +117,14 @@ export type Outcome =
   | {
       readonly ok: true
       readonly ids: readonly string[]
-      readonly copies: number
+      readonly replicas: number
       /** For each message, true if it was a duplicate. Its id is then that of the original message. */
       readonly duplicates: readonly boolean[]
       /**
        * Set if only a part of a batch is stored, because a concurrent request has taken the keys of these messages for
        * other content. They count as duplicates of that request's messages.
        */
-      readonly faults?: readonly MessageFault[]
+      readonly errors?: readonly MessageError[]
     }
   /**
    * If `unknown` is true, the messages may still be delivered, and the client should retry with the same key. Otherwise
@@ -137,9 +137,9 @@ export const keyConflict: Refusal = {
   reason: 'the key or sequence number was used before for another message: a repeat must have the same bytes',
 }
 
-export const settledNumber: Refusal = {
+export const ackedNumber: Refusal = {
   code: 'key_conflict',
-  reason: 'a message with this sequence number is stored already, and its producer has settled it',
+  reason: 'a message with this sequence number is stored already, and it is below the acked_below of its producer',
 }
 
 export const internalError: Refusal = {
@@ -154,7 +154,7 @@ export class BusError extends Error {
   override readonly name = 'BusError'
   readonly limit: Limit | undefined
   readonly retryAfterSeconds: number | undefined
-  declare faults?: readonly MessageFault[]
+  declare errors?: readonly MessageError[]
   constructor(
     readonly code: Code,
     message: string,
@@ -174,17 +174,17 @@ export class BusError extends Error {
  * A hint that is appended to the error text when a node-wide limit is hit. It explains why a client can be refused
  * before the whole limit is used.
  */
-export const shareHint = 'each database and each subject has a share of this limit'
+export const shareHint = 'each tenant and each user has a share of this limit'
 
 /** Returns the refusal for a shared limit that is exhausted. */
 export const overQuota = (limit: Refusal['limit']): Refusal =>
   overloaded(limit, `${limit === 'memory' ? 'the memory is full' : `there are too many ${limit}`}; ${shareHint}`)
 
 /**
- * Returns the refusal for a user who has used up their own budget. Its status is 429 and not 503, so that no proxy
+ * Returns the refusal for a user who has used up their own quota. Its status is 429 and not 503, so that no proxy
  * takes the node for broken.
  */
-export const overBudget = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'budget' })
+export const overUserQuota = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'user_quota' })
 
-/** Ends a subscription, a stream or an upload of the user who holds most, when another user needs the room. */
-export const displaced = overBudget('others need room at this node, and this subject holds most: use less, or wait')
+/** Ends a subscription, a stream or an upload of the user who holds most, when another user needs the capacity. */
+export const displaced = overUserQuota('others need capacity at this node, and this user holds most: use less, or wait')

@@ -19,19 +19,19 @@ export interface Coverage {
 /** An open stream, or a long poll that is waiting. */
 export interface ConnectedClient {
   readonly node: string
-  readonly subject?: string | undefined
+  readonly user?: string | undefined
   readonly address: string
-  readonly database: string
+  readonly tenant: string
   /** `ws`, `sse`, `poll`, or `embedded` for the program that hosts the node. */
   readonly transport: string
-  /** The first few channels and patterns, of `channelCount` in all. */
+  /** The first few channels and patterns, of `channel_count` in all. */
   readonly channels: readonly string[]
-  readonly channelCount: number
+  readonly channel_count: number
   readonly since: string
   /** The bytes that wait for this client at the node, not counting those in the buffers of the operating system. */
-  readonly behindBytes: number
+  readonly behind_bytes: number
   /** True while the client reads older messages, or the node holds newer ones back because its socket is full. */
-  readonly isBehind: boolean
+  readonly behind: boolean
   /** When the node stops accepting the client's token. */
   readonly expires?: string | undefined
 }
@@ -41,9 +41,9 @@ export interface ClientEvent {
   readonly time: string
   readonly node: string
   /** Missing if the client was refused before the node knew who it was. */
-  readonly subject?: string | undefined
+  readonly user?: string | undefined
   readonly address: string
-  readonly database: string
+  readonly tenant: string
   readonly type: 'refusal' | 'gap' | 'disconnect'
   readonly reason: string
   readonly count: number
@@ -57,13 +57,13 @@ export interface ClientList extends Coverage {
   readonly events: readonly ClientEvent[]
 }
 
-export const topKinds = ['channels', 'databases', 'subjects'] as const
+export const topKinds = ['channels', 'tenants', 'users'] as const
 export const topOrders = ['rate', 'bytes', 'subscribers'] as const
 
-/** The figures of one channel, database or subject. */
+/** The figures of one channel, tenant or user. */
 export interface TopRow {
-  readonly database: string
-  /** The channel or the subject. It is empty for a database, and for clients without a subject. */
+  readonly tenant: string
+  /** The channel or the user. It is empty for a tenant, and for clients without a user. */
   readonly name: string
   /** The messages of the last second. */
   rate: number
@@ -97,8 +97,8 @@ export interface RevocationList {
   /** The kind `tokens` refuses the tokens that were issued before `time`. A ban without `until` lasts until it is lifted. */
   readonly revocations: readonly {
     readonly kind: 'tokens' | 'ban'
-    readonly subject: string
-    readonly database: string
+    readonly user: string
+    readonly tenant: string
     readonly time: string
     readonly until?: string | undefined
   }[]

@@ -52,7 +52,7 @@ export interface PageRange {
   /** If present, the page may leave out stream messages that are on none of these channels. */
   readonly channels: readonly string[] | undefined
   /**
-   * An optional hint that the page need not be larger than this, because the subscriber's response has no room for
+   * An optional hint that the page need not be larger than this, because the subscriber's response has no capacity for
    * more.
    */
   readonly bytes?: number | undefined
@@ -94,25 +94,25 @@ export interface Announcement {
   readonly ready: boolean
   readonly leaving: boolean
   readonly info: NodeInfo
-  /** True if the other nodes should keep this node's databases open, so that they can take over its clients quickly. */
+  /** True if the other nodes should keep this node's tenants open, so that they can take over its clients quickly. */
   readonly needsStandby: boolean
-  readonly databases: readonly OpenDatabase[]
+  readonly tenants: readonly OpenTenant[]
 }
 
-/** A database that a node has open. */
-export interface OpenDatabase {
+/** A tenant that a node has open. */
+export interface OpenTenant {
   readonly name: string
   /**
-   * True if the database's stream exists. The first publish creates the stream, and this flag tells other nodes that
+   * True if the tenant's stream exists. The first publish creates the stream, and this flag tells other nodes that
    * they can start reading it.
    */
   readonly hasStream: boolean
   /**
-   * True if the node has read the database's current presence leases (the records of who is in which room), and so is
+   * True if the node has read the tenant's current presence leases (the records of who is in which capacity), and so is
    * able to publish the rooms' member lists.
    */
   readonly knowsLeases: boolean
-  /** True if the node serves the database and has had a client in it recently, rather than only standing by. */
+  /** True if the node serves the tenant and has had a client in it recently, rather than only standing by. */
   readonly isUsed: boolean
 }
 
@@ -122,19 +122,19 @@ export interface OpenDatabase {
  */
 export type LogRequest =
   /**
-   * Looks up the database's stream, and creates a missing one only if `creates` is set. Answered by `opened` or
+   * Looks up the tenant's stream, and creates a missing one only if `creates` is set. Answered by `opened` or
    * `open_failed`.
    */
-  | { readonly type: 'open'; readonly database: string; readonly creates: boolean }
-  /** Ends the reading of a database that the node has closed. */
-  | { readonly type: 'close'; readonly database: string }
+  | { readonly type: 'open'; readonly tenant: string; readonly creates: boolean }
+  /** Ends the reading of a tenant that the node has closed. */
+  | { readonly type: 'close'; readonly tenant: string }
   /**
    * Follows the stream from a sequence number or a time. Answered by `reading`, then any number of `arrived`, or by
    * `broken`.
    */
   | {
       readonly type: 'read'
-      readonly database: string
+      readonly tenant: string
       /** Identifies this `read` request, so that late events from earlier `read` requests can be ignored. */
       readonly epoch: number
       readonly from: StreamStart
@@ -142,14 +142,14 @@ export type LogRequest =
   /** Stores a batch as one stream message. Answered by `stored` or `store_failed`. */
   | {
       readonly type: 'store'
-      readonly database: string
+      readonly tenant: string
       readonly ticket: number
       /** JetStream recognizes a repeated request by this id. */
       readonly id: string
       readonly batch: StreamBatch
     }
   /** Fetches one page of old messages. Answered by `fetched` or `fetch_failed`. */
-  | ({ readonly type: 'fetch'; readonly database: string; readonly fetch: number } & PageRange)
+  | ({ readonly type: 'fetch'; readonly tenant: string; readonly fetch: number } & PageRange)
   | { readonly type: 'announce'; readonly announcement: Announcement }
 
 /** Events from JetStream. */
@@ -157,9 +157,9 @@ export type LogEvent =
   | { readonly type: 'connected' }
   | { readonly type: 'away'; readonly reason: string }
   | { readonly type: 'heard'; readonly announcement: Announcement }
-  | DatabaseEvent
+  | TenantEvent
 
-export type DatabaseEvent = { readonly database: string } /** `stream` is undefined if the database has none. */ & (
+export type TenantEvent = { readonly tenant: string } /** `stream` is undefined if the tenant has none. */ & (
   | { readonly type: 'opened'; readonly stream: StreamDescription | undefined }
   | { readonly type: 'open_failed'; readonly reason: string }
   /**

@@ -12,9 +12,9 @@ export const coreDefaults = {
   url: 'http://127.0.0.1:7400',
   /**
    * An observer (a node that only copies messages) refuses clients while it lags behind the cluster by more than this.
-   * On JetStream, the same limit applies to a node's lag behind a database's stream.
+   * On JetStream, the same limit applies to a node's lag behind a tenant's stream.
    */
-  observerLagMs: 10_000,
+  maxObserverLagMs: 10_000,
   /**
    * True if no other nodes are configured, so that this node starts a new cluster immediately. If false, it first waits
    * up to `bootstrapMs` to find an existing cluster.
@@ -23,16 +23,16 @@ export const coreDefaults = {
   /** True for a worker process. It follows its main process like an observer, but is not listed as a node. */
   isWorker: false,
   /** The minimum size of the cluster. A node that can reach fewer members than this serves no clients. */
-  minMembers: 1,
+  quorum: 1,
   bootstrapMs: 2000,
   heartbeatMs: 250,
   /** A peer that has been silent for this long is suspected to have failed. */
-  suspectMs: 3000,
+  suspectTimeoutMs: 3000,
   /**
    * A node that has been silent for this long is forgotten. Until then, the cluster assumes that the node may be
    * running behind a network partition, and still serving clients.
    */
-  goneMs: 86_400_000,
+  deadNodeTimeoutMs: 86_400_000,
   /** How long the status shows a node that has stopped cleanly. */
   leftMs: 180_000,
   /**
@@ -49,7 +49,7 @@ export const coreDefaults = {
   clockToleranceMs: 30_000,
   /**
    * How long a membership change waits for an answer from a node that is new or believed dead. For a member that is
-   * known to be alive, it waits `suspectMs` instead.
+   * known to be alive, it waits `suspectTimeoutMs` instead.
    */
   proposeMs: 1000,
   publishTimeoutMs: 10_000,
@@ -68,16 +68,16 @@ export const coreDefaults = {
    */
   queueMax: 10_000,
   /** The heap memory that channels, polls and streams may use before new ones are refused. 0 means no limit. */
-  memoryBytes: 0,
+  maxMemory: 0,
   subscribersMax: 100_000,
   /** The maximum number of subscriptions, where each waiting poll or stream counts once for each of its channels. */
   subscriptionsMax: 10_000_000,
-  channelsMax: 1_000_000,
+  maxChannels: 1_000_000,
   /**
-   * The percentage of a node-wide limit that one database may use. It applies to what remains of the limit after
-   * subtracting the usage of all other databases.
+   * The percentage of a node-wide limit that one tenant may use. It applies to what remains of the limit after
+   * subtracting the usage of all other tenants.
    */
-  databaseShare: 90,
+  maxTenantShare: 90,
   keysMax: 1_000_000,
   membersMax: 64,
   cursorOriginsMax: 256,
@@ -106,11 +106,11 @@ export const coreDefaults = {
   presenceTimeoutMs: 60_000,
   presenceGraceMs: 10_000,
   /** A room with more members than this is announced with their count only, and without their ids. */
-  presenceMembersMax: 100,
+  maxPresenceMembers: 100,
 }
 
 export type CoreOptions = Readonly<typeof coreDefaults>
 
 /** Returns how long the status shows a node after its last sign of life. */
-export const shownMs = (hasLeft: boolean, { leftMs, goneMs }: CoreOptions): number =>
-  hasLeft ? Math.min(leftMs, goneMs) : goneMs
+export const shownMs = (hasLeft: boolean, { leftMs, deadNodeTimeoutMs }: CoreOptions): number =>
+  hasLeft ? Math.min(leftMs, deadNodeTimeoutMs) : deadNodeTimeoutMs

@@ -42,20 +42,20 @@ export type NamedNode = Pick<KnownMember, 'id' | 'name'>
 export interface RosterNode extends NamedNode {
   /**
    * How long the node had been silent when the roster was made. Members that start later continue this count, so that
-   * restarts do not postpone `--gone-timeout`.
+   * restarts do not postpone `--dead-node-timeout`.
    */
   readonly silentMs: number
 }
 
 /**
- * The nodes that may vote on membership changes when `--min-members` is set: the latest run of every node that was
+ * The nodes that may vote on membership changes when `--quorum` is set: the latest run of every node that was
  * admitted to the cluster, and has neither left nor been removed. Each view has a roster, which a node adopts as soon
  * as it holds all messages that the view starts with.
  */
 export interface Roster {
   /** The node that proposed the cluster's first membership. It tells apart clusters that were started separately. */
   readonly founder: NodeId
-  /** The voting nodes. The list is empty at a node that has just started, and if `--min-members` is not set. */
+  /** The voting nodes. The list is empty at a node that has just started, and if `--quorum` is not set. */
   readonly nodes: readonly RosterNode[]
   /**
    * True if acknowledged messages may have been lost, and subscribers have not been told yet. They are told with a gap
@@ -70,22 +70,22 @@ export interface Roster {
  */
 export interface NodeInfo {
   readonly version: string
-  readonly uptimeSeconds: number
+  readonly uptime_seconds: number
   /** The number of client connections that wait for messages, at the node and its workers. */
   readonly subscribers: number
   /** How many of those subscribers are long polls. */
   readonly polls: number
   /** An estimate of how many more subscribers the node would accept. At 0, the node is full. */
-  readonly room: number
+  readonly capacity: number
   /** The number of processes that serve clients. The node's fair share of all subscribers is proportional to it. */
   readonly processes: number
   /** For clients that choose a node: `processes`, or 0 if the node is full or its access settings are outvoted. */
   readonly weight: number
   /** The recent rates of messages that the node has accepted from publishers, and has sent to subscribers. */
-  readonly publishedPerSecond: number
-  readonly deliveredPerSecond: number
+  readonly published_per_second: number
+  readonly delivered_per_second: number
   /** While the node copies messages in order to become ready: how far it is behind, in words. Otherwise empty. */
-  readonly catchUp: string
+  readonly catch_up: string
   /** A short digest of each setting that must be equal on all nodes. See `config/shared-settings.ts`. */
   readonly settings: readonly number[]
   /** The crashed nodes that an operator has recently removed at this node, so that all other nodes forget them too. */
@@ -125,7 +125,7 @@ export interface MemberState extends KnownMember {
  * whose cursor is below the floor is told that it has missed messages.
  */
 export interface Floor {
-  readonly database: string
+  readonly tenant: string
   readonly channel: string
   readonly seq: number
 }
@@ -260,7 +260,7 @@ export interface Sync {
    */
   readonly ends: readonly DeadEnd[]
   /**
-   * Used only with `--min-members`: the sequence numbers at which a majority has cut off the logs of absent nodes.
+   * Used only with `--quorum`: the sequence numbers at which a majority has cut off the logs of absent nodes.
    * Later records in those logs are dropped, unless some member has committed them.
    */
   readonly closed: readonly ClosedLog[]
@@ -527,7 +527,7 @@ export interface Forward extends ForwardId {
   /** The milliseconds that have passed since the observer received this publish from its client. */
   readonly ageMs: number
   readonly ack: 'all' | 'local'
-  readonly minCopies: number
+  readonly minReplicas: number
   readonly messages: readonly Owned<Block>[]
   /** True if the publish is split over several frames, and this frame is not the last. */
   readonly more: boolean

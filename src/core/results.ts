@@ -68,8 +68,8 @@ export class Results {
     delivered_to_streams: 0,
     evicted: 0,
     gaps: 0,
-    gaps_unknown_origin: 0,
-    gaps_other_log: 0,
+    gaps_unknown_cursor: 0,
+    gaps_log_replaced: 0,
   }
   /** The times from receiving a publish to sending its result. */
   readonly publishTimes = new Histogram()
@@ -106,10 +106,10 @@ export class Results {
     this.emit({ type: 'hangup', peer, code: 4400, reason })
   }
 
-  refuse(request: Poll | Publish, { code, reason, limit, faults }: Refusal): void {
+  refuse(request: Poll | Publish, { code, reason, limit, errors }: Refusal): void {
     if (request.type === 'poll') this.emit({ type: 'refuse', subscriber: request.subscriber, code, reason, limit })
     else
-      this.published(request.publisher, { ok: false, code, reason, unknown: false, limit, ...(faults && { faults }) })
+      this.published(request.publisher, { ok: false, code, reason, unknown: false, limit, ...(errors && { errors }) })
   }
 
   /** Sends a publisher its outcome. `sinceMs` is when the publish was received, for the latency histogram. */
@@ -135,8 +135,8 @@ export class Results {
   makeAnswer(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Answer {
     if (reason === undefined) return { messages, cursor }
     this.counters.gaps++
-    if (reason === 'unknown_origin') this.counters.gaps_unknown_origin++
-    if (reason === 'other_log') this.counters.gaps_other_log++
+    if (reason === 'unknown_cursor') this.counters.gaps_unknown_cursor++
+    if (reason === 'log_replaced') this.counters.gaps_log_replaced++
     return { messages, cursor, gap: oldest === undefined ? { reason } : { reason, oldest } }
   }
 

@@ -10,8 +10,8 @@ export interface Status {
   readonly ready: boolean
   /** Why the node is not ready, if it is not. */
   readonly unready?: string
-  /** See `NodeInfo.catchUp`. */
-  readonly catchUp?: string
+  /** See `NodeInfo.catch_up`. */
+  readonly catch_up?: string
   /** The node's phase. In `frozen`, a view change is in progress: publishes wait, but polls are still served. */
   readonly state: 'joining' | 'ready' | 'frozen' | 'draining'
   readonly view: { readonly id: string; readonly members: readonly string[] }
@@ -26,7 +26,7 @@ export interface Status {
    * How far this machine's clock is ahead of most other nodes' clocks, or behind if negative. Present only if the
    * difference is too large.
    */
-  readonly clockAheadSeconds?: number
+  readonly clock_ahead_seconds?: number
   readonly counters: { readonly [name: string]: number }
   readonly gauges: { readonly [name: string]: number }
   /**
@@ -45,7 +45,7 @@ export interface Status {
   /** The Tryton databases whose notifications this node listens to (`--tryton-listen`). */
   readonly feeds?: readonly FeedStatus[]
   /** True if client connections use undocumented functions of Node.js; see `--standard-sockets`. */
-  readonly nodeInternals?: boolean
+  readonly node_internals?: boolean
 }
 
 export interface WorkerStatus {
@@ -63,15 +63,15 @@ export interface ObserverStatus {
   /** The name of the node that the observer follows, or an empty string if it has none. */
   readonly source: string
   /** True if the observer has every message that its source has committed. */
-  readonly isCaughtUp: boolean
+  readonly caught_up: boolean
   /** How many milliseconds ago the observer was last caught up. Missing if it never was. */
-  readonly behindMs?: number
+  readonly behind_ms?: number
 }
 
 /** The status of the replicated log. The kind `mesh` means that the nodes replicate the log among themselves. */
 export type LogStatus = { readonly kind: 'mesh' } | StreamsStatus
 
-/** The status of a node that uses JetStream as its log, with one stream for each database. */
+/** The status of a node that uses JetStream as its log, with one stream for each tenant. */
 export interface StreamsStatus {
   readonly kind: 'jetstream'
   readonly state: 'connected' | 'away'
@@ -81,9 +81,9 @@ export interface StreamsStatus {
 }
 
 export interface StreamStatus {
-  readonly database: string
+  readonly tenant: string
   readonly stream: string
-  /** `absent`: nothing was published yet, so the database has no stream. */
+  /** `absent`: nothing was published yet, so the tenant has no stream. */
   readonly state: 'opening' | 'absent' | 'loading' | 'following' | 'lost'
   /** False while the stream is interrupted, as during an election of its leader, and for some seconds after that. */
   readonly steady: boolean
@@ -117,9 +117,9 @@ export interface FeedStatus {
   readonly duplicates: number
   readonly dropped: number
   readonly waiting: number
-  /** How often the database connection has failed or been lost. `lastLoss` is the most recent reason. */
+  /** How often the database connection has failed or been lost. `last_loss` is the most recent reason. */
   readonly losses: number
-  readonly lastLoss?: string
+  readonly last_loss?: string
 }
 
 /**
@@ -130,34 +130,34 @@ export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
   readonly self: boolean
   /**
    * `suspect`: the node has been silent lately. `down`: its address refuses connections. `left`: it has stopped
-   * cleanly, which is not a fault. `apart`: it runs, but in another view.
+   * cleanly, which is not a fault. `partitioned`: it runs, but in another view.
    */
-  readonly state: 'alive' | 'suspect' | 'down' | 'left' | 'apart'
+  readonly state: 'alive' | 'suspect' | 'down' | 'left' | 'partitioned'
   readonly ready: boolean
-  readonly inView: boolean
+  readonly in_view: boolean
   /** How many of the reporting node's messages this member has not acknowledged yet. */
   readonly lag: number
   /** Milliseconds since the last sign of life from this member, received directly or by gossip. */
-  readonly heardMs: number
+  readonly heard_ms: number
   /** The running nodes from which this member hears nothing over its own links. */
   readonly unheard: readonly NodeId[]
 }
 
 /** The constant fields of the `MemberStatus` that a node reports for itself. */
-export const ownStatus = { self: true, state: 'alive', inView: true, lag: 0, heardMs: 0, unheard: [] } as const
+export const ownStatus = { self: true, state: 'alive', in_view: true, lag: 0, heard_ms: 0, unheard: [] } as const
 
 /** The placeholder that a node announces about itself until the engine receives its first `info` input. */
 export const noInfo: NodeInfo = {
   version: '',
-  uptimeSeconds: 0,
+  uptime_seconds: 0,
   subscribers: 0,
   polls: 0,
-  room: 0,
+  capacity: 0,
   processes: 0,
   weight: 0,
-  publishedPerSecond: 0,
-  deliveredPerSecond: 0,
-  catchUp: '',
+  published_per_second: 0,
+  delivered_per_second: 0,
+  catch_up: '',
   settings: [],
   removed: [],
 }

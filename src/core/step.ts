@@ -16,10 +16,10 @@ export type Publisher = object
 export interface Publish {
   readonly type: 'publish'
   readonly publisher: Publisher
-  /** Messages of one database. The engine takes blocks of one, and joins them. The core accepts all or none. */
+  /** Messages of one tenant. The engine takes blocks of one, and joins them. The core accepts all or none. */
   readonly messages: readonly Block[]
   readonly ack: 'all' | 'local'
-  readonly minCopies: number
+  readonly minReplicas: number
   /** Who is charged for the memory of any channels that these messages create. Undefined for trusted clients. */
   readonly payer?: string | undefined
 }
@@ -54,10 +54,10 @@ export interface Membership {
   readonly channel: string
   readonly id: string
   /**
-   * Identifies one visit of the user in the room, such as a browser tab, across reconnects. All of a user's clients
-   * that give no visit count as one visit.
+   * Identifies one presence session of the user in the room, such as a browser tab, across reconnects. All of a user's
+   * clients that give no presence session count as one presence session.
    */
-  readonly visit?: string | undefined
+  readonly presenceSession?: string | undefined
   /**
    * The JSON object that represents this user in the room's member list, as a latin1 string (one character per byte).
    */
@@ -67,7 +67,7 @@ export interface Membership {
 export interface Poll {
   readonly type: 'poll'
   readonly subscriber: Subscriber
-  readonly database: string
+  readonly tenant: string
   /**
    * The names of the channels to read: at least one, without duplicates. Patterns are included in the form that
    * `patternName` gives.
@@ -177,7 +177,7 @@ export interface DeliveredMessage extends MessageBody {
  * Why a subscriber has missed messages: they were evicted, the cursor names an origin that this cluster does not know,
  * or the cursor comes from another kind of log.
  */
-export type GapReason = 'evicted' | 'unknown_origin' | 'other_log'
+export type GapReason = 'evicted' | 'unknown_cursor' | 'log_replaced'
 
 /**
  * The answer to a poll, or a batch for a stream. Many subscribers may share one answer, and its encoding is cached, so

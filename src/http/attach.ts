@@ -48,8 +48,8 @@ class ResponseRelay extends Duplex {
 
   override _write(chunk: string | Buffer, _encoding: string, done: () => void): void {
     const { response } = this
-    const hasRoom = !response || chunk.length === 0 || this.#relay(response, chunk)
-    if (hasRoom) done()
+    const hasCapacity = !response || chunk.length === 0 || this.#relay(response, chunk)
+    if (hasCapacity) done()
     else response.once(response.writableEnded ? 'finish' : 'drain', done)
   }
 

@@ -1,8 +1,8 @@
 // The base of every request to the bus, over HTTP or on a WebSocket. It authenticates the client, checks its rights,
-// charges its budget and hands publishes to the engine. All protocols go through it, so no transport can bypass an
+// charges its quota and hands publishes to the engine. All protocols go through it, so no transport can bypass an
 // access check.
 import type { IncomingHttpHeaders } from 'node:http'
-import { isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
+import { isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import { sizeOfAll } from '../core/log/block.js'
 import type { Answer, Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
@@ -74,7 +74,7 @@ export abstract class BusRequest implements ResultHandler {
     readonly context: BusContext,
     readonly connection: Connection,
     public headers: IncomingHttpHeaders,
-    public database = '',
+    public tenant = '',
   ) {}
 
   /** Sends the body of a successful response. */
@@ -87,7 +87,7 @@ export abstract class BusRequest implements ResultHandler {
 
   /** Names the client for the log of its events. */
   get concerned(): Concerned {
-    return { subject: this.identity.publisher, address: this.clientAddress, database: this.database }
+    return { user: this.identity.publisher, address: this.clientAddress, tenant: this.tenant }
   }
 
   /** Records for the operator that the client is told of a gap in its subscription to these channels. */
@@ -123,11 +123,11 @@ export abstract class BusRequest implements ResultHandler {
   authenticate(right: Right, more?: Pick<AuthRequest, 'path' | 'query' | 'known'>): Promise<void> | undefined {
     const { authenticator } = this.context
     if (!authenticator) return undefined
-    const { database, headers, clientAddress } = this
+    const { tenant, headers, clientAddress } = this
     const { address } = this.connection
     const { path, query, known } = more ?? {}
     try {
-      const identity = authenticator.admit({ right, database, headers, address, clientAddress, path, query, known })
+      const identity = authenticator.admit({ right, tenant, headers, address, clientAddress, path, query, known })
       if (identity instanceof Promise)
         return identity.then(
           (admitted) => void Object.assign(this, { identity: admitted }),
@@ -142,19 +142,19 @@ export abstract class BusRequest implements ResultHandler {
 
   /**
    * Authenticates an open connection again, with a new token or else with its original credentials. Rejects with a
-   * BusError and changes nothing if the subject has changed, if a room member's `info` has changed, or if the client
+   * BusError and changes nothing if the user has changed, if a room member's `info` has changed, or if the client
    * may no longer read its current subscriptions (`wanted`).
    */
   async readmit(right: Right, token: string | undefined, wanted: Authorized & { hasMember: boolean }): Promise<void> {
     const { authenticator } = this.context
     if (!authenticator) return
-    const { database, clientAddress } = this
+    const { tenant, clientAddress } = this
     const { address } = this.connection
     const headers = token === undefined ? this.headers : { ...this.headers, authorization: `Bearer ${token}` }
     try {
-      const identity = await authenticator.admit({ right, database, headers, address, clientAddress })
-      if (identity.subject !== this.identity.subject)
-        throw new BusError('forbidden', 'this token is for another subject: open a new connection with it')
+      const identity = await authenticator.admit({ right, tenant, headers, address, clientAddress })
+      if (identity.user !== this.identity.user)
+        throw new BusError('forbidden', 'this token is for another user: open a new connection with it')
       // Refuse the token if it changes a room member's `info`. Member lists show the `info` from the time of
       // subscribing, so the member must reconnect.
       if (wanted.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
@@ -181,19 +181,19 @@ export abstract class BusRequest implements ResultHandler {
     }
     if (channels.length === 0) refuse('channels must name at least one channel')
     const { options, bus, publishRate } = this.context
-    const joins = memberships && options.publishRate > 0 ? bus.countJoins(this.database, memberships) : 0
+    const joins = memberships && options.publishRate > 0 ? bus.countJoins(this.tenant, memberships) : 0
     if (joins > 0) publishRate.charge(joins, this)
     if (this.context.authenticator) this.reportAccess('subscribe', channels)
     return channels
   }
 
   /** Hands messages to the core. Throws BusError if the client may not publish them, or publishes too fast. */
-  publish({ messages, ack, minCopies, format }: PublishCommand): void {
+  publish({ messages, ack, minReplicas, format }: PublishCommand): void {
     const { authenticator, publishRate, bus, options } = this.context
     if (authenticator) this.#authorizePublish(messages)
     if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages))
     this.#format = format
-    bus.step({ type: 'publish', publisher: this, messages, ack, minCopies, payer: this.memoryPayer })
+    bus.step({ type: 'publish', publisher: this, messages, ack, minReplicas, payer: this.memoryPayer })
   }
 
   /**
@@ -204,10 +204,10 @@ export abstract class BusRequest implements ResultHandler {
     // Most requests have one message, for which `flatMap` and a Set would cost several times as much as the check.
     const only = messages.length === 1 ? messages[0] : undefined
     const names = only ? namesIn(only.channel) : messages.flatMap(({ channel }) => namesIn(channel))
-    const members = isLeaseDatabase(messages[0]?.database ?? '') ? names.map(splitPresenceName) : undefined
+    const members = isLeaseTenant(messages[0]?.tenant ?? '') ? names.map(splitPresenceName) : undefined
     const channels = only && !members ? names : [...new Set(members?.map(([room]) => room) ?? names)]
     try {
-      for (const [, member] of members ?? []) checkSubject(this.identity, member)
+      for (const [, member] of members ?? []) checkUser(this.identity, member)
       for (const channel of channels) this.identity.checkPublish?.(channel)
     } catch (error) {
       this.deny('publish', error, channels)
@@ -236,9 +236,9 @@ export abstract class BusRequest implements ResultHandler {
     const detail = {
       allowed: error === undefined,
       action,
-      subject: identity.subject,
+      user: identity.user,
       address: this.clientAddress,
-      database: this.database || undefined,
+      tenant: this.tenant || undefined,
       channels: channels?.map(plainName),
       reason: error instanceof Error ? error.message : undefined,
     }
@@ -249,9 +249,9 @@ export abstract class BusRequest implements ResultHandler {
     if (effect.type !== 'published' || !this.#format) return
     const { outcome } = effect
     if (!outcome.ok) this.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
-    else if (outcome.faults) {
-      const why = 'a concurrent request has taken the keys of the messages in faults; all other messages are stored'
-      this.refuse(createErrorResponse('key_conflict', why, { faults: outcome.faults, stored: this.#format(outcome) }))
+    else if (outcome.errors) {
+      const why = 'a concurrent request has taken the keys of the messages in errors; all other messages are stored'
+      this.refuse(createErrorResponse('key_conflict', why, { errors: outcome.errors, stored: this.#format(outcome) }))
     } else this.succeed(this.#format(outcome))
   }
 
@@ -276,14 +276,14 @@ export abstract class BusRequest implements ResultHandler {
 }
 
 /**
- * True for an anonymous client or an API key. These may join a room under any id, while a user must use the subject of
+ * True for an anonymous client or an API key. These may join a room under any id, while a user must use the `sub` of
  * its token.
  */
 export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
 
-const checkSubject = (identity: Identity, member: string): void => {
-  if (!isUnnamed(identity) && member !== identity.subject)
-    throw new BusError('forbidden', 'member must be the subject of the token: its claim sub')
+const checkUser = (identity: Identity, member: string): void => {
+  if (!isUnnamed(identity) && member !== identity.user)
+    throw new BusError('forbidden', 'member must be the user of the token: its claim sub')
 }
 
 /**
@@ -297,7 +297,7 @@ export const checkAccess = (identity: Identity, { channels, memberships }: Autho
       'patterns need a token with the claim "patterns": true, or an API key with patterns',
     )
   for (const { channel, id } of memberships ?? []) {
-    checkSubject(identity, id)
+    checkUser(identity, id)
     identity.checkPublish?.(channel)
   }
   return identity.reads(channels)

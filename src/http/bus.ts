@@ -10,7 +10,7 @@ export interface Standing {
   readonly isFull?: boolean
   /** True if the access settings of this node differ from those that prevail in its cluster. */
   readonly isOutvoted?: boolean
-  /** True if this node is full or outvoted, and the other nodes have enough room to do without it. */
+  /** True if this node is full or outvoted, and the other nodes have enough capacity to do without it. */
   readonly stepsAside?: boolean
 }
 
@@ -35,7 +35,7 @@ export interface NodeHandle {
    * Returns how many of these room memberships are new, as opposed to renewals or reconnects. Only new ones count
    * towards the publish rate.
    */
-  countJoins(database: string, memberships: readonly Membership[]): number
+  countJoins(tenant: string, memberships: readonly Membership[]): number
   report(report: Report): void
 }
 

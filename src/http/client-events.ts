@@ -11,9 +11,9 @@ export const eventLimits = { perUser: 8, total: 10_000, textLength: 256 }
 export const readsTooSlowly = 'the client reads too slowly'
 
 /** Whom an event concerns. */
-export type Concerned = Pick<ClientEvent, 'subject' | 'address' | 'database'>
+export type Concerned = Pick<ClientEvent, 'user' | 'address' | 'tenant'>
 
-interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'subject' | 'count'> {
+interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'user' | 'count'> {
   wallMs: number
   count: number
 }
@@ -22,39 +22,37 @@ interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'subject' | 'c
 const shorten = (text: string): string => detachString(text.slice(0, eventLimits.textLength))
 
 export class ClientEvents {
-  /** Clients without a known subject share the empty string. */
-  readonly #bySubject = new LRUCache<string, readonly LoggedEvent[]>({
+  /** Clients without a known user share the empty string. */
+  readonly #byUser = new LRUCache<string, readonly LoggedEvent[]>({
     maxSize: eventLimits.total,
     sizeCalculation: ({ length }) => length,
   })
 
-  add(type: ClientEvent['type'], reason: string, { subject = '', address, database }: Concerned): void {
-    if (subject === '' && type !== 'refusal') return
+  add(type: ClientEvent['type'], reason: string, { user = '', address, tenant }: Concerned): void {
+    if (user === '' && type !== 'refusal') return
     // An event that repeats the last one is only counted, because a refusal must cost less than a request.
-    const last = this.#bySubject.get(subject)?.at(-1)
-    if (last?.type === type && last.reason === reason && last.address === address && last.database === database) {
+    const last = this.#byUser.get(user)?.at(-1)
+    if (last?.type === type && last.reason === reason && last.address === address && last.tenant === tenant) {
       last.count++
       last.wallMs = Date.now()
       return
     }
-    const key = shorten(subject)
-    const event = { type, reason: shorten(reason), address: shorten(address), database: shorten(database) }
-    const earlier = this.#bySubject.get(key) ?? []
-    const same = earlier.find(
-      (each) => each.type === type && each.reason === event.reason && each.database === database,
-    )
+    const key = shorten(user)
+    const event = { type, reason: shorten(reason), address: shorten(address), tenant: shorten(tenant) }
+    const earlier = this.#byUser.get(key) ?? []
+    const same = earlier.find((each) => each.type === type && each.reason === event.reason && each.tenant === tenant)
     const others = earlier.filter((each) => each !== same).slice(1 - eventLimits.perUser)
-    this.#bySubject.set(key, others.concat({ ...event, wallMs: Date.now(), count: (same?.count ?? 0) + 1 }))
+    this.#byUser.set(key, others.concat({ ...event, wallMs: Date.now(), count: (same?.count ?? 0) + 1 }))
   }
 
   /** Returns the events of a user, and the refusals of unknown clients, one of whom may be that user. */
-  of(user: string, database: string | undefined): readonly Omit<ClientEvent, 'node'>[] {
-    return [...new Set([shorten(user), ''])].flatMap((subject) =>
-      (this.#bySubject.peek(subject) ?? [])
-        .filter((event) => event.database === '' || event.database === (database ?? event.database))
+  of(user: string, tenant: string | undefined): readonly Omit<ClientEvent, 'node'>[] {
+    return [...new Set([shorten(user), ''])].flatMap((user) =>
+      (this.#byUser.peek(user) ?? [])
+        .filter((event) => event.tenant === '' || event.tenant === (tenant ?? event.tenant))
         .map(({ wallMs, ...event }) => ({
           time: new Date(wallMs).toISOString(),
-          ...(subject && { subject }),
+          ...(user && { user }),
           ...event,
         })),
     )

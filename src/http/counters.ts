@@ -62,7 +62,7 @@ export class Counters {
 
   /** Counts an error response, and logs it if the client has caused it or a limit was reached. */
   refuse(refusal: Omit<ErrorResponse, 'headers' | 'body'>, client: Concerned): void {
-    const { code, status, limit, subject = client.subject } = refusal
+    const { code, status, limit, user = client.user } = refusal
     // Do not count `moved`. It is sent as an error when a stream is closed for load balancing, but nothing has gone
     // wrong.
     if (code === 'moved') return
@@ -70,11 +70,11 @@ export class Counters {
     count(this.refusals, code)
     if (limit) count(this.limits, limit)
     // The monitor logs load shedding once for each episode, and not for each of the thousands of clients.
-    if (limit === 'queue_delay' && subject === undefined) return
+    if (limit === 'queue_delay' && user === undefined) return
     if (limit !== 'queue_delay' && (status < 500 || code === 'overloaded'))
       this.#logOncePerAddress(client.address, limit ?? code)
     // Leave out health checks, unknown paths and the like, which say nothing about any user's messages.
-    if (client.database !== '' || limit) this.events.add('refusal', describeRefusal(refusal), { ...client, subject })
+    if (client.tenant !== '' || limit) this.events.add('refusal', describeRefusal(refusal), { ...client, user })
   }
 
   /** Counts and logs a connection that the node has closed without a complete response. */

@@ -45,7 +45,7 @@ export class Directory {
     this.#listing = {
       builtMs: nowMs,
       urls: [...members, ...observers].flatMap(({ url }) => sameUrl(url) || []),
-      withLoads: toByteString(JSON.stringify(list, [...publicFields, 'inView', 'subscribers', 'oldest', 'isAlone'])),
+      withLoads: toByteString(JSON.stringify(list, [...publicFields, 'in_view', 'subscribers', 'oldest', 'alone'])),
       // Keep the same string while the list is unchanged, so that each stream compares a pointer and not the text.
       withoutLoads: withoutLoads === this.#listing?.withoutLoads ? this.#listing.withoutLoads : withoutLoads,
       hidden: JSON.stringify({ ready, observers: [], members: [], ...identify(status) }),
@@ -127,6 +127,6 @@ const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.
  * clusters behind one proxy. The node id in them is not secret, because every cursor contains node ids.
  */
 export const identify = ({ members, log, observer }: Status): object => {
-  const ids = members.filter(({ inView }) => inView).map(({ id }) => id)
-  return { oldest: ids.sort()[0], isAlone: members.length === 1 && log.kind === 'mesh' && !observer }
+  const ids = members.filter(({ in_view: inView }) => inView).map(({ id }) => id)
+  return { oldest: ids.sort()[0], alone: members.length === 1 && log.kind === 'mesh' && !observer }
 }

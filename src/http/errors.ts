@@ -29,7 +29,7 @@ export const statuses = {
   draining: 503,
   auth_unavailable: 503,
   overloaded: 503,
-  too_few_copies: 503,
+  too_few_replicas: 503,
   outcome_unknown: 503,
   moved: 503,
   wrong_cluster: 503,
@@ -58,7 +58,7 @@ export interface ErrorResponse {
   readonly status: number
   readonly message?: string
   /** The user who is refused, if that is known although the request has no identity. It is not sent to the client. */
-  readonly subject?: string | undefined
+  readonly user?: string | undefined
   /** The name of the limit that the request has run into, if that is the cause. */
   readonly limit?: Limit | undefined
   readonly headers: readonly string[]
@@ -74,8 +74,8 @@ export class ErrorWithHeaders extends BusError {
    * The client that is being refused, for the access log. It is set only if the client's token or API key is genuine.
    */
   identity: Identity | undefined
-  /** The subject of a token that is genuine but not valid, for example because it has expired. */
-  subject: string | undefined
+  /** The user of a token that is genuine but not valid, for example because it has expired. */
+  user: string | undefined
 
   constructor(
     code: Code,
@@ -90,7 +90,7 @@ export class ErrorWithHeaders extends BusError {
 interface More extends Circumstances {
   /** True if the publish may have succeeded despite this error. */
   readonly unknown?: boolean
-  /** For a batch that is stored except for its `faults`: the JSON text that a success would have had. */
+  /** For a batch that is stored except for its `errors`: the JSON text that a success would have had. */
   readonly stored?: string
 }
 
@@ -99,7 +99,7 @@ export const createErrorResponse = (code: Code, message: string, more: More = {}
   const { unknown = false, limit, retryAfterSeconds } = more
   const status = statuses[code]
   const body = {
-    error: { code, message, limit, faults: more.faults?.map((each) => ({ ...each, status: statuses[each.code] })) },
+    error: { code, message, limit, errors: more.errors?.map((each) => ({ ...each, status: statuses[each.code] })) },
     ...(unknown ? { outcome: 'unknown' } : {}),
     ...(more.stored && { outcome: 'partial', ...JSON.parse(more.stored) }),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),
@@ -131,8 +131,8 @@ export const shedding = createErrorResponse(
 export const toErrorResponse = (error: unknown): ErrorResponse => {
   if (error instanceof ErrorWithHeaders) {
     const response = createErrorResponse(error.code, error.message, error)
-    const subject = error.identity?.publisher ?? error.subject
-    return { ...response, subject, headers: error.headers, body: error.isBare ? '' : response.body }
+    const user = error.identity?.publisher ?? error.user
+    return { ...response, user, headers: error.headers, body: error.isBare ? '' : response.body }
   }
   if (error instanceof BusError) return createErrorResponse(error.code, error.message, error)
   return createErrorResponse(internalError.code, internalError.reason)

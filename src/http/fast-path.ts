@@ -70,8 +70,8 @@ type Context = Pick<RequestContext, 'options' | 'router' | 'allowedHosts'>
 const parseHead = (text: string, context: Context, generation: number): KnownHead | undefined => {
   const { options, router, allowedHosts } = context
   const lines = text.slice(0, -headEnd.length).split('\r\n')
-  const [, url = '', database = ''] = requestLine.exec(lines.shift() ?? '') ?? []
-  if (url === '' || url.length > options.urlBytes || database.length > options.channelBytes) return undefined
+  const [, url = '', tenant = ''] = requestLine.exec(lines.shift() ?? '') ?? []
+  if (url === '' || url.length > options.maxUrlBytes || tenant.length > options.channelBytes) return undefined
   const headers = lines.length > options.headersMax ? undefined : parseHeaders(lines, isFit)
   if (headers?.host === undefined || headers['content-type'] === undefined) return undefined
   if (headers['content-length'] === undefined || !allowedHosts.isAllowed(headers.host)) return undefined
@@ -101,8 +101,8 @@ export class FastPath {
   #generation = 0
 
   constructor(private readonly context: Context) {
-    const { fastPath, headerBytes } = context.options
-    this.#lengthMax = fastPath ? Math.min(textMax, headerBytes - 1) + headEnd.length : 0
+    const { fastPath, maxHeaderBytes } = context.options
+    this.#lengthMax = fastPath ? Math.min(textMax, maxHeaderBytes - 1) + headEnd.length : 0
   }
 
   /**
@@ -130,11 +130,11 @@ export class FastPath {
    * yet.
    */
   upgradeAt(bytes: Buffer, at: number, size: number): RequestHead | undefined {
-    const { urlBytes, headersMax } = this.context.options
+    const { maxUrlBytes, headersMax } = this.context.options
     const text = this.#textAt(bytes, at, size)
     const lines = text.slice(0, -headEnd.length).split('\r\n')
     const url = upgradeLine.exec(lines.shift() ?? '')?.[1]
-    if (url === undefined || url.length > urlBytes || lines.length > headersMax) return undefined
+    if (url === undefined || url.length > maxUrlBytes || lines.length > headersMax) return undefined
     const headers = parseHeaders(lines, isFitForUpgrade)
     if (!headers?.host || !headers.connection || !headers.upgrade) return undefined
     return { method: 'GET', url, headers, isHttp10: false, isLast: true, length: 0, size: text.length }

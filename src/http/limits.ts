@@ -6,9 +6,9 @@
  */
 export const httpDefaults = {
   /** The most bytes in one message, and in the body of any request other than a publish. More get status 413. */
-  bodyBytes: 2 ** 20,
+  maxMessageBytes: 2 ** 20,
   /** The most bytes in the body of a publish, which may hold many messages. More get status 413. */
-  batchBytes: 8 * 2 ** 20,
+  maxBatchBytes: 8 * 2 ** 20,
   /**
    * The most bytes in all bodies and WebSocket messages that are still arriving. Beyond them, requests get status 503.
    */
@@ -46,7 +46,7 @@ export const httpDefaults = {
   channelsPerConnection: 10_000,
   /** The largest `limit` that a poll may ask for. A larger one gets status 400. */
   pollLimitMax: 1000,
-  /** The most bytes of UTF-8 in the name of a channel or a database. More get status 400. */
+  /** The most bytes of UTF-8 in the name of a channel or a tenant. More get status 400. */
   channelBytes: 256,
   /** The most bytes of UTF-8 in an idempotency key. More get status 400. */
   keyBytes: 256,
@@ -58,11 +58,11 @@ export const httpDefaults = {
    */
   jsonValues: 600_000,
   /** The most bytes in the request line and the headers together. More get status 431. */
-  headerBytes: 16 * 1024,
+  maxHeaderBytes: 16 * 1024,
   /** The most header lines in a request. More get status 431. */
   headersMax: 100,
   /** The most bytes in a request's URL. More get status 431. */
-  urlBytes: 8 * 1024,
+  maxUrlBytes: 8 * 1024,
   /**
    * The time limit for receiving a request's headers. It starts with the request's first byte, or when a new connection
    * opens. A slower client gets status 408.
@@ -78,7 +78,7 @@ export const httpDefaults = {
    * An idle connection is closed after this time. It is longer than the defaults of common proxies, because the proxy
    * must be the one that closes first.
    */
-  keepAliveMs: 65_000,
+  keepAliveTimeoutMs: 65_000,
   /** The base time that a client has to read a response. A slower client is disconnected. */
   writeTimeoutMs: 10_000,
   /**
@@ -104,9 +104,9 @@ export const httpDefaults = {
   /** Each kind of client error is logged at most once per address in this time. */
   reportMs: 60_000,
   /** The most open connections. Further ones get status 503. */
-  connectionsMax: 48_000,
+  maxConnections: 48_000,
   /** The most open connections from one address, except for trusted proxies. Further ones get status 503. */
-  connectionsPerAddressMax: 12_000,
+  maxConnectionsPerAddress: 12_000,
   /**
    * The most connections beyond those two limits that stay open until their request has arrived, so that a full node
    * still answers probes. With more, the oldest is closed.
@@ -137,12 +137,12 @@ export const httpDefaults = {
   /** The most clients whose publish rate is tracked. Beyond that, the least recently active ones are forgotten. */
   publishClients: 65_536,
   /** The addresses and networks of the proxies whose `X-Forwarded-For` is trusted. */
-  trustedProxies: [] as readonly string[],
+  trustProxy: [] as readonly string[],
   /**
-   * The number of proxies that every request passes through. It replaces `trustedProxies` if their addresses are
+   * The number of proxies that every request passes through. It replaces `trustProxy` if their addresses are
    * unknown.
    */
-  proxyCount: 0,
+  proxyHops: 0,
   /** The longest time that any poll waits for messages. */
   longPollTimeoutMs: 300_000,
   /** How long a poll of the native interface waits if it names no `timeout`. */
@@ -150,14 +150,14 @@ export const httpDefaults = {
   /** The most messages in the response to a poll of the native interface that names no `limit`. */
   pollLimit: 100,
   /**
-   * Limits one database to this percentage of the capacity that the other databases leave free. It applies to
-   * `streamsMax` and `inboundBytes`.
+   * Limits one tenant to this percentage of the capacity that the other tenants leave free. It applies to
+   * `maxStreamingConnections` and `inboundBytes`.
    */
-  databaseShare: 90,
+  maxTenantShare: 90,
   /** The most open event streams and WebSockets. Further ones get status 503. */
-  streamsMax: 12_000,
+  maxStreamingConnections: 12_000,
   /** The longest time without data on a stream. After it, the node sends a heartbeat. */
-  heartbeatMs: 25_000,
+  heartbeatIntervalMs: 25_000,
   /**
    * How long a stream may have unsent bytes before its subscriber is disconnected as too slow. The time to read those
    * bytes at `writeBytesPerSecond` is added.
@@ -201,7 +201,7 @@ export const httpDefaults = {
   /** The origins whose pages may use this node, such as `https://example.org`, or `*` for all. */
   corsOrigins: [] as readonly string[],
   /** The host names under which a node answers requests without a token, or `*` for any. Other names get status 421. */
-  allowedHosts: [] as readonly string[],
+  allowHost: [] as readonly string[],
 }
 
 export type HttpOptions = Readonly<typeof httpDefaults>

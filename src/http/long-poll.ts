@@ -53,7 +53,8 @@ export abstract class LongPoll<Wanted extends Asked> {
    */
   protected abstract authorize(wanted: Wanted): Authorized
   /**
-   * Adds the result of one subscription to the response. Returns true if the response has no room for further results.
+   * Adds the result of one subscription to the response. Returns true if the response has no capacity for further
+   * results.
    */
   protected abstract take(wanted: Wanted, result: Answer | ErrorResponse): boolean
   /** Sends the collected response. A subclass that responds in `take` need not override this. */
@@ -122,7 +123,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     request.context.bus.step({
       type: 'poll',
       subscriber: part,
-      database: request.database,
+      tenant: request.tenant,
       channels: part.authorized.channels,
       memberships: part.authorized.memberships,
       from: part.from,

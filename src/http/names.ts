@@ -1,4 +1,4 @@
-// Checks the names that clients send: of channels, databases and idempotency keys.
+// Checks the names that clients send: of channels, tenants and idempotency keys.
 import { BusError } from '../core/errors.js'
 import { refuse } from '../json/fields.js'
 
@@ -29,12 +29,12 @@ export const checkChannel = (name: string, { channelBytes }: NameLimits): string
 }
 
 /**
- * Returns the name of a database if it is valid, or throws. `.` and `..` are refused, because clients and proxies
+ * Returns the name of a tenant if it is valid, or throws. `.` and `..` are refused, because clients and proxies
  * resolve them in paths.
  */
-export const checkDatabase = (name: string, { channelBytes }: NameLimits): string => {
+export const checkTenant = (name: string, { channelBytes }: NameLimits): string => {
   if (fits(name, channelBytes) && name !== '.' && name !== '..') return name
-  return refuse(`a database's name is 1 to ${channelBytes} bytes without control characters, and not . or ..`)
+  return refuse(`a tenant's name is 1 to ${channelBytes} bytes without control characters, and not . or ..`)
 }
 
 export const checkKey = (key: string, { keyBytes }: NameLimits): string => {

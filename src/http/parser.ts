@@ -49,14 +49,14 @@ export const toRequestHead = ({
 }
 
 /** Advice for clients that name many channels in the URL. */
-const manyChannelsAdvice = 'To subscribe to many channels, send them to POST /{database}/bus/poll or over a WebSocket'
+const manyChannelsAdvice = 'To subscribe to many channels, send them to POST /{tenant}/bus/poll or over a WebSocket'
 
 /** Returns an error for a request that node:http has accepted, but that exceeds our limits or is ambiguous. */
-export const findFault = (request: IncomingMessage, { headersMax, urlBytes }: HttpOptions): BusError | undefined => {
+export const findFault = (request: IncomingMessage, { headersMax, maxUrlBytes }: HttpOptions): BusError | undefined => {
   const { rawHeaders, headers, url = '', httpVersion } = request
   if (rawHeaders.length / 2 > headersMax) return new BusError('headers_too_large', `at most ${headersMax} header lines`)
-  if (url.length > urlBytes) {
-    const message = `the target is longer than ${urlBytes} bytes (--max-url-bytes). ${manyChannelsAdvice}`
+  if (url.length > maxUrlBytes) {
+    const message = `the target is longer than ${maxUrlBytes} bytes (--max-url-bytes). ${manyChannelsAdvice}`
     return new BusError('headers_too_large', message)
   }
   // Accept only `chunked`. With any other `Transfer-Encoding`, node:http and this node could disagree about where the
@@ -72,9 +72,9 @@ export const findFault = (request: IncomingMessage, { headersMax, urlBytes }: Ht
 
 export const notHttp = 'this is not HTTP/1.1'
 
-const toBusError = ({ code }: NodeJS.ErrnoException, { headerBytes }: HttpOptions): BusError => {
+const toBusError = ({ code }: NodeJS.ErrnoException, { maxHeaderBytes }: HttpOptions): BusError => {
   if (code === 'HPE_HEADER_OVERFLOW') {
-    const message = `the request line and the headers are longer than ${headerBytes} bytes (--max-header-bytes)`
+    const message = `the request line and the headers are longer than ${maxHeaderBytes} bytes (--max-header-bytes)`
     return new BusError('headers_too_large', `${message}. ${manyChannelsAdvice}`)
   }
   if (code === 'HPE_CHUNK_EXTENSIONS_OVERFLOW') return new BusError('too_large', 'the chunk extensions are too long')
@@ -145,7 +145,7 @@ export class RequestParser extends Duplex {
 /** Creates the node:http server that all parsers of a port share. It never listens, and only parses. */
 export const createParserServer = (options: HttpOptions): Server => {
   const server = createServer({
-    maxHeaderSize: options.headerBytes,
+    maxHeaderSize: options.maxHeaderBytes,
     requireHostHeader: false,
     insecureHTTPParser: false,
   })

@@ -132,10 +132,10 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   get deadlineMs(): number {
-    const { headerTimeoutMs, bodyTimeoutMs, keepAliveMs } = this.context.requests.options
+    const { headerTimeoutMs, bodyTimeoutMs, keepAliveTimeoutMs } = this.context.requests.options
     if (this.isBusy || this.connection.hasInput) return Number.POSITIVE_INFINITY
     if (this.request) return this.#sinceMs + bodyTimeoutMs
-    return this.#sinceMs + (this.#parser || this.#isNew ? headerTimeoutMs : keepAliveMs)
+    return this.#sinceMs + (this.#parser || this.#isNew ? headerTimeoutMs : keepAliveTimeoutMs)
   }
 
   read(bytes: Buffer, at: number, size: number): number {
@@ -165,7 +165,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   #queueSubscriber(bytes: Buffer, at: number, size: number): boolean {
     const { router, workQueue } = this.context.requests
     const path = /^[A-Z]+ ([^ ?]+)[ ?]/.exec(bytes.toString('latin1', at, Math.min(size, at + pathMax)))?.[1] ?? ''
-    const right = router.findBelowDatabase(path)?.right
+    const right = router.findBelowTenant(path)?.right
     if (right !== 'subscribe' && right !== 'connect') return false
     this.#isNew = false
     this.connection.pause()
@@ -182,7 +182,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   shed(): void {
     const { connection } = this
     if (this.isAbandoned) {
-      this.context.requests.counters.refuse(shedding, { address: connection.address, database: '' })
+      this.context.requests.counters.refuse(shedding, { address: connection.address, tenant: '' })
       connection.destroy()
     } else {
       this.#priority = 'shed'

@@ -34,7 +34,7 @@ export interface Route extends Routable {
    */
   readonly right?: Right
   /** Set if a POST to this route has a JSON body. It names the option that limits the size of that body. */
-  readonly bodyLimit?: 'bodyBytes' | 'batchBytes'
+  readonly bodyLimit?: 'maxMessageBytes' | 'maxBatchBytes'
   /** Handles a request whose whole body has arrived. It may throw BusError to refuse the request. */
   handle(request: HttpRequest, body: JsonReader): void
   /**
@@ -148,18 +148,18 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
    */
   begin(known?: RouteMatch<Route>, before = anonymous): void {
     try {
-      const hasRoom = known !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
-      // If the memory quota has no room for this head, close the connection after the error response. Keeping it open
-      // would mean holding the head until the body has arrived.
+      const hasCapacity = known !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
+      // If the memory quota has no capacity for this head, close the connection after the error response. Keeping it
+      // open would mean holding the head until the body has arrived.
       const limit = this.connection.exceededLimit
-      this.#isLast = !hasRoom || limit !== undefined
+      this.#isLast = !hasCapacity || limit !== undefined
       const target = known ?? this.#route()
       if (!target) return
-      const { route, database } = target
+      const { route, tenant } = target
       this.#target = target
-      this.database = database
-      if (limit && database !== '') throw new BusError('overloaded', 'too many connections', { limit })
-      if (!hasRoom) throw new BusError('overloaded', 'the memory for requests is full', { limit: 'request_memory' })
+      this.tenant = tenant
+      if (limit && tenant !== '') throw new BusError('overloaded', 'too many connections', { limit })
+      if (!hasCapacity) throw new BusError('overloaded', 'the memory for requests is full', { limit: 'request_memory' })
       if (this.priority === 'shed') this.shed()
       else if (this.expiry) this.refuse(this.expiry)
       if (this.answered) return
@@ -190,7 +190,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     if (method === 'OPTIONS' && url === '*') return void this.respond(204, cors.preflight(allMethods, headers), '')
     const target = router.find(url)
     if (!target) throw new BusError('not_found', router.describeUnknown(url))
-    if (target.database !== '') allowedHosts.check(headers.host)
+    if (target.tenant !== '') allowedHosts.check(headers.host)
     const { methods } = target.route
     if (methods.includes(method)) return target
     const allow = [...methods, 'OPTIONS'].join(', ')
@@ -248,7 +248,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
       this.headers = forwarded === undefined ? noHeaders : { 'x-forwarded-for': detachString(String(forwarded)) }
     const { method, isHttp10, isLast, length, size } = this.head
     this.head = { method, url: '', headers: this.headers, isHttp10, isLast, length, size }
-    this.#target &&= { route: this.#target.route, database: this.database, query: '' }
+    this.#target &&= { route: this.#target.route, tenant: this.tenant, query: '' }
     this.reader = undefined
   }
 

@@ -82,8 +82,11 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
    * a reconnect proves that the client is still there.
    */
   checkClient(): void {
-    const { presenceTimeoutMs, heartbeatMs } = this.request.context.options
-    if (this.stream.probedMs === undefined || performance.now() - this.#sinceMs + heartbeatMs < 2 * presenceTimeoutMs)
+    const { presenceTimeoutMs, heartbeatIntervalMs } = this.request.context.options
+    if (
+      this.stream.probedMs === undefined ||
+      performance.now() - this.#sinceMs + heartbeatIntervalMs < 2 * presenceTimeoutMs
+    )
       return
     this.end(createErrorResponse('timeout', 'the event stream of a room member is ended regularly: connect again'))
   }

@@ -1,21 +1,21 @@
-// Maps the URL of a request to a route and a database.
+// Maps the URL of a request to a route and a tenant.
 import { detachString } from '../core/log/block.js'
 import { refuse } from '../json/fields.js'
 import type { HttpOptions } from './limits.js'
-import { checkDatabase } from './names.js'
+import { checkTenant } from './names.js'
 
 export interface Routable {
-  /** A fixed path such as `/livez`, or one that begins with `/{database}`. Paths have no other parameters. */
+  /** A fixed path such as `/livez`, or one that begins with `/{tenant}`. Paths have no other parameters. */
   readonly path: string
-  /** Matches other spellings of this route's path. Its first capture group is the database. */
+  /** Matches other spellings of this route's path. Its first capture group is the tenant. */
   readonly alias?: RegExp
 }
 
-/** The route, the database and the query that the URL of a request names. */
+/** The route, the tenant and the query that the URL of a request names. */
 export interface RouteMatch<Route> {
   readonly route: Route
-  /** The database in the path, or the empty string for a route of the node itself, such as `/livez`. */
-  readonly database: string
+  /** The tenant in the path, or the empty string for a route of the node itself, such as `/livez`. */
+  readonly tenant: string
   /** The query string of the URL, without its question mark. */
   readonly query: string
 }
@@ -45,55 +45,55 @@ const split = (url: string): { readonly path: string; readonly query: string } =
     : { path: local.slice(0, mark) || '/', query: local.slice(mark + 1) }
 }
 
-const anyDatabase = '/{database}'
+const anyTenant = '/{tenant}'
 
 /** Finds the route of a URL. */
 export class Router<Route extends Routable> {
   readonly #ofNode = new Map<string, Route>()
-  /** The routes below `/{database}`, by the rest of their path. */
-  readonly #ofDatabases = new Map<string, Route>()
+  /** The routes below `/{tenant}`, by the rest of their path. */
+  readonly #ofTenants = new Map<string, Route>()
 
   constructor(private readonly options: HttpOptions) {}
 
   get routes(): readonly Route[] {
-    return [...this.#ofNode.values(), ...this.#ofDatabases.values()]
+    return [...this.#ofNode.values(), ...this.#ofTenants.values()]
   }
 
   add(routes: readonly Route[]): void {
     for (const route of routes) {
-      if (route.path.startsWith(anyDatabase)) this.#ofDatabases.set(route.path.slice(anyDatabase.length), route)
+      if (route.path.startsWith(anyTenant)) this.#ofTenants.set(route.path.slice(anyTenant.length), route)
       else this.#ofNode.set(route.path, route)
     }
   }
 
   /**
-   * Returns the route for a URL, or undefined if its path is unknown. Throws BusError if the name of its database is
+   * Returns the route for a URL, or undefined if its path is unknown. Throws BusError if the name of its tenant is
    * invalid.
    */
   find(url: string): RouteMatch<Route> | undefined {
     const { path, query } = split(url)
     const own = this.#ofNode.get(path)
-    if (own) return { route: own, database: '', query }
-    const route = this.findBelowDatabase(path)
+    if (own) return { route: own, tenant: '', query }
+    const route = this.findBelowTenant(path)
     if (!route) return undefined
-    const database = route.alias?.exec(path)?.[1] ?? path.slice(1, path.indexOf('/', 1))
-    return { route, database: checkDatabase(decoded(database), this.options), query }
+    const tenant = route.alias?.exec(path)?.[1] ?? path.slice(1, path.indexOf('/', 1))
+    return { route, tenant: checkTenant(decoded(tenant), this.options), query }
   }
 
-  /** Returns the route for a path that begins with a database, whose name is not checked. */
-  findBelowDatabase(path: string): Route | undefined {
+  /** Returns the route for a path that begins with a tenant, whose name is not checked. */
+  findBelowTenant(path: string): Route | undefined {
     const end = path.startsWith('/') ? path.indexOf('/', 1) : -1
     if (end < 0) return undefined
-    return this.#ofDatabases.get(path.slice(end)) ?? this.routes.find(({ alias }) => alias?.test(path))
+    return this.#ofTenants.get(path.slice(end)) ?? this.routes.find(({ alias }) => alias?.test(path))
   }
 
   /**
    * Returns the error text for an unknown path. If the path ends like a known route, such as `/bus/publish` without a
-   * database, the text suggests the right path.
+   * tenant, the text suggests the right path.
    */
   describeUnknown(url: string): string {
     const name = split(url).path.split('/').filter(Boolean).at(-1)
-    const meant = [...this.#ofDatabases.keys()].find((path) => path.endsWith(`/${name}`))
-    return `there is nothing at this path${meant ? `; use /main${meant}, where main is the database` : ''}`
+    const meant = [...this.#ofTenants.keys()].find((path) => path.endsWith(`/${name}`))
+    return `there is nothing at this path${meant ? `; use /main${meant}, where main is the tenant` : ''}`
   }
 }

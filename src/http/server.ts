@@ -95,7 +95,7 @@ export class HttpServer {
       publishRate: new PublishRate(options, trustedProxies),
       connections: this.connections,
       inbound: new Inbound(options),
-      responses: new Responses(options.keepAliveMs),
+      responses: new Responses(options.keepAliveTimeoutMs),
       writeBatch: new WriteBatch((error) => counters.internalError(error)),
       workQueue,
       counters,
@@ -122,7 +122,7 @@ export class HttpServer {
     const [host = '', ...others] = addresses
     await once(server.listen({ ...ownPort, ...wanted, host }), 'listening')
     this.usesInternals =
-      !options.standardSockets && !this.#handshakes && acceptBufferedSockets(server, options.keepAliveMs)
+      !options.standardSockets && !this.#handshakes && acceptBufferedSockets(server, options.keepAliveTimeoutMs)
     const { port } = server.address() as AddressInfo
     this.#otherServers = await listenToo(server, others, { ...wanted, port }, socketOptions(options))
     return port
@@ -203,15 +203,15 @@ export class HttpServer {
 
   /**
    * Schedules a check of these users' connections, which ends those that have lost their rights and then empties
-   * `subjects`. Callers must always pass the same set, because a call does nothing while a check is pending.
+   * `users`. Callers must always pass the same set, because a call does nothing while a check is pending.
    */
-  confirmUsers(subjects: Set<string>): void {
+  confirmUsers(users: Set<string>): void {
     if (this.#isConfirming) return
     this.#isConfirming = true
     this.context.workQueue.defer(() => {
       this.#isConfirming = false
-      this.#confirmClients(({ identity }) => subjects.has(identity.publisher ?? ''))
-      subjects.clear()
+      this.#confirmClients(({ identity }) => users.has(identity.publisher ?? ''))
+      users.clear()
     })
   }
 
@@ -223,7 +223,7 @@ export class HttpServer {
     const { workQueue, counters, authenticator } = this.context
     const confirm = async (request: HttpRequest, end: (refusal: ErrorResponse) => void): Promise<void> => {
       try {
-        await authenticator?.confirm?.(request.identity, request.database)
+        await authenticator?.confirm?.(request.identity, request.tenant)
       } catch (error) {
         if (!(error instanceof BusError)) counters.internalError(error)
         request.reportAccess('connected', undefined, error)
@@ -310,9 +310,9 @@ const pickOldest = (subscribers: readonly (Stream | HttpProtocol)[], count: numb
   return movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)
 }
 
-const socketOptions = ({ keepAliveMs }: HttpOptions) => ({
+const socketOptions = ({ keepAliveTimeoutMs }: HttpOptions) => ({
   allowHalfOpen: true,
   noDelay: true,
   keepAlive: true,
-  keepAliveInitialDelay: keepAliveMs,
+  keepAliveInitialDelay: keepAliveTimeoutMs,
 })

@@ -68,7 +68,8 @@ const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: 
  * How messages reach a stream.
  * - `paging`: the stream asks the engine for one page of messages after another, until it has them all.
  * - `live`: the engine pushes each new message.
- * - `blocked`: the client reads too slowly, so messages are skipped. The stream returns to `paging` when there is room.
+ * - `blocked`: the client reads too slowly, so messages are skipped. The stream returns to `paging` when there is
+ *   capacity.
  */
 type Flow = 'paging' | 'live' | 'blocked'
 
@@ -171,14 +172,14 @@ export class Stream implements ResultHandler {
   }
 
   /**
-   * The client's current identity. A renewed token may replace it, but never changes the subject, on which the quotas
+   * The client's current identity. A renewed token may replace it, but never changes the user, on which the quotas
    * depend.
    */
   get identity(): Identity {
     return this.request.identity
   }
 
-  /** True if a subscription of this connection has made its client a member of a room. */
+  /** True if a subscription of this connection has made its client a member of a capacity. */
   get hasMember(): boolean {
     return this.probedMs !== undefined
   }
@@ -249,7 +250,7 @@ export class Stream implements ResultHandler {
     }
   }
 
-  /** Reads missed messages if the socket has room for them. */
+  /** Reads missed messages if the socket has capacity for them. */
   resume(): void {
     if (this.isClosed || this.isCurrent || this.channels.length === 0) return
     this.#flow = this.socket.writableNeedDrain ? 'blocked' : 'paging'
@@ -306,13 +307,13 @@ export class Stream implements ResultHandler {
     bus.step({
       type: 'poll',
       subscriber: this,
-      database: this.request.database,
+      tenant: this.request.tenant,
       channels: this.channels,
       memberships: this.memberships,
       from: this.#cursor === undefined ? this.#from : { cursor: this.#cursor },
       limit: options.pollLimitMax,
       bytes: options.pageBytes,
-      waitMs: options.heartbeatMs,
+      waitMs: options.heartbeatIntervalMs,
       isStream: true,
     })
   }
@@ -396,7 +397,7 @@ export class Streams {
   constructor(private readonly context: BusContext) {
     this.bus = context.bus
     this.options = context.options
-    this.#quota = new Quota(context.options.streamsMax, context.options)
+    this.#quota = new Quota(context.options.maxStreamingConnections, context.options)
   }
 
   /** One stream for each connection. The child streams of a connection's individual subscriptions are left out. */
@@ -423,21 +424,23 @@ export class Streams {
     return counts
   }
 
-  /** How many more streams any database may open. */
-  get room(): number {
-    return this.#quota.leastRoom
+  /** How many more streams any tenant may open. */
+  get capacity(): number {
+    return this.#quota.leastCapacity
   }
 
-  /** Throws BusError if this database or this subject has too many streams. */
-  checkRoom({ database, memoryPayer: payer }: HttpRequest): void {
-    if (!this.#quota.admits(database, 1, payer))
-      throw new BusError('overloaded', `too many streams are open; ${shareHint}`, { limit: 'streams' })
+  /** Throws BusError if this tenant or this user has too many streams. */
+  checkCapacity({ tenant, memoryPayer: payer }: HttpRequest): void {
+    if (!this.#quota.admits(tenant, 1, payer))
+      throw new BusError('overloaded', `too many streaming connections are open; ${shareHint}`, {
+        limit: 'streaming_connections',
+      })
   }
 
-  /** Registers a stream. Throws BusError if its database or subject already has too many streams. */
+  /** Registers a stream. Throws BusError if its tenant or user already has too many streams. */
   add(stream: Stream): void {
     if (!stream.parent) {
-      this.checkRoom(stream.request)
+      this.checkCapacity(stream.request)
       this.#count(stream, 1)
       this.#opened++
       for (const other of this.#quota.takeBack()) other.settle({ type: 'refuse', subscriber: other, ...displaced })
@@ -445,7 +448,7 @@ export class Streams {
     this.#all.add(stream)
     // Randomize the first heartbeat, so that streams that were opened together do not all send heartbeats at the same
     // moment.
-    stream.writtenMs = this.nowMs - Math.floor(Math.random() * this.options.heartbeatMs * 0.2)
+    stream.writtenMs = this.nowMs - Math.floor(Math.random() * this.options.heartbeatIntervalMs * 0.2)
     this.#timer ??= setInterval(() => this.check(performance.now()), this.options.streamCheckMs).unref()
   }
 
@@ -460,7 +463,7 @@ export class Streams {
 
   #count(stream: Stream, count: 1 | -1): void {
     const { request, payer, transport } = stream
-    this.#quota.add(request.database, count, payer)
+    this.#quota.add(request.tenant, count, payer)
     if (count > 0) this.#quota.holdings.hold(payer, stream)
     else this.#quota.holdings.release(payer, stream)
     transport.counts.open += count
@@ -522,7 +525,9 @@ export class Streams {
       if (connection.isClosed) continue
       // Send a heartbeat early if it can share a packet with a ping or another heartbeat, because an idle connection
       // costs little besides its system calls. Pings are spread evenly, so heartbeats stay spread after a broadcast, too.
-      const idle = connection.family.filter((stream) => this.#isIdle(stream, earlyShare * this.options.heartbeatMs))
+      const idle = connection.family.filter((stream) =>
+        this.#isIdle(stream, earlyShare * this.options.heartbeatIntervalMs),
+      )
       if (idle.length > 0) {
         connection.socket.cork()
         corked.push(connection.socket)
@@ -574,7 +579,9 @@ export class Streams {
 
   /** True if the stream needs a heartbeat before the next check, or within `earlyMs` after it. */
   #isIdle({ writtenMs, probedMs }: Stream, earlyMs = 0): boolean {
-    return (probedMs ?? writtenMs) <= this.nowMs + earlyMs - this.options.heartbeatMs + this.options.streamCheckMs
+    return (
+      (probedMs ?? writtenMs) <= this.nowMs + earlyMs - this.options.heartbeatIntervalMs + this.options.streamCheckMs
+    )
   }
 
   #isStale({ parent, checkedMs }: Stream): boolean {

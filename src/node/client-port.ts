@@ -3,7 +3,7 @@ import { createInspection, type Inspected } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { revokeRoute } from '../admin/revoke.js'
 import { Admin, type AdminParts } from '../admin/routes.js'
-import { roomMargin } from '../core/channels/usage.js'
+import { capacityMargin } from '../core/channels/usage.js'
 import type { Authenticator } from '../http/access/authenticator.js'
 import type { NodeHandle } from '../http/bus.js'
 import type { HttpOptions } from '../http/limits.js'
@@ -30,7 +30,7 @@ export interface ClientPortOptions extends AdminParts {
  * The settings in which the admin port differs from the client port. It allows only a few connections, because only
  * operators use it, and no cross-origin requests.
  */
-const adminLimits: Partial<HttpOptions> = { connectionsMax: 64, corsOrigins: [] }
+const adminLimits: Partial<HttpOptions> = { maxConnections: 64, corsOrigins: [] }
 
 /** The HTTP server for clients, with all protocols mounted on it, and the optional admin port. */
 export class ClientPort {
@@ -110,15 +110,15 @@ export class ClientPort {
     const { context, connections, streams, subscribers } = this.server
     const { requests, refusals, cuts, limits } = context.counters
     const status = context.bus.status()
-    const connectionRoom = Math.ceil(context.options.connectionsMax * (1 - roomMargin)) - connections.size
-    const { room_memory = 0, room_subscribers = 0, max_memory = 0 } = status.gauges
-    const rooms = {
-      streams: streams.room,
-      connections: connectionRoom,
-      memory: room_memory,
-      subscribers: room_subscribers,
+    const connectionCapacity = Math.ceil(context.options.maxConnections * (1 - capacityMargin)) - connections.size
+    const { capacity_memory = 0, capacity_subscribers = 0, max_memory = 0 } = status.gauges
+    const capacities = {
+      streaming_connections: streams.capacity,
+      connections: connectionCapacity,
+      memory: capacity_memory,
+      subscribers: capacity_subscribers,
     }
-    const room = Math.max(0, Math.min(...Object.values(rooms)))
+    const capacity = Math.max(0, Math.min(...Object.values(capacities)))
     const byTransport = (name: keyof TransportCounts): Numbers =>
       Object.fromEntries([...streams.counts].map(([transport, counts]) => [transport, counts[name]]))
     return {
@@ -133,11 +133,11 @@ export class ClientPort {
         connections: connections.size,
         subscribers,
         polls: subscribers - streams.connections,
-        room,
-        reached: Object.entries(rooms).flatMap(([limit, left]) => (left > 0 ? [] : limit)),
+        capacity,
+        reached: Object.entries(capacities).flatMap(([limit, left]) => (left > 0 ? [] : limit)),
         maxima: {
-          streams: context.options.streamsMax,
-          connections: context.options.connectionsMax,
+          streaming_connections: context.options.maxStreamingConnections,
+          connections: context.options.maxConnections,
           memory: max_memory,
         },
         streams: byTransport('open'),

@@ -33,7 +33,7 @@ export const handOver = async (node: NodeHandle, limitMs: number): Promise<void>
 
 export const isOnlySource = (node: NodeHandle): boolean => {
   const others = node.ready ? node.status().members.filter(({ self }) => !self) : []
-  const hasSuccessor = others.some(({ state, ready }) => state === 'apart' && !ready)
+  const hasSuccessor = others.some(({ state, ready }) => state === 'partitioned' && !ready)
   return hasSuccessor && !others.some(({ state, ready }) => state === 'alive' && ready)
 }
 

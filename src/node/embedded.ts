@@ -13,7 +13,7 @@ import type { Options } from '../config/options.js'
 import { resolveOptions } from '../config/validate.js'
 import { BusError } from '../core/errors.js'
 import { attach } from '../http/attach.js'
-import { checkDatabase } from '../http/names.js'
+import { checkTenant } from '../http/names.js'
 import { inProcess, inProcessUrl } from '../protocols/native/in-process.js'
 import { startWith } from './create-node.js'
 import type { ProgramLogger } from './logger.js'
@@ -42,7 +42,7 @@ interface EmbeddedDefaults {
  * in seconds unless the name ends with `Ms`, and sizes are in bytes. By default the node opens no ports. Set `listen`
  * to open one for clients, and `peerListen` for other nodes.
  */
-export interface NodeOptions extends GivenOptions, Pick<ConnectOptions, 'database' | 'publishMs' | 'onError'> {
+export interface NodeOptions extends GivenOptions, Pick<ConnectOptions, 'tenant' | 'publishTimeoutMs' | 'onError'> {
   /**
    * A function that looks up a client's login session and returns its claims. It replaces the `auth` option. The
    * program's own calls to the node are never checked.
@@ -59,8 +59,8 @@ export interface NodeOptions extends GivenOptions, Pick<ConnectOptions, 'databas
 export interface NodeEvents {
   ready: []
   unready: []
-  memberJoined: [name: string]
-  memberLeft: [name: string]
+  peerJoined: [name: string]
+  peerLeft: [name: string]
 }
 
 /**
@@ -76,7 +76,7 @@ export interface Node<Channels extends object = AnyChannels> extends Bus<Channel
   /** True once the node has joined a cluster or founded one. Until then, publishes and subscriptions wait. */
   readonly ready: boolean
   /** Names of the members of the cluster, without those that are known to be down. */
-  readonly members: readonly string[]
+  readonly peers: readonly string[]
   /** Resolves when the node is ready. Rejects with `ClosedError` if it closes first. */
   whenReady(): Promise<void>
   on<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this
@@ -138,7 +138,7 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
     return this.#isReady
   }
 
-  get members(): readonly string[] {
+  get peers(): readonly string[] {
     return [...this.#members.values()]
   }
 
@@ -190,13 +190,13 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
   #watch(): void {
     const [before, wasReady] = [this.#members, this.#isReady]
     const members = this.#inner.hasFailed ? [] : this.#inner.status().members
-    const inView = members.filter(({ inView, state }) => inView && state !== 'down' && state !== 'left')
+    const inView = members.filter(({ in_view: inView, state }) => inView && state !== 'down' && state !== 'left')
     const now = new Map(inView.map(({ id, name }) => [id as string, name]))
     this.#members = now
     this.#isReady = this.#inner.ready && !this.#closing
     this.#events.emit('checked')
-    for (const [id, name] of before) if (!now.has(id)) this.#events.emit('memberLeft', name)
-    for (const [id, name] of now) if (!before.has(id)) this.#events.emit('memberJoined', name)
+    for (const [id, name] of before) if (!now.has(id)) this.#events.emit('peerLeft', name)
+    for (const [id, name] of now) if (!before.has(id)) this.#events.emit('peerJoined', name)
     if (this.#isReady !== wasReady) this.#events.emit(wasReady ? 'unready' : 'ready')
   }
 }
@@ -231,14 +231,14 @@ const resolveEmbeddedOptions = (given: GivenOptions & Partial<Pick<Options, 'wor
 export const createNode = async <Channels extends object = AnyChannels>(
   options: NodeOptions = {},
 ): Promise<Node<Channels>> => {
-  const { authenticate, logger, database, publishMs, onError, ...given } = options
+  const { authenticate, logger, tenant, publishTimeoutMs, onError, ...given } = options
   const changes = new EventEmitter()
   const onChange = (): boolean => changes.emit('change')
   let inner: InnerNode | undefined
   try {
     inner = await startWith(resolveEmbeddedOptions(given, options), { authenticate, logger, onChange })
-    checkDatabase(database ?? 'main', inner.http.server.context.options)
-    return new EmbeddedNode<Channels>(inner, changes, { ...inProcessOptions, database, publishMs, onError })
+    checkTenant(tenant ?? 'main', inner.http.server.context.options)
+    return new EmbeddedNode<Channels>(inner, changes, { ...inProcessOptions, tenant, publishTimeoutMs, onError })
   } catch (error) {
     await inner?.close()
     throw error instanceof BusError ? new CarillonError(error.code, error.message, { cause: error }) : error

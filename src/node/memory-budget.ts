@@ -69,35 +69,35 @@ export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMe
   }
   // No limit is lowered below the size of one batch, or the node could not accept a valid request at all.
   const fit = (name: string, given: number, bytes: number): number =>
-    lower(name, given, Math.max(http.batchBytes, Math.floor(bytes)))
+    lower(name, given, Math.max(http.maxBatchBytes, Math.floor(bytes)))
   const unacknowledged = Math.min(heap * heapShares.unacknowledged, outside * outsideShares.unacknowledged)
-  const memoryBytes = fit('maxMemory', core.memoryBytes, heap * heapShares.memory)
+  const maxMemory = fit('maxMemory', core.maxMemory, heap * heapShares.memory)
   const fittedCore = {
     ...core,
-    memoryBytes,
+    maxMemory,
     retentionBytes: fit('retentionBytes', core.retentionBytes, outside * outsideShares.retention),
     unacknowledgedBytes: fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
   }
   const connections = Math.floor((heap * heapShares.connections) / costs.subscriber)
-  const connectionsMax = lower('maxConnections', http.connectionsMax, connections)
+  const maxConnections = lower('maxConnections', http.maxConnections, connections)
   const perAddress = Math.ceil(
-    connectionsMax * Math.max(addressShare, http.connectionsPerAddressMax / http.connectionsMax),
+    maxConnections * Math.max(addressShare, http.maxConnectionsPerAddress / http.maxConnections),
   )
   const fittedHttp = {
     ...http,
-    connectionsMax,
-    connectionsPerAddressMax: lower('maxConnectionsPerAddress', http.connectionsPerAddressMax, perAddress),
+    maxConnections,
+    maxConnectionsPerAddress: lower('maxConnectionsPerAddress', http.maxConnectionsPerAddress, perAddress),
     inboundBytes: fit('inboundBytes', http.inboundBytes, outside * outsideShares.inbound),
     outboundTotalBytes: fit('outboundTotalBytes', http.outboundTotalBytes, heap * heapShares.outbound),
-    requestMemoryBytes: Math.max(http.requestMemoryBytes, memoryBytes / 4),
+    requestMemoryBytes: Math.max(http.requestMemoryBytes, maxMemory / 4),
   }
   const wanted =
-    core.channelsMax * costs.channel +
+    core.maxChannels * costs.channel +
     core.subscribersMax * costs.subscriber +
     core.subscriptionsMax * costs.subscription
-  const detail = { memory_mib: toMib(memoryBytes), limits_mib: toMib(wanted), lowered }
+  const detail = { memory_mib: toMib(maxMemory), limits_mib: toMib(wanted), lowered }
   const report =
-    wanted > memoryBytes || lowered.length > 0 ? { event: 'limits_exceed_memory' as const, detail } : undefined
+    wanted > maxMemory || lowered.length > 0 ? { event: 'limits_exceed_memory' as const, detail } : undefined
   return { limits: { ...limits, core: fittedCore, http: fittedHttp }, report }
 }
 

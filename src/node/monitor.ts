@@ -24,11 +24,14 @@ interface MonitoredNode extends NodeHandle {
  */
 const loadsIn = ({ members, observers = [], observer }: Status, states = ['alive']) => {
   const nodes = observer ? observers : members.filter(({ state }) => states.includes(state))
-  return nodes.flatMap(({ id, name, ready, subscribers = 0, polls = 0, room = 0, processes = 0, weight, settings }) => {
-    // A node that has capacity for subscribers announces the weight 0 if it is overloaded, or its access settings differ.
-    const load = { subscribers, polls, room, weight: processes, declines: weight === 0 && room > 0 }
-    return ready && processes > 0 ? { id, name, ...load, access: accessOf(settings) } : []
-  })
+  return nodes.flatMap(
+    ({ id, name, ready, subscribers = 0, polls = 0, capacity = 0, processes = 0, weight, settings }) => {
+      // A node that has capacity for subscribers announces the weight 0 if it is overloaded, or its access settings
+      // differ.
+      const load = { subscribers, polls, capacity, weight: processes, declines: weight === 0 && capacity > 0 }
+      return ready && processes > 0 ? { id, name, ...load, access: accessOf(settings) } : []
+    },
+  )
 }
 
 /** Returns the access settings that most of these nodes have. In a tie, the oldest node (the lowest id) decides. */
@@ -38,9 +41,9 @@ const findPrevailing = (nodes: readonly { readonly id: NodeId; readonly access: 
   return voters.sort((a, b) => votesFor(b.access) - votesFor(a.access) || (a.id < b.id ? -1 : 1))[0]?.access
 }
 
-/** The option that gives more room under each limit. The limit `subscribers` is fixed for each process. */
+/** The option that gives more capacity under each limit. The limit `subscribers` is fixed for each process. */
 const remedyOf: Record<string, string> = {
-  streams: '--max-streams',
+  streaming_connections: '--max-streaming-connections',
   connections: '--max-connections',
   memory: '--max-memory',
   subscribers: '--workers',
@@ -71,7 +74,9 @@ export class Monitor {
   skew = 0
   /** A warning for the operator if the load has been uneven for longer than `skewMs`. */
   lastingSkew: string | undefined
-  /** How many of this node's subscribers the other nodes would have no room for if it failed. 0 for a single node. */
+  /**
+   * How many of this node's subscribers the other nodes would have no capacity for if it failed. 0 for a single node.
+   */
   shortfall = 0
   #reached: readonly string[] = []
   /** How many requests the node had shed at the last check, and when that number last rose. */
@@ -82,7 +87,7 @@ export class Monitor {
   readonly #startedMs = performance.now()
   #evenMs = this.#startedMs
   #last = { ms: this.#startedMs, published: 0, delivered: 0 }
-  #rates = { publishedPerSecond: 0, deliveredPerSecond: 0 }
+  #rates = { published_per_second: 0, delivered_per_second: 0 }
   #timer: NodeJS.Timeout | undefined
 
   constructor(
@@ -124,8 +129,8 @@ export class Monitor {
     this.#noteShedding(state.traffic, nowMs)
     const perSecond = (count: number): number => Math.max(0, Math.round((count * 1000) / (nowMs - this.#last.ms)))
     this.#rates = {
-      publishedPerSecond: perSecond(published - this.#last.published),
-      deliveredPerSecond: perSecond(delivered - this.#last.delivered),
+      published_per_second: perSecond(published - this.#last.published),
+      delivered_per_second: perSecond(delivered - this.#last.delivered),
     }
     this.#last = { ms: nowMs, published, delivered }
     this.announce(nowMs)
@@ -147,21 +152,21 @@ export class Monitor {
     const { http, settings } = this.node
     const { status, traffic } = http.state()
     for (const [id, ms] of this.#removals) if (nowMs - ms > this.limits.removalMs) this.#removals.delete(id)
-    const { subscribers, polls, room } = traffic
+    const { subscribers, polls, capacity } = traffic
     this.#reached = traffic.reached
     const workers = status.workers?.filter(({ ready }) => ready).length ?? 1
     const processes = http.isReachable && !http.admin.isStopping ? workers : 0
-    this.standing = this.#assess(subscribers, processes > 0 && room === 0, nowMs)
+    this.standing = this.#assess(subscribers, processes > 0 && capacity === 0, nowMs)
     const info = {
       version,
-      uptimeSeconds: Math.round((nowMs - this.#startedMs) / 1000),
+      uptime_seconds: Math.round((nowMs - this.#startedMs) / 1000),
       subscribers,
       polls,
-      room,
+      capacity,
       processes,
-      weight: room === 0 || this.standing.isOutvoted || this.#isOverloaded ? 0 : processes,
+      weight: capacity === 0 || this.standing.isOutvoted || this.#isOverloaded ? 0 : processes,
       ...this.#rates,
-      catchUp: status.catchUp ?? '',
+      catch_up: status.catch_up ?? '',
       settings: [...settings.values()],
       removed: [...this.#removals.keys()],
     }
@@ -172,25 +177,25 @@ export class Monitor {
     const status = this.node.status()
     const own = { id: status.id, access: accessOf([...this.node.settings.values()]) }
     // Just after a view change, such as the one that admits this node, the other members still seem to be apart.
-    const others = loadsIn(status, ['alive', 'apart']).filter(({ id }) => id !== own.id)
+    const others = loadsIn(status, ['alive', 'partitioned']).filter(({ id }) => id !== own.id)
     const prevailing = findPrevailing([own, ...others])
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
     const isSure = this.standing.isOutvoted || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
     const isOutvoted = isSure && differs(own)
     // A node that steps aside gets no requests at all from the proxy, not even polls or publishes. So the remaining
-    // nodes must have room for the subscribers of all full or outvoted nodes. Otherwise, in a nearly full cluster, the
-    // one node with a free place would receive every request.
+    // nodes must have capacity for the subscribers of all full or outvoted nodes. Otherwise, in a nearly full cluster,
+    // the one node with a free place would receive every request.
     const spare = others.reduce(
-      (sum, load) => sum + (load.room === 0 || differs(load) ? -load.subscribers : load.room),
+      (sum, load) => sum + (load.capacity === 0 || differs(load) ? -load.subscribers : load.capacity),
       0,
     )
-    const room = others.reduce((sum, load) => sum + (differs(load) ? 0 : load.room), 0)
-    this.shortfall = others.length > 0 ? Math.max(0, subscribers - room) : 0
+    const capacity = others.reduce((sum, load) => sum + (differs(load) ? 0 : load.capacity), 0)
+    this.shortfall = others.length > 0 ? Math.max(0, subscribers - capacity) : 0
     return { isFull, isOutvoted, stepsAside: (isFull || isOutvoted) && spare > subscribers }
   }
 
   #compareSettings({ members, observers = [] }: Status): void {
-    const running = members.filter(({ state }) => state === 'alive' || state === 'apart')
+    const running = members.filter(({ state }) => state === 'alive' || state === 'partitioned')
     const warnings = compareSettings(this.node.settings, [...running, ...observers])
     for (const reason of warnings)
       if (!this.#differences.includes(reason)) this.node.report({ event: 'settings_differ', detail: { reason } })

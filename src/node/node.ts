@@ -56,8 +56,8 @@ export interface NodeStatus extends Status {
    * A short hash of the secret that this node uses with its peers. Operators compare it between nodes while they rotate
    * the secret.
    */
-  readonly secretFingerprint?: string
-  readonly minMembers?: number
+  readonly secret_fingerprint?: string
+  readonly quorum?: number
 }
 
 export interface NodeParts {
@@ -215,16 +215,16 @@ export class NodeRuntime implements NodeHandle {
         failover_shortfall: shortfall,
       },
       ...(lastingSkew && { skew: lastingSkew }),
-      minMembers: this.config.options.minMembers,
-      nodeInternals: this.http.server.usesInternals,
+      quorum: this.config.options.quorum,
+      node_internals: this.http.server.usesInternals,
       ...(warnings.length > 0 && { warnings }),
-      ...(secretFingerprint && { secretFingerprint }),
+      ...(secretFingerprint && { secret_fingerprint: secretFingerprint }),
       ...(feeds.length > 0 && { feeds }),
     }
   }
 
-  countJoins(database: string, memberships: readonly Membership[]): number {
-    return this.#engine?.countJoins(database, memberships, clock.now()) ?? 0
+  countJoins(tenant: string, memberships: readonly Membership[]): number {
+    return this.#engine?.countJoins(tenant, memberships, clock.now()) ?? 0
   }
 
   report(report: Report): void {

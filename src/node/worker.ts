@@ -25,9 +25,9 @@ export const silentReports = 3
 
 /**
  * Returns how many periodic reports a process must miss to be considered hung: `silentReports`, plus as many as are due
- * within `--observer-lag`.
+ * within `--max-observer-lag`.
  */
-export const hungReports = ({ observerLag }: Options): number => silentReports + (observerLag * 1000) / reportMs
+export const hungReports = ({ maxObserverLag }: Options): number => silentReports + (maxObserverLag * 1000) / reportMs
 
 /**
  * Everything that a worker needs to run. A worker reads no files itself, because they may have changed since the main

@@ -237,9 +237,9 @@ export class Workers implements Siblings {
     const ready = !unready && workers.some(({ ready }) => ready)
     const reports = [...reporting.map(({ report }) => report), ...(this.#past ? [this.#past] : [])]
     const own = http.snapshot()
-    // The main process serves no clients, so it adds no room. Its memory counts, as it does in `memory_bytes`.
+    // The main process serves no clients, so it adds no capacity. Its memory counts, as it does in `memory_bytes`.
     const maxima = { memory: own.traffic.maxima['memory'] ?? missing() }
-    const traffic = { ...own.traffic, room: 0, reached: [], maxima }
+    const traffic = { ...own.traffic, capacity: 0, reached: [], maxima }
     const total = reports.reduce(plusWorker, { ...own, traffic })
     const node = { ...total, status: { ...total.status, ready, workers } }
     this.wholeNode = node

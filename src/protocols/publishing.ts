@@ -4,7 +4,7 @@
 import { isUtf8 } from 'node:buffer'
 import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
-import { isLeaseDatabase, isPresenceName, joinNames } from '../core/channels/names.js'
+import { isLeaseTenant, isPresenceName, joinNames } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import { detachString } from '../core/log/block.js'
 import type { Claim, Mutable, NewMessage } from '../core/log/record.js'
@@ -76,10 +76,10 @@ const computeDigest = (channel: string, { head, tail }: MessagePayload): number 
 /** What all messages of a request have in common. */
 export interface ClaimSource {
   readonly options: HttpOptions
-  readonly database: string
+  readonly tenant: string
   /** Who publishes. See `Identity.publisher`. */
-  readonly subject?: string | undefined
-  /** The subject in the short form that records store. */
+  readonly user?: string | undefined
+  /** The user in the short form that records store. */
   readonly publisher?: string | undefined
   /**
    * The JSON text `,"sender":…` that tells subscribers who published the message. Set only if the publisher's token
@@ -88,19 +88,19 @@ export interface ClaimSource {
   readonly sender?: string | undefined
 }
 
-export const createClaimSource = ({ context, database, identity }: BusRequest): ClaimSource => ({
+export const createClaimSource = ({ context, tenant, identity }: BusRequest): ClaimSource => ({
   options: context.options,
-  database,
-  subject: identity.publisher,
+  tenant,
+  user: identity.publisher,
   publisher: identity.publisher && toPublisher(identity.publisher, context.options),
-  sender: identity.isSender ? `,"sender":${toByteString(JSON.stringify(identity.subject))}` : undefined,
+  sender: identity.isSender ? `,"sender":${toByteString(JSON.stringify(identity.user))}` : undefined,
 })
 
 /**
- * Idempotency keys and subjects up to these lengths are stored as they are, and longer ones are hashed. A readable
- * subject helps in the log.
+ * Idempotency keys and users up to these lengths are stored as they are, and longer ones are hashed. A readable
+ * user helps in the log.
  */
-const literalMax = { key: 16, subject: 64 }
+const literalMax = { key: 16, user: 64 }
 
 /**
  * Returns a short name unchanged, and a hash of a long one. The hash is prefixed with a control character, which names
@@ -113,29 +113,27 @@ const shorten = (name: string, lengthMax: number): string =>
       : `\u0001${hash('sha256', name, 'base64url').slice(0, 15)}`,
   )
 
-/** Returns a subject as records store it. Operators see the result, so only an invalid name is hashed. */
-const toPublisher = (subject: string, { channelBytes }: HttpOptions): string =>
-  fits(subject, channelBytes) ? subject : shorten(subject, 0)
+/** Returns a user as records store it. Operators see the result, so only an invalid name is hashed. */
+const toPublisher = (user: string, { channelBytes }: HttpOptions): string =>
+  fits(user, channelBytes) ? user : shorten(user, 0)
 
 /**
  * Creates the claim (a user's idempotency key) by which a repeated publish is recognized. Keys are scoped to the
- * token's subject, or one user could suppress or detect another's messages by guessing their keys.
+ * token's user, or one user could suppress or detect another's messages by guessing their keys.
  */
 export const createClaim = (
-  { subject }: Pick<ClaimSource, 'subject'>,
+  { user }: Pick<ClaimSource, 'user'>,
   key: string,
   digest?: number,
-  settled?: number,
+  ackedBelow?: number,
 ): Claim => ({
   // A producer's id, which comes without a digest, cannot be guessed. It must stay valid when a token without `sub` is
   // renewed with other rights, or a retry would be stored twice.
-  subject:
-    subject === undefined || (digest === undefined && subject.startsWith('no-sub:'))
-      ? ''
-      : shorten(subject, literalMax.subject),
+  user:
+    user === undefined || (digest === undefined && user.startsWith('no-sub:')) ? '' : shorten(user, literalMax.user),
   key: shorten(key, literalMax.key),
   digest,
-  settled,
+  ackedBelow,
 })
 
 /**
@@ -195,12 +193,12 @@ const readTtl = (reader: JsonReader): number | undefined => {
  */
 export const toNewMessage = (item: PublishItem, source: ClaimSource, defaults: Defaults = {}): NewMessage => {
   const { message, key, traceparent, ttl } = item
-  const channel = isLeaseDatabase(source.database) ? item.channel : resolveChannel(item)
+  const channel = isLeaseTenant(source.tenant) ? item.channel : resolveChannel(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are needed')
-  const { database, options, sender, publisher } = source
+  const { tenant, options, sender, publisher } = source
   const { producer } = defaults
   const { head, tail, ownId } = message
-  const newMessage: Mutable<NewMessage> = { database, channel, head, tail }
+  const newMessage: Mutable<NewMessage> = { tenant, channel, head, tail }
   if (publisher) newMessage.publisher = publisher
   const givenKey = producer ? key : (key ?? ownId)
   if (givenKey !== undefined) {
@@ -220,7 +218,7 @@ export const toNewMessage = (item: PublishItem, source: ClaimSource, defaults: D
 
 export const itemReaders = {
   channel: (reader: JsonReader, { options }: ClaimSource) => checkChannel(readString(reader, 'channel'), options),
-  message: (reader: JsonReader, { options }: ClaimSource) => readMessage(reader, options.bodyBytes),
+  message: (reader: JsonReader, { options }: ClaimSource) => readMessage(reader, options.maxMessageBytes),
   key: (reader: JsonReader): string | undefined => readString(reader, 'key'),
   // An invalid `traceparent` field is ignored, as W3C Trace Context requires for the header.
   traceparent: (reader: JsonReader) => parseTraceparent(readStringOrNone(reader)),
@@ -241,10 +239,10 @@ export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
 }
 
 /** Formats the JSON response to a publish of one message. It is pure ASCII, and so needs no encoding. */
-export const publishedOne: PublishFormat = ({ ids, copies, duplicates }) =>
-  `{"message_id":"${ids[0]}","copies":${copies}${duplicates[0] ? ',"duplicate":true' : ''}}`
+export const publishedOne: PublishFormat = ({ ids, replicas, duplicates }) =>
+  `{"message_id":"${ids[0]}","replicas":${replicas}${duplicates[0] ? ',"duplicate":true' : ''}}`
 
-const copiesMax = 1024
+const replicasMax = 1024
 
-export const readMinCopies = (reader: JsonReader): number =>
-  readInteger(reader, 'min_copies', { min: 1, max: copiesMax })
+export const readMinReplicas = (reader: JsonReader): number =>
+  readInteger(reader, 'min_replicas', { min: 1, max: replicasMax })

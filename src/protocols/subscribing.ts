@@ -41,7 +41,7 @@ export interface Interest {
   readonly channels?: readonly string[] | undefined
   readonly patterns?: readonly string[] | undefined
   readonly member?: string | undefined
-  readonly visit?: string | undefined
+  readonly presence_session?: string | undefined
   /** The member's profile that other members of the room see, such as a display name, as the text of a JSON object. */
   readonly info?: string | undefined
 }
@@ -57,7 +57,7 @@ export const readObjectText = (reader: JsonReader, name: string): string => {
 export const interestReaders = {
   patterns: (reader: JsonReader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
   member: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'member')),
-  visit: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'visit')),
+  presence_session: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'presence_session')),
   info: (reader: JsonReader) => (isNull(reader) ? undefined : readObjectText(reader, 'info')),
 }
 
@@ -72,10 +72,11 @@ const resolveNames = ({ channels = [], patterns }: Interest, options: HttpOption
   return [...channels, ...new Set(patterns.map(patternName))]
 }
 
-/** Throws BusError if a room member's id or visit id is invalid. */
-export const checkMember = (id: string, visit: string | undefined, { memberBytes }: HttpOptions): void => {
+/** Throws BusError if a room member's id or presence session id is invalid. */
+export const checkMember = (id: string, presenceSession: string | undefined, { memberBytes }: HttpOptions): void => {
   if (!fits(id, memberBytes)) refuse(`member is 1 to ${memberBytes} bytes without control characters`)
-  if (visit !== undefined && !/^[\w-]{1,64}$/.test(visit)) refuse('visit is 1 to 64 letters, digits, - or _')
+  if (presenceSession !== undefined && !/^[\w-]{1,64}$/.test(presenceSession))
+    refuse('presence_session is 1 to 64 letters, digits, - or _')
 }
 
 /**
@@ -96,15 +97,17 @@ const encodeMember = (id: string, given: string | undefined, { identity, context
 
 const createMemberships = (
   request: BusRequest,
-  { channels = [], member, visit, info }: Interest,
+  { channels = [], member, presence_session: presenceSession, info }: Interest,
 ): readonly Membership[] | undefined => {
   if (member === undefined)
-    return (info ?? visit) === undefined ? undefined : refuse(`${info ? 'info' : 'visit'} needs member`)
-  checkMember(member, visit, request.context.options)
+    return (info ?? presenceSession) === undefined
+      ? undefined
+      : refuse(`${info ? 'info' : 'presence_session'} needs member`)
+  checkMember(member, presenceSession, request.context.options)
   const entry = encodeMember(member, info, request)
   const rooms = channels.filter(isPresenceName)
   if (rooms.length === 0) refuse('member needs a channel that begins with presence:')
-  return rooms.map((channel) => ({ channel, id: member, visit, entry }))
+  return rooms.map((channel) => ({ channel, id: member, presenceSession, entry }))
 }
 
 /**

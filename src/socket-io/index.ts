@@ -80,8 +80,8 @@ class SocketIoServer implements Shared {
     // Listen for nodes that leave the cluster, but only if the embedded node talks to its peers directly (it has a peer
     // address). With JetStream, a NATS outage makes all other nodes seem to leave, and a reconnecting client would then
     // be recovered without waiting for its latest `socket.data`.
-    if (bus.address) bus.on?.('memberLeft', this.#memberLeft)
-    bus.on?.('memberJoined', this.peers.beat)
+    if (bus.address) bus.on?.('peerLeft', this.#peerLeft)
+    bus.on?.('peerJoined', this.peers.beat)
   }
 
   async closed(adapter: CarillonAdapter): Promise<void> {
@@ -97,7 +97,7 @@ class SocketIoServer implements Shared {
    * Forgets another Socket.IO server as soon as its embedded node has left the cluster. Otherwise requests such as
    * `fetchSockets` would wait for that server until its heartbeats time out.
    */
-  readonly #memberLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
+  readonly #peerLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
 
   #receive(entry: AdapterEntry, offset: string): void {
     const adapter = this.adapters.get(entry.nsp)
@@ -137,8 +137,8 @@ class SocketIoServer implements Shared {
     // Wait one turn of the event loop so that Engine.IO can flush, because it discards unwritten packets when it
     // closes.
     await nextTurn()
-    this.bus.off?.('memberLeft', this.#memberLeft)
-    this.bus.off?.('memberJoined', this.peers.beat)
+    this.bus.off?.('peerLeft', this.#peerLeft)
+    this.bus.off?.('peerJoined', this.peers.beat)
     await this.log.close()
   }
 }

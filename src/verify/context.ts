@@ -62,7 +62,7 @@ export interface RunContext {
   /** The prefix of this run's channels. Each channel is named with this prefix, a hyphen and a number. */
   readonly room: string
   readonly channels: readonly string[]
-  /** The URL path of the bus in the database under test: `/{database}/bus`. */
+  /** The URL path of the bus in the tenant under test: `/{tenant}/bus`. */
   readonly path: string
   readonly token: string | undefined
   readonly recorder: Recorder
@@ -71,7 +71,7 @@ export interface RunContext {
 }
 
 /** Time limit for a response before a client tries another node, in milliseconds. */
-export const attemptMs = 1500
+export const attemptTimeoutMs = 1500
 
 export const computeChecksum = (text: string): string =>
   createHash('sha256').update(text).digest('base64url').slice(0, 16)

@@ -20,7 +20,7 @@ export interface PlannedFault<Node> {
 }
 
 /** The nodes' default suspicion timeout: the cluster excludes a member that has been silent for this long. */
-const suspectMs = 3000
+const suspectTimeoutMs = 3000
 /**
  * The possible durations of a process pause or a network cut, as multiples of the failure detector's timeout. The
  * shortest go unnoticed, and the longest split the cluster.
@@ -30,7 +30,7 @@ const overlapChance = 0.4
 const awayMs = { least: 100, most: 3000 }
 
 const drawDuration = (kind: FaultKind, random: Prng): number => {
-  if (kind !== 'kill') return random.pick(shares) * suspectMs
+  if (kind !== 'kill') return random.pick(shares) * suspectTimeoutMs
   return random.pick([0, 0, random.between(awayMs.least, awayMs.most)])
 }
 

@@ -83,7 +83,7 @@ export class RunClients {
     const { targets, channels } = context
     for (const node of targets) this.#read(`all at ${node.name}`, channels, random.fork(`all at ${node.name}`), node)
     const last = this.#publisher('last')
-    const mode = { retry: true, minCopies: 1, repeat: false }
+    const mode = { retry: true, minReplicas: 1, repeat: false }
     for (const name of channels) {
       if (signal.aborted) return undefined
       if (!(await last.publish(lastOf(name), name, mode))) return `no node accepted the last message of ${name}`

@@ -6,16 +6,18 @@ import { AttemptFailed, askNode } from '../client/ask-node.js'
 import { RefusedError } from '../client/core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { ResultEvent } from './checker/history.js'
-import { attemptMs, computeChecksum, type RunContext, sleep, type VerifiedNode } from './context.js'
+import { attemptTimeoutMs, computeChecksum, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
 import { openSocket } from './transports.js'
 
 /** Result of one attempt to publish. `isFinal` means that a retry would be refused, too. */
-type AttemptOutcome = Pick<ResultEvent, 'outcome' | 'id' | 'copies' | 'duplicate' | 'why'> & { readonly isFinal?: true }
+type AttemptOutcome = Pick<ResultEvent, 'outcome' | 'id' | 'replicas' | 'duplicate' | 'why'> & {
+  readonly isFinal?: true
+}
 
 interface PublishedMessage {
   readonly message_id: string
-  readonly copies: number
+  readonly replicas: number
   readonly duplicate?: true
 }
 
@@ -40,15 +42,15 @@ interface PublisherOptions {
 interface PublishMode {
   /** True to retry until it is acknowledged. False for a single attempt. */
   readonly retry: boolean
-  readonly minCopies: number
+  readonly minReplicas: number
   /** True to publish the message again after it has been acknowledged. The node must then report a duplicate. */
   readonly repeat: boolean
   /** A second channel of the message. */
   readonly also?: string
 }
 
-/** More copies than any cluster has, so that every node refuses the message. */
-const tooManyCopies = 256
+/** More replicas than any cluster has, so that every node refuses the message. */
+const tooManyReplicas = 256
 const giveUpMs = 30_000
 const retryMs = { least: 10, most: 120 }
 
@@ -110,14 +112,14 @@ export class CheckedPublisher {
   #randomMode(): PublishMode {
     const { random, context } = this.options
     const chance = random.next()
-    if (chance < 0.02) return { retry: false, minCopies: tooManyCopies, repeat: false }
-    if (chance < 0.12) return { retry: false, minCopies: context.members.length, repeat: false }
-    if (chance < 0.25) return { retry: false, minCopies: 1, repeat: false }
-    return { retry: true, minCopies: 1, repeat: chance < 0.32 }
+    if (chance < 0.02) return { retry: false, minReplicas: tooManyReplicas, repeat: false }
+    if (chance < 0.12) return { retry: false, minReplicas: context.members.length, repeat: false }
+    if (chance < 0.25) return { retry: false, minReplicas: 1, repeat: false }
+    return { retry: true, minReplicas: 1, repeat: chance < 0.32 }
   }
 
   async #try(message: string, channel: string, text: string, mode: PublishMode): Promise<AttemptOutcome> {
-    const { minCopies, retry, also } = mode
+    const { minReplicas, retry, also } = mode
     const { name, context, random, isProducer } = this.options
     const node: VerifiedNode = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
@@ -125,11 +127,11 @@ export class CheckedPublisher {
     // Put the channel into the idempotency key, because other runs on the same nodes use the same message names.
     const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
     const claim = isProducer ? this.#numbering : keyed
-    const least = minCopies > 1 ? { minCopies } : {}
+    const least = minReplicas > 1 ? { minReplicas } : {}
     const sum = computeChecksum(text)
     const sent = { message, try: place, publisher: name, node: node.name, by, channel, sum } as const
     context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...claim, ...least })
-    const terms = minCopies > 1 ? `,"min_copies":${minCopies}` : ''
+    const terms = minReplicas > 1 ? `,"min_replicas":${minReplicas}` : ''
     // Shuffle the channels, to test that a retry is recognized whatever their order.
     const target = also ? { channels: random.shuffled([channel, also]) } : { channel }
     const body = `${JSON.stringify({ ...target, ...claim }).slice(0, -1)},"message":${text}${terms}}`
@@ -140,10 +142,10 @@ export class CheckedPublisher {
   }
 }
 
-const acknowledged = ({ message_id: id, copies, duplicate }: PublishedMessage): AttemptOutcome => ({
+const acknowledged = ({ message_id: id, replicas, duplicate }: PublishedMessage): AttemptOutcome => ({
   outcome: 'acknowledged',
   id,
-  copies,
+  replicas,
   ...(duplicate ? { duplicate } : {}),
 })
 
@@ -151,7 +153,7 @@ const acknowledged = ({ message_id: id, copies, duplicate }: PublishedMessage): 
 const byHttp = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
   const { path, token } = context
   try {
-    const { text } = await askNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptMs })
+    const { text } = await askNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptTimeoutMs })
     return acknowledged(JSON.parse(text))
   } catch (error) {
     const why = messageOf(error)
@@ -162,8 +164,8 @@ const byHttp = async (context: RunContext, { url }: VerifiedNode, body: string):
 }
 
 const parseOutcome = (reply: SocketReply): AttemptOutcome => {
-  const { message_id: id, copies = 0, error, outcome } = reply
-  if (reply.type === 'published' && id !== undefined) return acknowledged({ ...reply, message_id: id, copies })
+  const { message_id: id, replicas = 0, error, outcome } = reply
+  if (reply.type === 'published' && id !== undefined) return acknowledged({ ...reply, message_id: id, replicas })
   return { outcome: outcome === 'unknown' ? 'unknown' : 'refused', why: error?.message ?? reply.type }
 }
 
@@ -173,7 +175,7 @@ const bySocket = async (context: RunContext, { url }: VerifiedNode, body: string
   let isSent = false
   const outcome = await new Promise<AttemptOutcome>((resolve) => {
     const lost = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
-    const timer = setTimeout(() => lost('no answer in time'), attemptMs)
+    const timer = setTimeout(() => lost('no answer in time'), attemptTimeoutMs)
     socket.onopen = () => {
       isSent = true
       socket.send(`{"type":"publish","id":1,${body.slice(1)}`)

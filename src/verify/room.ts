@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { type Client, connect, type Presence, type SubscriptionStatus, type TransportName } from '../client/index.js'
 import { presenceTimes } from './checker/presence.js'
-import { attemptMs, type RunContext, sleep } from './context.js'
+import { attemptTimeoutMs, type RunContext, sleep } from './context.js'
 import type { Prng } from './prng.js'
 
 const transports: readonly TransportName[] = ['ws', 'sse', 'poll']
@@ -40,7 +40,7 @@ export class CheckedRoom {
 
   constructor(
     private readonly context: RunContext,
-    private readonly database: string,
+    private readonly tenant: string,
     private readonly random: Prng,
   ) {}
 
@@ -136,7 +136,7 @@ export class CheckedRoom {
 
   #connect(servers: readonly string[], transport: TransportName): Client {
     const backoff = { firstMs: 50, maxMs: 500 }
-    const client = connect({ servers, database: this.database, transport, discover: false, attemptMs, backoff })
+    const client = connect({ servers, tenant: this.tenant, transport, discover: false, attemptTimeoutMs, backoff })
     this.#clients.add(client)
     return client
   }

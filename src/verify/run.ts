@@ -9,7 +9,7 @@ import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
 import { messageOf } from '../runtime/error-message.js'
 import type { ProcessEvents } from '../runtime/supervised-process.js'
 import { judge, type Verdict } from './checker/verdict.js'
-import { attemptMs, Recorder, type RunContext, sleep, UnavailableError, type VerifiedNode } from './context.js'
+import { attemptTimeoutMs, Recorder, type RunContext, sleep, UnavailableError, type VerifiedNode } from './context.js'
 import type { FaultyNetwork } from './fault-network.js'
 import { FaultInjector, type FaultKind } from './faults.js'
 import { RunClients } from './load.js'
@@ -26,7 +26,7 @@ export interface VerifyOptions {
   readonly nodes:
     | { readonly targets: readonly VerifiedNode[]; readonly areOwn?: true }
     | { readonly plans: readonly (NodePlan & VerifiedNode)[]; readonly network?: FaultyNetwork | undefined }
-  readonly database: string
+  readonly tenant: string
   readonly token?: string | undefined
   readonly seed: string
   readonly durationMs: number
@@ -39,8 +39,8 @@ export interface VerifyOptions {
   readonly publishers: number
   /** Faults to inject. Only possible for nodes that this run started. */
   readonly faults: readonly FaultKind[]
-  /** The value of `--min-members` with which the nodes run. */
-  readonly minMembers?: number
+  /** The value of `--quorum` with which the nodes run. */
+  readonly quorum?: number
   /** The path of a file to which the history is written. */
   readonly history?: string
   /** Interrupts the run. The result then covers the events until that time. */
@@ -62,7 +62,7 @@ const progressMs = 250
 /** How many characters of a node's most recent output are kept, to explain a crash. */
 const outputMax = 2000
 
-const busPathOf = (database: string): string => `/${encodeURIComponent(database)}/bus`
+const busPathOf = (tenant: string): string => `/${encodeURIComponent(tenant)}/bus`
 
 /** Random channel names separate a run from other users of the nodes. */
 const createPrefix = (): string => `verify-${randomBytes(6).toString('hex')}`
@@ -88,19 +88,19 @@ class Verification {
   #crash: string | undefined
 
   constructor(private readonly options: VerifyOptions) {
-    const { nodes, database, token, seed } = options
+    const { nodes, tenant, token, seed } = options
     this.#random = new Prng(seed)
     this.#recorder = new Recorder(options.history)
     const targets = 'plans' in nodes ? nodes.plans : nodes.targets
     const room = createPrefix()
     const channels = Array.from({ length: options.channels }, (_, i) => `${room}-${i}`)
     const members = targets.filter(({ observes }) => !observes).map(({ name }) => name)
-    const path = busPathOf(database)
+    const path = busPathOf(tenant)
     this.#context = { targets, members, room, channels, path, token, recorder: this.#recorder, texts: new Map() }
     if ('plans' in nodes) {
       this.#cluster = new LocalCluster(nodes.plans, ({ name }) => this.#recordCrashes(name))
       this.#network = nodes.network
-      this.#room = new CheckedRoom(this.#context, database, this.#random.fork('room'))
+      this.#room = new CheckedRoom(this.#context, tenant, this.#random.fork('room'))
     }
     this.#viewMonitor = new ViewMonitor(this.#context)
     this.#recorder.add({
@@ -117,7 +117,7 @@ class Verification {
   }
 
   get #hasMajority(): boolean {
-    return 2 * (this.options.minMembers ?? 0) > this.#context.members.length
+    return 2 * (this.options.quorum ?? 0) > this.#context.members.length
   }
 
   async run(): Promise<Verdict> {
@@ -209,7 +209,7 @@ class Verification {
     const { targets, room, path, token } = this.#context
     if (token === undefined) return true
     const body = JSON.stringify({ patterns: [`${room}-*`], timeout: 0 })
-    const request = { path: `${path}/poll`, body, token, timeoutMs: 4 * attemptMs }
+    const request = { path: `${path}/poll`, body, token, timeoutMs: 4 * attemptTimeoutMs }
     return await askNode(targets[0]?.url ?? '', request).then(
       () => true,
       (error) => !(error instanceof RefusedError),
@@ -242,7 +242,7 @@ export const verify = (options: VerifyOptions): Promise<Verdict> => new Verifica
 /** Returns the name of the node, or its host if the status is not accessible. */
 const fetchName = async (url: string, token: string | undefined): Promise<string> => {
   try {
-    const { text } = await askNode(url, { path: '/cluster', token, timeoutMs: attemptMs })
+    const { text } = await askNode(url, { path: '/cluster', token, timeoutMs: attemptTimeoutMs })
     // Without admin rights, the answer has no node name, so fall back to the host.
     const { name }: Partial<Status> = JSON.parse(text)
     return name ?? new URL(url).host
@@ -256,11 +256,11 @@ const fetchName = async (url: string, token: string | undefined): Promise<string
  * Finds the names of the nodes, and checks that they let this run publish and subscribe. Throws `UnavailableError` if a
  * node is unreachable, and `RefusedError` if a node denies access.
  */
-export const probe = (urls: readonly string[], database: string, token?: string): Promise<readonly VerifiedNode[]> => {
-  const path = busPathOf(database)
+export const probe = (urls: readonly string[], tenant: string, token?: string): Promise<readonly VerifiedNode[]> => {
+  const path = busPathOf(tenant)
   const channel = createPrefix()
   const ask = (url: string, route: string, body: object): Promise<unknown> =>
-    askNode(url, { path: `${path}/${route}`, body: JSON.stringify(body), token, timeoutMs: 4 * attemptMs })
+    askNode(url, { path: `${path}/${route}`, body: JSON.stringify(body), token, timeoutMs: 4 * attemptTimeoutMs })
   const target = async (url: string): Promise<VerifiedNode> => {
     try {
       await ask(url, 'poll', { channels: [channel], cursor: 'now', timeout: 0 })

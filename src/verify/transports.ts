@@ -8,7 +8,7 @@ import { askNode, headersFor } from '../client/ask-node.js'
 import { type BusEvent, createEvent, extractElements, type Frame } from '../client/core/event.js'
 import type { TransportName } from '../client/core/options.js'
 import { subprotocol } from '../client/io.js'
-import { attemptMs, type RunContext } from './context.js'
+import { attemptTimeoutMs, type RunContext } from './context.js'
 
 /**
  * An event that a subscriber has received, and the cursor after that event. An entry without an event only advances the
@@ -44,7 +44,7 @@ const poll: CheckedTransport = async function* ({ server, path, token, channels,
   // The first poll does not wait, so that the subscriber gets a cursor immediately.
   for (let timeout = 0; ; timeout = 1) {
     const body = JSON.stringify({ channels, patterns, cursor, limit, timeout })
-    const timeoutMs = timeout * 1000 + attemptMs
+    const timeoutMs = timeout * 1000 + attemptTimeoutMs
     const { text } = await askNode(server, { path: `${path}/poll`, body, token, timeoutMs, signal })
     const page = JSON.parse(text)
     const gaps = page.gap ? [{ event: createEvent({ ...page, type: 'gap' }, undefined) }] : []

@@ -94,8 +94,8 @@ test('a browser that is refused is shown where to put a token', async (t) => {
 })
 
 const member = (url: string, state: 'alive' | 'down' = 'alive'): TestServer['bus']['members'][number] => ({
-  ...{ id: url as never, name: url, address: '', url, self: false, state, ready: true, inView: true },
-  ...{ lag: 0, subscribers: 0, heardMs: 0, unheard: [] },
+  ...{ id: url as never, name: url, address: '', url, self: false, state, ready: true, in_view: true },
+  ...{ lag: 0, subscribers: 0, heard_ms: 0, unheard: [] },
 })
 
 test('the pages of the nodes may use the other nodes', async (t) => {

@@ -112,7 +112,7 @@ const allowed = (reply: { headers: ReadonlyMap<string, string> }): string | unde
 test('pages of some origins may use the node', async (t) => {
   const server = await TestServer.set(t, {
     corsOrigins: ['https://a.example', 'https://b.example'],
-    bodyBytes: 100,
+    maxMessageBytes: 100,
     dropBytes: 10,
   })
   const from = ['Origin: https://b.example']

@@ -46,7 +46,7 @@ test('the log tells who did what on which channel, from which address, on all tr
   const socket = server.socket('?channel=a', { headers: { authorization: `Bearer ${token}` } })
   await socket.send({ type: 'publish', id: 1, channel: 'a', message: {} })
   await socket.frames.first(2)
-  const ann = { subject: 'ann', database: 'main', channels: ['a'], allowed: true }
+  const ann = { user: 'ann', tenant: 'main', channels: ['a'], allowed: true }
   const entries = [
     { ...ann, action: 'publish', channels: ['a', 'c'], address: '10.0.0.7' },
     { ...ann, action: 'publish', channels: ['b'], allowed: false, reason: /has no right to publish to "b"/ },
@@ -61,7 +61,7 @@ test('the log tells who did what on which channel, from which address, on all tr
   writeFileSync(revokedTokens, 'sub ann')
   await reload(server.node, options)
   await socket.closed
-  await logged(...entries, { subject: 'ann', action: 'connected', allowed: false, reason: 'the token was revoked' })
+  await logged(...entries, { user: 'ann', action: 'connected', allowed: false, reason: 'the token was revoked' })
 })
 
 test('a refusal names the client if its token is genuine, and always a reason', async (t) => {
@@ -72,7 +72,7 @@ test('a refusal names the client if its token is genuine, and always a reason', 
   const events = '/main/bus/events?channel=a'
   const cases = [
     [events, { sub: 'ann' }, /has no right to subscribe/],
-    [events, { sub: 'ben', subscribe: '*', databases: 'shop' }, /its claim "databases"/],
+    [events, { sub: 'ben', subscribe: '*', tenants: 'shop' }, /its claim "tenants"/],
     [events, { sub: 'eve', subscribe: '*' }, /revoked/],
     ['/metrics', { sub: 'ann' }, /not an admin/],
   ] as const
@@ -81,7 +81,7 @@ test('a refusal names the client if its token is genuine, and always a reason', 
   await until('the lines are there', () => lines.length >= cases.length)
   t.match(
     lines,
-    cases.map(([, { sub }, reason]) => ({ subject: sub, allowed: false, reason })),
+    cases.map(([, { sub }, reason]) => ({ user: sub, allowed: false, reason })),
   )
 })
 
@@ -97,9 +97,9 @@ test('a new token, its expiry and a refused ticket are recorded', async (t) => {
   await socket.closed
   await until('the lines are there', () => lines.length >= 3)
   t.match(lines, [
-    { action: 'ticket', subject: 'api-key', allowed: false },
-    { action: 'connect', subject: 'ann', allowed: true },
-    { action: 'connected', subject: 'ann', allowed: false, reason: 'the token has expired' },
+    { action: 'ticket', user: 'api-key', allowed: false },
+    { action: 'connect', user: 'ann', allowed: true },
+    { action: 'connected', user: 'ann', allowed: false, reason: 'the token has expired' },
   ])
 })
 

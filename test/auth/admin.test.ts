@@ -29,7 +29,7 @@ test('with access control, the state of the node is for admins only, also on its
     t.match([refused.status, codeOf(refused)], [403, 'forbidden'], view)
   }
   const some = jsonOf(await server.ask('GET', '/cluster', undefined, [proxied, bearer(user)]))
-  t.strictSame(Object.keys(some), ['ready', 'observers', 'members', 'isAlone'], 'where the nodes are, and no more')
+  t.strictSame(Object.keys(some), ['ready', 'observers', 'members', 'alone'], 'where the nodes are, and no more')
   for (const view of ['/livez', '/readyz']) {
     t.equal((await server.ask('GET', view, undefined, [proxied])).status, 200, `${view} is for everyone`)
   }
@@ -44,7 +44,7 @@ test('where nobody asks for tokens, others see where the nodes are', async (t) =
     'ready',
     'observers',
     'members',
-    'isAlone',
+    'alone',
   ])
   t.equal(codeOf(await server.post('/main/bus/ticket', '')), 'not_found')
 })
@@ -53,7 +53,7 @@ test('a site that lets its name point to this machine learns nothing of it', asy
   const server = await TestServer.set(t)
   const url = 'http://node.example:7400'
   const node = { id: 'n' as never, name: 'n', address: '', url, self: true, state: 'alive', ready: true } as const
-  server.bus.members = [{ ...node, inView: true, lag: 0, subscribers: 0, heardMs: 0, unheard: [] }]
+  server.bus.members = [{ ...node, in_view: true, lag: 0, subscribers: 0, heard_ms: 0, unheard: [] }]
   const sees = async (host: string): Promise<number> => {
     const connection = await server.open()
     const { status } = await connection.write(`GET /metrics HTTP/1.1\r\nHost: ${host}\r\n\r\n`).reply()

@@ -11,15 +11,15 @@ test('settings after an API key limit its rights', async (t) => {
   const asked = {
     publish: ['/shop/bus/publish', '{"channel":"orders:1","message":{}}'],
     'publish elsewhere': ['/shop/bus/publish', '{"channel":"other","message":{}}'],
-    'another database': ['/main/bus/publish', '{"channel":"orders:1","message":{}}'],
+    'another tenant': ['/main/bus/publish', '{"channel":"orders:1","message":{}}'],
     read: ['/shop/bus/poll', '{"channels":["orders:1"],"timeout":0}'],
   } as const
   const cases = [
     ['', [200, 200, 200, 200], 200],
     ['name=shop', [200, 200, 200, 200], 200],
-    ['databases=shop,archive', [200, 200, 403, 200], 403],
+    ['tenants=shop,archive', [200, 200, 403, 200], 403],
     ['publish=orders:*,news', [200, 403, 200, 403], 403],
-    ['subscribe=orders:* databases=shop', [403, 403, 403, 200], 403],
+    ['subscribe=orders:* tenants=shop', [403, 403, 403, 200], 403],
     ['admin', [403, 403, 403, 403], 200],
   ] as const
   const tokens = cases.map(([settings], i) => `${key}-${i} ${settings}`)
@@ -39,7 +39,7 @@ test('settings after an API key limit its rights', async (t) => {
 test('a line of the file that can not be understood is named by its number', async (t) => {
   const file = join(t.testdir({}), 'keys')
   const options = resolveOptions({ auth: 'jwt', jwtSecret: secret, apiKeyFile: file })
-  const wrong = ['database=shop', 'publish=', 'publish', 'publish=a publish=b', 'admin=yes', 'name=a name=b']
+  const wrong = ['tenant=shop', 'publish=', 'publish', 'publish=a publish=b', 'admin=yes', 'name=a name=b']
   for (const settings of wrong) {
     writeFileSync(file, `${key}\n\n${key}-2 ${settings}\n`)
     await t.rejects(readSecrets(options), { code: 'bad_option', message: new RegExp(`^line 3 of ${file} (may|names)`) })
@@ -55,7 +55,7 @@ test('a line that would leave a key more rights than it seems to say is refused'
   const options = resolveOptions({ auth: 'jwt', jwtSecret: secret, apiKeyFile: file })
   const cases = [
     [`${key} name=shop,publish=orders`, /^line 1 .* separate settings by spaces/],
-    [`${key} databases=shop;subscribe=news`, /^line 1 .* separate settings by spaces/],
+    [`${key} tenants=shop;subscribe=news`, /^line 1 .* separate settings by spaces/],
     [`${key} name=prometheus,admin`, /^line 1 .* separate settings by spaces/],
     [`${key}\n\n${key} subscribe=news`, /^line 3 .* repeats the key of line 1/],
     [`${key} # removed`, /has a comment/],

@@ -19,7 +19,7 @@ import { SingleNode } from '../support/single-node.js'
 
 const apiKey = 'a-key-of-a-server'
 const ann = { sub: 'ann', subscribe: '*' }
-const caller: AuthRequest = { right: 'connect', database: 'main', headers: {}, address: '', clientAddress: '' }
+const caller: AuthRequest = { right: 'connect', tenant: 'main', headers: {}, address: '', clientAddress: '' }
 const bearing = (token: string) => ({ headers: { authorization: `Bearer ${token}` } })
 const signed = async (claims: object = {}) => bearing(await signToken({ ...ann, ...claims }, secret))
 const foreignPage = { host: 'site', origin: 'http://other' }
@@ -34,9 +34,9 @@ const withTokens = (jwt = secretKeys([secret])) => {
   return { guard, admit, secrets, reports }
 }
 
-const withSessions = (authenticate: Authenticate, authCache = 30) => {
+const withSessions = (authenticate: Authenticate, authCacheTtl = 30) => {
   const reports: Report[] = []
-  const options = { authCache, authTimeout: 3600, tlsCert: '' }
+  const options = { authCacheTtl, authTimeout: 3600, tlsCert: '' }
   const guard = new SessionAuthenticator(authenticate, options, (report) => reports.push(report))
   return { admit: async (request: Partial<AuthRequest> = {}) => guard.admit({ ...caller, ...request }), reports }
 }
@@ -54,10 +54,10 @@ test('either right lets a token connect', async (t) => {
   await t.rejects(admit(await signed({ subscribe: [] })), { code: 'forbidden' })
 })
 
-test('the refusal of a genuine token names its subject', async (t) => {
+test('the refusal of a genuine token names its user', async (t) => {
   const { admit } = withTokens()
-  await t.rejects(admit(await signed({ exp: 1 })), { code: 'unauthorized', subject: 'ann' })
-  await t.rejects(admit(await signed({ sub: 17, nbf: 9e9 })), { code: 'unauthorized', subject: '17' })
+  await t.rejects(admit(await signed({ exp: 1 })), { code: 'unauthorized', user: 'ann' })
+  await t.rejects(admit(await signed({ sub: 17, nbf: 9e9 })), { code: 'unauthorized', user: '17' })
 })
 
 test('a token is verified once, and holds until it expires', async (t) => {
@@ -127,21 +127,21 @@ for (const outage of [new KeysUnavailable('down'), new BusError('auth_unavailabl
     await t.rejects(admit({ known }), { code: 'unauthorized' })
   })
 
-test('a revocation refuses older tokens in its database, and the admins of that database everywhere', async (t) => {
+test('a revocation refuses older tokens in its tenant, and the admins of that tenant everywhere', async (t) => {
   const node = new SingleNode()
   const { guard, admit } = withTokens()
   guard.enforce(node.engine.revocations)
-  const old = { iat: 999, databases: '*', admin: true }
+  const old = { iat: 999, tenants: '*', admin: true }
   const known = await admit(await signed(old))
-  node.publish(toMessage({ kind: 'tokens', subject: 'ann', database: 'shop', atMs: 1_000_000, untilMs: 9e12 }))
+  node.publish(toMessage({ kind: 'tokens', user: 'ann', tenant: 'shop', atMs: 1_000_000, untilMs: 9e12 }))
   t.equal(guard.isUnchanged(known), false)
   const ask = async (request: Partial<AuthRequest>, claims = {}) =>
     admit({ ...request, ...(await signed({ ...old, ...claims })) })
-  await t.rejects(ask({ database: 'shop' }), /revoked/)
-  await t.resolves(ask({ database: 'shop' }, { iat: 1000 }))
-  await t.resolves(ask({ database: 'main' }))
+  await t.rejects(ask({ tenant: 'shop' }), /revoked/)
+  await t.resolves(ask({ tenant: 'shop' }, { iat: 1000 }))
+  await t.resolves(ask({ tenant: 'main' }))
   await t.rejects(ask({ right: 'admin' }), /revoked/)
-  await t.resolves(ask({ right: 'admin' }, { databases: 'main' }))
+  await t.resolves(ask({ right: 'admin' }, { tenants: 'main' }))
   await t.resolves(ask({ right: 'admin' }, { admin: false }))
 })
 
@@ -155,8 +155,8 @@ test('a cookie counts behind a proxy that sends Forwarded, and a foreign page is
 })
 
 test('an API key has a name, and a limited one reads patterns only if its line says so', (t) => {
-  t.equal(readApiKey(apiKey).subject, 'api-key')
-  t.equal(readApiKey(`${apiKey} name=shop`).subject, 'api-key:shop')
+  t.equal(readApiKey(apiKey).user, 'api-key')
+  t.equal(readApiKey(`${apiKey} name=shop`).user, 'api-key:shop')
   t.equal(readApiKey(`${apiKey} subscribe=*`).readsPatterns, false)
   t.equal(readApiKey(`${apiKey} subscribe=* patterns`).readsPatterns, true)
   t.end()
@@ -203,7 +203,7 @@ test("authenticate sees a socket's token as a header, unless there is such a hea
   t.strictSame((await admit({ headers: { ...offer, authorization: 'Basic x' } })).info, { seen: 'Basic x' })
 })
 
-test('the poll of a session may wait for authCache, and at least for a second', async (t) => {
+test('the poll of a session may wait for authCacheTtl, and at least for a second', async (t) => {
   t.equal((await withSessions(() => ann, 30).admit()).waitMaxMs, 30_000)
   t.equal((await withSessions(() => ann, 0).admit()).waitMaxMs, 1000)
 })

@@ -21,7 +21,7 @@ const challengeOf = (reply: Reply): string | undefined => reply.headers.get('www
 
 test('a token permits exactly what its claims say', async (t) => {
   const { server } = await startAuthServer(t)
-  const token = await mint({ subscribe: ['a', 'news.*'], publish: ['orders.*.new'], databases: ['main'] })
+  const token = await mint({ subscribe: ['a', 'news.*'], publish: ['orders.*.new'], tenants: ['main'] })
   const rows: readonly (readonly [target: string, body: string, status: number])[] = [
     ['/main/bus/poll', pollOf('a'), 200],
     ['/main/bus/poll', pollOf('a', 'news.uk'), 200],
@@ -247,18 +247,18 @@ test('the cache of tokens drops the oldest when it is full', async (t) => {
   )
   const padding = 'x'.repeat(cachedTokenBytes / 4)
   const tokens = await Promise.all(['1', '2', '3'].map((sub) => mint({ sub, subscribe: '*', padding })))
-  const caller = { right: 'subscribe', database: 'main', address: '', clientAddress: '' } as const
+  const caller = { right: 'subscribe', tenant: 'main', address: '', clientAddress: '' } as const
   for (const i of [0, 1, 0, 1, 2, 0])
     await authenticator.admit({ ...caller, headers: { authorization: `Bearer ${tokens[i]}` } })
   t.equal(authenticator.counters().auth_checks, 4)
 })
 
-test('a token without the claim databases is valid for main only, and its refusal names the claim', async (t) => {
+test('a token without the claim tenants is valid for main only, and its refusal names the claim', async (t) => {
   const { server } = await startAuthServer(t)
   const ask = async (claims: object) =>
     server.post('/shop/bus/poll', pollOf('a'), [bearer(await mint({ subscribe: 'a', ...claims }))])
-  t.match(await ask({}), { status: 403, body: /add .*shop.* to its claim .*databases/ })
-  t.match([await ask({ databases: 'shop' }), await ask({ databases: '*' })], [{ status: 200 }, { status: 200 }])
+  t.match(await ask({}), { status: 403, body: /add .*shop.* to its claim .*tenants/ })
+  t.match([await ask({ tenants: 'shop' }), await ask({ tenants: '*' })], [{ status: 200 }, { status: 200 }])
 })
 
 test('a refused token is verified only once, however often it is repeated', async (t) => {

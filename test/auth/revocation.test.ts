@@ -113,7 +113,7 @@ bothWays('a removed API key ends its streams, sockets and polls', async (t, star
   for (const text of await second.received()) t.match(text, /"n":7|published/, 'those of the other key stay')
 })
 
-bothWays('tokens are revoked by id, by subject and by time of issue, on all transports', async (t, start) => {
+bothWays('tokens are revoked by id, by user and by time of issue, on all transports', async (t, start) => {
   const file = join(t.testdir({ revoked: '# nothing yet\n' }), 'revoked')
   const options = { auth: 'jwt', jwtSecret: secret, revokedTokens: file } as const
   const server = await start(t, options)
@@ -121,11 +121,11 @@ bothWays('tokens are revoked by id, by subject and by time of issue, on all tran
   const good = await mint({ ...claims, sub: 'ann', jti: '1', iat: now })
   const revoked = {
     id: await mint({ ...claims, sub: 'ann', jti: '2', iat: now }),
-    subject: await mint({ ...claims, sub: 'ben', jti: '3', iat: now }),
+    user: await mint({ ...claims, sub: 'ben', jti: '3', iat: now }),
     'id as a number': await mint({ ...claims, jti: 6, iat: now }),
-    'subject as a number': await mint({ ...claims, sub: 42, iat: now }),
+    'user as a number': await mint({ ...claims, sub: 42, iat: now }),
     'time of issue': await mint({ ...claims, sub: 'ann', jti: '4', iat: now - 100 }),
-    'subject and time': await mint({ ...claims, sub: 'eve', jti: '5', iat: now - 40 }),
+    'user and time': await mint({ ...claims, sub: 'eve', jti: '5', iat: now - 40 }),
   }
   const before = await Promise.all(
     Object.values(revoked).map(async (token) => new Clients(server, token, await ticketFor(server, token))),
@@ -150,13 +150,13 @@ bothWays('tokens are revoked by id, by subject and by time of issue, on all tran
   })
 })
 
-bothWays('a key that has left the set at --jwks-url stops counting within --jwks-cache', async (t, start) => {
+bothWays('a key that has left the set at --jwks-url stops counting within --jwks-cache-ttl', async (t, start) => {
   const [gone, kept] = [ec(), ec()]
   const jwk = ({ publicKey }: typeof gone, kid: string): object => ({ ...publicKey.export({ format: 'jwk' }), kid })
   let keys = [jwk(gone, '1'), jwk(kept, '2')]
   const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys }) }))
   t.teardown(() => server.close())
-  const testServer = await start(t, { auth: 'jwt', jwksUrl: server.url, jwksCache: 1 })
+  const testServer = await start(t, { auth: 'jwt', jwksUrl: server.url, jwksCacheTtl: 1 })
   const sign = (pair: typeof gone, kid: string): Promise<string> =>
     mint(claims, { key: pair.privateKey, alg: 'ES256', kid })
   const [old, current] = [await sign(gone, '1'), await sign(kept, '2')]
@@ -176,7 +176,7 @@ test('a node that has only seen tickets also watches the key set, and reports an
   let body = JSON.stringify({ keys: [{ ...publicKey.export({ format: 'jwk' }), kid: '1' }] })
   const server = await FakeServer.listen(() => ({ body }))
   t.teardown(() => server.close())
-  const options = { auth: 'jwt', jwksUrl: server.url, jwksCache: 1, secret } as const
+  const options = { auth: 'jwt', jwksUrl: server.url, jwksCacheTtl: 1, secret } as const
   const [issuer, other] = [await StreamingNode.set(t, options), await StreamingNode.set(t, options)]
   const ticket = await ticketFor(issuer, await mint(claims, { key: privateKey, alg: 'ES256', kid: '1' }))
   const socket = other.socket(`?channel=a&ticket=${ticket}`)

@@ -5,15 +5,15 @@ import { SessionAuthenticator } from '../../src/auth/sessions.js'
 import { toMessage } from '../../src/core/channels/revocations.js'
 import { SingleNode } from '../support/single-node.js'
 
-test('a session that connects after a revocation stays until the next one in its database', async (t) => {
+test('a session that connects after a revocation stays until the next one in its tenant', async (t) => {
   const node = new SingleNode()
-  const revokeIn = (database: string): unknown =>
-    node.publish(toMessage({ kind: 'tokens', subject: 'ann', database, atMs: node.ms++, untilMs: 9e12 }))
-  const options = { authCache: 60, authTimeout: 60, tlsCert: '' }
+  const revokeIn = (tenant: string): unknown =>
+    node.publish(toMessage({ kind: 'tokens', user: 'ann', tenant, atMs: node.ms++, untilMs: 9e12 }))
+  const options = { authCacheTtl: 60, authTimeout: 60, tlsCert: '' }
   const lookUp = () => ({ sub: 'ann', publish: '*' })
   const authenticator = new ApiKeyAuthenticator([], new SessionAuthenticator(lookUp, options, () => {}))
   authenticator.enforce(node.engine.revocations)
-  const caller = { right: 'publish', database: 'main', headers: {}, address: '', clientAddress: '' } as const
+  const caller = { right: 'publish', tenant: 'main', headers: {}, address: '', clientAddress: '' } as const
   const before = await authenticator.admit(caller)
   revokeIn('main')
   await authenticator.admit({ ...caller, known: before })

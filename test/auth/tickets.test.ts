@@ -3,14 +3,14 @@ import { test } from 'tap'
 import { TokenPermissions } from '../../src/auth/permissions.js'
 import { Tickets } from '../../src/auth/tickets.js'
 
-test('a ticket names the subject of its token, if there is one', (t) => {
+test('a ticket names the user of its token, if there is one', (t) => {
   const tickets = new Tickets([Buffer.from('s'.repeat(32))], { ticketTimeout: 30, jwtLeeway: 0 })
   const source = { alg: 'HS256', key: 'k', jti: 'j' }
   const expires = Math.floor(Date.now() / 1000) + 60
   for (const claims of [{ publish: ['a'], sub: 'alice', sender: true }, { publish: ['a'] }]) {
     const { ticket } = tickets.issue(new TokenPermissions(claims, { expires, untilMs: 0, source }), Date.now())
     const read = tickets.read(ticket)
-    t.equal(read.subject, claims.sub)
+    t.equal(read.user, claims.sub)
     t.equal(read.isSender, claims.sender === true)
     t.strictSame(read.source, source, 'so that it can be revoked')
   }

@@ -17,7 +17,7 @@ const subscribeAll = async (t: Test, servers: readonly string[]) => {
   const open = createNetwork((trouble) => troubles.push(trouble))
   const terms = () => ({ channels: ['a'], check: new SequenceCheck([0], faults), onMessage: () => {} })
   const minimal = (transport: BenchTransport): BenchSubscriber =>
-    new MinimalSubscriber({ open, servers, database: 'main', transport, token: undefined, from: 'now' }, terms())
+    new MinimalSubscriber({ open, servers, tenant: 'main', transport, token: undefined, from: 'now' }, terms())
   const library = (transport: 'ws' | 'sse' | 'poll'): BenchSubscriber =>
     subscribeWith(new Client({ servers, transport }, open, servers[0]), terms())
   const subscribers = [...transports.map(minimal), ...(['ws', 'sse', 'poll'] as const).map(library)]

@@ -10,7 +10,7 @@ import { type BenchReport, type BenchResult, readMachine, reportFormat } from '.
 import type { Run, Step } from '../../bench/run.js'
 
 const settings: Settings = {
-  ...{ workload: 'app', server: [], nodes: 3, observers: 0, workers: 0, database: 'bench', transport: 'ws' },
+  ...{ workload: 'app', server: [], nodes: 3, observers: 0, workers: 0, tenant: 'bench', transport: 'ws' },
   ...{ tokens: true, keys: false, subscribers: 1000, channels: 1000, publishers: 3, through: 3, size: 200 },
   ...{ rate: 'search', maxP99: 50, duration: 3, warmup: 5, generators: 1, kill: false },
 }
@@ -33,7 +33,7 @@ const createStep = (rate: number, more: Partial<Step> = {}): Step => ({
   ],
   otherCores: 0,
   wasCapped: false,
-  copies: [3],
+  replicas: [3],
   killMs: undefined,
   ...more,
 })
@@ -125,10 +125,10 @@ test('a wide spread does not let a regression through', (t) => {
 test('the report says what was observed besides the figures', (t) => {
   const notes = (step: Partial<Step>): string => listNotes(createGiven(step)).join(' ')
   t.notMatch(notes({}), /busy|generator|died|kill/)
-  t.match(notes({}), 'confirmed 3 copies of each message')
-  t.match(notes({ copies: [3, 2] }), 'confirmed 2 to 3 copies')
-  t.notMatch(notes({ copies: [] }), 'confirmed')
-  t.match(summarize(createGiven({ copies: [1] })), /, with 1 copy\.$/)
+  t.match(notes({}), 'confirmed 3 replicas of each message')
+  t.match(notes({ replicas: [3, 2] }), 'confirmed 2 to 3 replicas')
+  t.notMatch(notes({ replicas: [] }), 'confirmed')
+  t.match(summarize(createGiven({ replicas: [1] })), /, with 1 replica\.$/)
   t.match(notes({ otherCores: 1.5 }), 'other programs used up to 1.5 cores')
   t.end()
 })

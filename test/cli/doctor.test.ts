@@ -39,7 +39,7 @@ const examine = async (t: Test, trouble: Trouble): Promise<string[]> => {
     const member = { ...own, url: `http://${host}`, address: `${name}:7500`, state: 'alive', unheard: [] }
     members.push({ ...member, ...(name === 'b' && listed) })
   }
-  const findings = await examineCluster({ server: [members[0]?.url ?? ''], database: 'main', timeout: 60 })
+  const findings = await examineCluster({ server: [members[0]?.url ?? ''], tenant: 'main', timeout: 60 })
   return findings.map(
     ({ state, text }) => `${state} ${text.replace(/http:\/\/[\d.]+:\d+/g, 'URL').split(/\.( |$)/)[0]}`,
   )
@@ -64,7 +64,7 @@ const respond = (status: number, body = ''): Trouble => ({ events: (response) =>
 const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
   'a dead node': [{ listed: { state: 'down', url: '' } }, 'wrong b is down'],
   'a silent node': [{ listed: { state: 'suspect', url: '' } }, 'wrong b is silent'],
-  'a separated node': [{ listed: { state: 'apart', url: '' } }, 'wrong b is separated from the others'],
+  'a separated node': [{ listed: { state: 'partitioned', url: '' } }, 'wrong b is separated from the others'],
   'a node without a client port': [{ listed: { url: '' } }],
   'an unready node without a client port': [{ listed: { url: '', ready: false } }, 'wrong b is not ready'],
   'a node that refuses the token': [{ b: 401 }, hidden],
@@ -74,24 +74,24 @@ const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
   'a member that has become an observer': [{ b: { observer: {} }, listed: { state: 'down' } }],
   'a warning that explains a cut': [{ b: { warnings: ['why'] }, listed: { state: 'down' } }, 'wrong b: why'],
   'a refusal that explains all else': [
-    { a: { refusals, unready: 'alone', isAlone: true }, listed: { state: 'down' } },
+    { a: { refusals, unready: 'alone', alone: true }, listed: { state: 'down' } },
     refused,
   ],
-  'a single node': [{ a: { isAlone: true } }, 'check There is only one node'],
+  'a single node': [{ a: { alone: true } }, 'check There is only one node'],
   'a joining node, which is no second cluster': [
     { b: { ready: false, oldest: 'b', unready: 'joining' } },
     'wrong b is not ready: joining',
   ],
   'two clusters': [
-    { b: { oldest: 'b', isAlone: true, view: { members: ['b'] } } },
+    { b: { oldest: 'b', alone: true, view: { members: ['b'] } } },
     'wrong These are 2 separate clusters, which do not share messages: (a, b) (b)',
   ],
   'a node that names no oldest member': [{ b: { oldest: undefined } }],
-  'a slow clock': [{ b: { clockAheadSeconds: -9 } }, 'wrong The clock of b is 9 s behind'],
+  'a slow clock': [{ b: { clock_ahead_seconds: -9 } }, 'wrong The clock of b is 9 s behind'],
   'a link that works one way': [{ listed: { unheard: ['a'] } }, 'wrong b hears nothing from a'],
   'an unfinished upgrade': [{ b: { version: '2' } }, 'wrong The nodes run different versions (a 1, b 2)'],
   'an unfinished rotation': [
-    { a: { secretFingerprint: 'x' }, b: { secretFingerprint: 'y' } },
+    { a: { secret_fingerprint: 'x' }, b: { secret_fingerprint: 'y' } },
     'wrong The nodes use different secrets (a x, b y)',
   ],
   'uneven load, which all nodes report': [{ a: { skew: 'Uneven' }, b: { skew: 'Very uneven' } }, 'check Uneven'],

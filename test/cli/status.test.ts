@@ -21,14 +21,14 @@ const status: Status = {
       self: true,
       state: 'alive',
       ready: true,
-      inView: true,
+      in_view: true,
       lag: 0,
       subscribers: 3,
       version: '1.2.3',
-      uptimeSeconds: 7200,
-      publishedPerSecond: 1500,
-      deliveredPerSecond: 20,
-      heardMs: 0,
+      uptime_seconds: 7200,
+      published_per_second: 1500,
+      delivered_per_second: 20,
+      heard_ms: 0,
       unheard: [],
     },
   ],
@@ -44,9 +44,9 @@ test('the status lists each node with its subscribers, and what is wrong', (t) =
   t.match(textOf({ ready: false, unready: 'why' }), /^node-1 at http:..a is not ready: why$/m)
   t.match(textOf({ skew: 'uneven' }), /^uneven$/m)
   t.match(textOf({ refusals: [{ address: '10.0.0.2:7500', reason: 'why' }] }), /10.0.0.2:7500.*why/)
-  t.match(textOf({ clockAheadSeconds: -7200 }), '7200 s behind')
-  const viewOf = (names: string) => ({ minMembers: 2, view: { id: '7', members: [...names] } })
-  t.match(textOf(viewOf('abcd')), /^--min-members 2 is not a majority of 4 nodes/m)
+  t.match(textOf({ clock_ahead_seconds: -7200 }), '7200 s behind')
+  const viewOf = (names: string) => ({ quorum: 2, view: { id: '7', members: [...names] } })
+  t.match(textOf(viewOf('abcd')), /^--quorum 2 is not a majority of 4 nodes/m)
   t.notMatch(textOf(viewOf('abc')), 'majority')
   t.end()
 })
@@ -54,14 +54,14 @@ test('the status lists each node with its subscribers, and what is wrong', (t) =
 test('the status says how far another node is behind', (t) => {
   const [own] = status.members as [Status['members'][number]]
   const linesWith = (more: Partial<typeof own>): readonly string[] => {
-    const other = { ...own, id: 'b' as Status['id'], name: 'node-2', self: false, ready: false, catchUp: 'far behind' }
+    const other = { ...own, id: 'b' as Status['id'], name: 'node-2', self: false, ready: false, catch_up: 'far behind' }
     const members = [
-      { ...own, ready: false, catchUp: 'far behind' },
+      { ...own, ready: false, catch_up: 'far behind' },
       { ...other, ...more },
     ]
     return statusLines({ ...status, members }, 'http://a').filter((line) => line.includes('far behind'))
   }
-  t.strictSame(linesWith({ state: 'apart' }), ['node-2 is far behind'])
+  t.strictSame(linesWith({ state: 'partitioned' }), ['node-2 is far behind'])
   t.strictSame(linesWith({ state: 'down' }), [], 'a dead node copies nothing')
   t.strictSame(linesWith({ ready: true }), [])
   t.end()
@@ -93,19 +93,19 @@ test('a healthy node shows no warning and no empty table', (t) => {
     'NAME|STATE|VERSION|UP|SUBSCRIBERS|IN/s|OUT/s|URL',
     `node-1 *|ready|${figures}`,
   ])
-  t.equal(show({ view: { members: ['a', 'b'] } }).length, 3, 'without --min-members, no majority is expected')
+  t.equal(show({ view: { members: ['a', 'b'] } }).length, 3, 'without --quorum, no majority is expected')
   t.end()
 })
 
 test('each state of a member has its word, and only a running member has figures', (t) => {
   const rows = [
-    [{ state: 'apart' }, `separated|${figures}`],
-    [{ state: 'apart', ready: false }, `joining|${figures}`],
+    [{ state: 'partitioned' }, `separated|${figures}`],
+    [{ state: 'partitioned', ready: false }, `joining|${figures}`],
     [{ ready: false }, `not ready|${figures}`],
-    [{ inView: false }, `not ready|${figures}`],
-    [{ state: 'down', heardMs: 5000 }, `down 5 s|${own.url}`],
+    [{ in_view: false }, `not ready|${figures}`],
+    [{ state: 'down', heard_ms: 5000 }, `down 5 s|${own.url}`],
     [{ state: 'left' }, `left|${own.url}`],
-    [{ uptimeSeconds: 0 }, `ready|${figures.replace('2 h', '1 s')}`],
+    [{ uptime_seconds: 0 }, `ready|${figures.replace('2 h', '1 s')}`],
   ] as const
   for (const [more, row] of rows) t.equal(show({ members: [{ ...other, ...more }] }).at(-1), `node-2|${row}`)
   t.end()
@@ -131,12 +131,12 @@ test('an observer names its source, and is listed once', (t) => {
 test('workers, streams and the databases of Tryton have a table each', (t) => {
   const workers = [{ name: 'w', ready: false, pid: 9, connections: 1000, delivered: 2 }]
   t.equal(show({ workers }).at(-1), 'w|joining|9|1,000|2')
-  const feed = { database: 'erp', state: 'listening', heard: 1, waiting: 2, dropped: 3, losses: 4, lastLoss: 'reset' }
+  const feed = { database: 'erp', state: 'listening', heard: 1, waiting: 2, dropped: 3, losses: 4, last_loss: 'reset' }
   t.equal(show({ feeds: [feed] }).at(-1), 'erp|listening|1|2|3|4 (reset)')
-  const streams = [{ database: 'main', stream: 'S', state: 'lost', committed: 1, lag: 2, messages: 3, replicas: 5 }]
+  const streams = [{ tenant: 'main', stream: 'S', state: 'lost', committed: 1, lag: 2, messages: 3, replicas: 5 }]
   t.strictSame(show({ log: { kind: 'jetstream', state: 'away', reason: 'why', streams } }).slice(3), [
     'log: JetStream, away: why',
-    'DATABASE|STREAM|STATE|COMMITTED|LAG|MESSAGES|REPLICAS',
+    'TENANT|STREAM|STATE|COMMITTED|LAG|MESSAGES|REPLICAS',
     'main|S|lost|1|2|3|5',
   ])
   t.end()

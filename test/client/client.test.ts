@@ -241,17 +241,19 @@ test('invalid options are explained at once', async (t) => {
     [{ servers: [] }, /at least one/],
     [{ servers: ['push'] }, /is not a URL/],
     [{ servers, transport: 'websocket' }, /auto, ws, sse or poll/],
-    [{ servers, attemptMs: Number.NaN }, /attemptMs must be a number/],
+    [{ servers, attemptTimeoutMs: Number.NaN }, /attemptTimeoutMs must be a number/],
     [{ servers, token: Promise.resolve('a') }, /or a function/],
   ]
   for (const [options, words] of wrong) t.throws(() => connect(options as ConnectOptions), words)
   await t.rejects(open(t, { servers }).publish('a', Buffer.from('{}')), { code: 'bad_message' })
-  await t.rejects(open(t, { servers, publishMs: 0 }).publish('a', { at: new Date('soon') }), { code: 'bad_message' })
+  await t.rejects(open(t, { servers, publishTimeoutMs: 0 }).publish('a', { at: new Date('soon') }), {
+    code: 'bad_message',
+  })
 })
 
 test('history ends with an error when it cannot reach the present', async (t) => {
   const bus = open(t, { servers: ['http://127.0.0.1:2'] })
-  await t.rejects(bus.history('a', { connectMs: 50 }), { name: 'UnreachableError' })
+  await t.rejects(bus.history('a', { connectTimeoutMs: 50 }), { name: 'UnreachableError' })
   await t.rejects(bus.history('a', { signal: AbortSignal.abort(new Error('enough')) }), { message: 'enough' })
   await t.rejects(bus.history({ patterns: [1 as never] }), /patterns must be/)
   await Promise.all([t.rejects(bus.history('a'), { name: 'ClosedError' }), bus.close()])

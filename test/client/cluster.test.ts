@@ -30,7 +30,7 @@ const join = async (t: Test, first: NodeRuntime, options: TestOptions = {}): Pro
 for (const transport of ['ws', 'sse'] as const) {
   test(`${transport}: an idle user learns of a new node without asking, and holds one connection`, async (t) => {
     const first = await startNode(t, { ...quick, ...withTokens })
-    const bus = open(t, first, { transport, token: await mint(), checkMs: 3_600_000 })
+    const bus = open(t, first, { transport, token: await mint(), pingIntervalMs: 3_600_000 })
     await bus.subscribe('a', () => {}).ready
     const second = await join(t, first, withTokens)
     await until('it knows the new node', () => bus.servers.includes(second.url))
@@ -40,7 +40,7 @@ for (const transport of ['ws', 'sse'] as const) {
   })
 
   test(`${transport}: a client whose only URL is that of a full node finds another`, async (t) => {
-    const full = await startNode(t, { ...quick, maxStreams: 2 })
+    const full = await startNode(t, { ...quick, maxStreamingConnections: 2 })
     const other = await join(t, full)
     const clients = [1, 2, 3].map(() => open(t, full, { transport: transport === 'ws' ? 'auto' : transport }))
     await Promise.all(clients.map((bus) => bus.subscribe('a', () => {}).ready))
@@ -54,7 +54,7 @@ for (const [what, differs] of [
 ] as const)
   test(`a publisher keeps its list true, and stores nothing in a cluster of another ${what}`, async (t) => {
     const first = await startNode(t, quick)
-    const bus = open(t, first, { checkMs: 20 })
+    const bus = open(t, first, { pingIntervalMs: 20 })
     await bus.publish('warm', {})
     const second = await join(t, first)
     await until('it knows the new node', () => bus.publish('warm', {}).then(() => bus.servers.length === 2))
@@ -74,7 +74,7 @@ for (const [what, differs] of [
 test('a publisher that has slept through a rotation of the secret can still use a discovered node', async (t) => {
   const first = await startNode(t, quick)
   const second = await join(t, first)
-  const bus = open(t, first, { checkMs: 20, publishMs: 10_000 })
+  const bus = open(t, first, { pingIntervalMs: 20, publishTimeoutMs: 10_000 })
   await until('it knows both nodes', () => bus.publish('warm', {}).then(() => bus.servers.length === 2))
   await first.close()
   const folder = t.testdir({ both: `${'n'.repeat(32)}\n${secret}\n`, new: 'n'.repeat(32) })
@@ -155,7 +155,7 @@ test('observers that all give an API key fewer rights end no subscription and fa
   const odd = { ...quick, ...withTokens, apiKeyFile: `${folder}/odd`, observe: [member.address] }
   const observers = [await startNode(t, odd), await startNode(t, odd)]
   await until('both are listed', () => member.status().observers?.filter(({ weight }) => weight).length === 2)
-  const bus = open(t, member, { token: key, checkMs: 300 })
+  const bus = open(t, member, { token: key, pingIntervalMs: 300 })
   const statuses = new Inbox<string>()
   bus.subscribe('a', () => {}, { onStatus: ({ type }) => statuses.put(type) })
   t.equal(await statuses.nth(1), 'connected', 'it has come back')

@@ -48,7 +48,7 @@ test('a transport that was chosen, or has worked, is given up after its third fa
 })
 
 test('a better transport is tried ever more rarely, until it has worked', (t) => {
-  const script = new Script({ silenceMs: never })
+  const script = new Script({ idleTimeoutMs: never })
   script.subscribe()
   const stayOnFallback = (): number => {
     for (; script.last.route === 'socket'; script.awaitRetry()) script.last.fail()
@@ -61,7 +61,7 @@ test('a better transport is tried ever more rarely, until it has worked', (t) =>
 })
 
 test('a socket that times out gets more time, up to a limit, and heartbeats take it back', (t) => {
-  const script = new Script({ transport: 'ws', silenceMs: 1000 })
+  const script = new Script({ transport: 'ws', idleTimeoutMs: 1000 })
   script.subscribe()
   const measureLimit = (...frames: readonly object[]): number => {
     script.awaitRetry()
@@ -88,7 +88,7 @@ test('an event stream that times out gets no more time, because it shows every b
   t.end()
 })
 
-test('a node has attemptMs to answer a new subscription, and a later one does not extend that', (t) => {
+test('a node has attemptTimeoutMs to answer a new subscription, and a later one does not extend that', (t) => {
   const script = new Script()
   script.subscribe()
   script.subscribe('early')
@@ -102,11 +102,11 @@ test('a node has attemptMs to answer a new subscription, and a later one does no
   t.end()
 })
 
-test('a node that pings is left when a ping is missing, or after silenceMs if that is sooner', (t) => {
-  for (const silenceMs of [40_000, 7000]) {
-    const script = new Script({ silenceMs })
+test('a node that pings is left when a ping is missing, or after idleTimeoutMs if that is sooner', (t) => {
+  for (const idleTimeoutMs of [40_000, 7000]) {
+    const script = new Script({ idleTimeoutMs })
     script.subscribe()
-    t.equal(script.awaitEnd(script.last.accept().send({ type: 'ping' })), Math.min(silenceMs, 13_000))
+    t.equal(script.awaitEnd(script.last.accept().send({ type: 'ping' })), Math.min(idleTimeoutMs, 13_000))
   }
   t.end()
 })
@@ -122,7 +122,7 @@ test('pauses grow while connections fail right after their start, and begin anew
     return script.awaitRetry()
   }
   t.strictSame([0, 0, 0, 1000, 0].map(failAfter), [125, 250, 500, 125, 250])
-  t.strictSame(news.statuses.at(-1), { type: 'waiting', server: a, why: 'the connection was reset', ms: 250 })
+  t.strictSame(news.statuses.at(-1), { type: 'waiting', server: a, reason: 'the connection was reset', ms: 250 })
   news.close()
   t.strictSame(script.openCalls, [])
   script.subscribe()
@@ -130,9 +130,9 @@ test('pauses grow while connections fail right after their start, and begin anew
   t.end()
 })
 
-test('each subscription gives up after its own connectMs, and the last one closes the connection', (t) => {
+test('each subscription gives up after its own connectTimeoutMs, and the last one closes the connection', (t) => {
   const script = new Script()
-  const [quick, slow] = [1000, 3000].map((connectMs) => script.subscribe('news', { connectMs }))
+  const [quick, slow] = [1000, 3000].map((connectTimeoutMs) => script.subscribe('news', { connectTimeoutMs }))
   t.equal(
     script.runUntil(() => quick?.statuses[0]),
     1000,
@@ -145,10 +145,10 @@ test('each subscription gives up after its own connectMs, and the last one close
   t.end()
 })
 
-test('a first answer that keeps arriving extends connectMs, and never shortens it', (t) => {
+test('a first answer that keeps arriving extends connectTimeoutMs, and never shortens it', (t) => {
   const script = new Script({ transport: 'poll' })
   const [quick, slow] = script.together(() =>
-    [1000, 60_000].map((connectMs) => script.subscribe('news', { connectMs })),
+    [1000, 60_000].map((connectTimeoutMs) => script.subscribe('news', { connectTimeoutMs })),
   )
   script.last.progress()
   t.equal(

@@ -37,7 +37,7 @@ test('Retry-After is a minimum, up to an hour, and a random delay is added', (t)
     [429, '9000', 3_600_000 + pauseMs],
     [503, '4', 6000],
   ] as const) {
-    const script = new Script({ servers: [a], publishMs: Number.POSITIVE_INFINITY })
+    const script = new Script({ servers: [a], publishTimeoutMs: Number.POSITIVE_INFINITY })
     script.publish()
     t.strictSame(measurePauses(script, { status, text: '', retryAfter }, 1), [ms])
   }

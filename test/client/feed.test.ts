@@ -128,7 +128,7 @@ test('each new stream reads the list of a room afresh, and a room without a list
   t.end()
 })
 
-test('polls read the list of a room afresh after waitMs, after a failure and after a move', (t) => {
+test('polls read the list of a room afresh after pollTimeoutMs, after a failure and after a move', (t) => {
   const script = new Script({ transport: 'poll' })
   script.subscribe('room', { isState: true })
   const frames = [messageFrame(0, 'c1')]
@@ -164,7 +164,7 @@ for (const code of ['overloaded', 'too_many_requests'])
     t.end()
   })
 
-test('a client leaves a node that has no room for its only subscription', (t) => {
+test('a client leaves a node that has no capacity for its only subscription', (t) => {
   const script = new Script()
   script.subscribe()
   script.last.open().send(refusal('overloaded'))

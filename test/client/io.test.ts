@@ -12,7 +12,7 @@ const openSocket = (more: Partial<WebSocketLike> = {}) => {
   const seen: unknown[] = []
   const listeners = { onopen: null, onmessage: null, onclose: null, onerror: null }
   const socket: WebSocketLike = { ...listeners, send: () => {}, close: () => seen.push('close'), ...more }
-  const open = overNetwork({ openSocket: () => socket, failureOf: (_url, why) => ({ why: String(why) }) })
+  const open = overNetwork({ openSocket: () => socket, failureOf: (_url, reason) => ({ reason: String(reason) }) })
   const io = open({ type: 'connect', io: 1, url: 'ws://a', token: '' }, (input) => seen.push(input))
   return { socket, seen, io }
 }
@@ -38,18 +38,18 @@ const request = async (url: string, isStream = false) => {
 }
 
 test('frames that arrive together are passed on together, and before the end of their socket', async (t) => {
-  for (const [reason, why] of [
+  for (const [closeReason, reason] of [
     ['stopping', 'stopping'],
     ['', 'closed with 1001'],
   ]) {
     const { socket, seen } = openSocket()
     await nextTurn()
     for (const data of ['1', '2']) socket.onmessage?.({ data } as never)
-    socket.onclose?.({ code: 1001, reason } as never)
+    socket.onclose?.({ code: 1001, reason: closeReason } as never)
     await nextTurn()
     t.strictSame(seen, [
       { type: 'frames', io: 1, texts: ['1', '2'] },
-      { type: 'failed', io: 1, failure: { why } },
+      { type: 'failed', io: 1, failure: { reason } },
     ])
   }
 })
@@ -118,26 +118,29 @@ test('a question goes to the next node after a strange answer, but not after a r
 
 test('a question that fails says why', async (t) => {
   const question = { path: '/cluster', timeoutMs: 600_000, signal: AbortSignal.abort(new Error('enough')) }
-  await t.rejects(askNode('http://127.0.0.1:2', question), { code: 'unreachable', why: 'http://127.0.0.1:2: enough' })
+  await t.rejects(askNode('http://127.0.0.1:2', question), {
+    code: 'unreachable',
+    reason: 'http://127.0.0.1:2: enough',
+  })
   await t.rejects(askAnyNode(['http://127.0.0.1:2'], question), {
     code: 'unreachable',
-    why: 'http://127.0.0.1:2: enough',
+    reason: 'http://127.0.0.1:2: enough',
   })
 })
 
 test('a port that fetch blocks is explained, and the request counts as never sent', async (t) => {
   const url = 'http://127.0.0.1:10080'
   const failure = describeNetworkError(url, await fetch(url).catch((error) => error))
-  t.match(failure, { why: /never connect to this port; start the node on another one/, inDoubt: false })
+  t.match(failure, { reason: /never connect to this port; start the node on another one/, inDoubt: false })
 })
 
 test('a connection that is closed unread suggests https, unless it used https', (t) => {
   const unread = Object.assign(new Error('closed'), { socket: { bytesRead: 0 } })
   for (const error of [new Error('socket hang up'), new Error('fetch failed', { cause: unread })]) {
-    t.match(describeNetworkError('http://a', error).why, /perhaps this port speaks https/)
-    t.notMatch(describeNetworkError('https://a', error).why, /perhaps/)
+    t.match(describeNetworkError('http://a', error).reason, /perhaps this port speaks https/)
+    t.notMatch(describeNetworkError('https://a', error).reason, /perhaps/)
   }
-  t.strictSame(describeNetworkError('http://a', new Error('reset')), { why: 'reset', inDoubt: true })
-  t.strictSame(describeNetworkError('ws://a', 'closed'), { why: 'closed', inDoubt: true })
+  t.strictSame(describeNetworkError('http://a', new Error('reset')), { reason: 'reset', inDoubt: true })
+  t.strictSame(describeNetworkError('ws://a', 'closed'), { reason: 'closed', inDoubt: true })
   t.end()
 })

@@ -21,26 +21,26 @@ const publishAll = (script: Script, letters: string, size = 0) => {
 const inFlight = ({ openCalls }: Script): string[] => openCalls.map(({ channels }) => channels.join(''))
 const oldest = ({ openCalls }: Script): Call => openCalls[0] as Call
 
-const faultReply = (code: string, faults: Record<number, string>, more = {}) => {
-  const named = Object.entries(faults).map(([index, code]) => ({
+const batchErrorReply = (code: string, errors: Record<number, string>, more = {}) => {
+  const named = Object.entries(errors).map(([index, code]) => ({
     index: Number(index),
     code,
     message: code,
     status: 400,
   }))
-  return errorReply(400, code, { error: { code, faults: named }, ...more })
+  return errorReply(400, code, { error: { code, errors: named }, ...more })
 }
 
 test('the options of a publish reach the node, and messages with other terms get a request of their own', (t) => {
   const script = new Script()
   script.together(() => {
-    script.publish('a', { key: 'k', ttlMs: 1500, ack: 'local', minCopies: 2 })
+    script.publish('a', { key: 'k', ttlMs: 1500, ack: 'local', minReplicas: 2 })
     script.publish('b', { key: 'l', traceparent: '00-1' })
   })
   t.strictSame(script.last.confirm().body, {
     messages: [{ key: 'k', channel: 'a', ttl: 1.5, message: {} }],
     ack: 'local',
-    min_copies: 2,
+    min_replicas: 2,
   })
   t.strictSame(script.last.body, { messages: [{ key: 'l', channel: 'b', traceparent: '00-1', message: {} }] })
   t.equal(script.last.token, undefined)
@@ -66,7 +66,7 @@ test('a request is also full when the next message does not fit', (t) => {
   t.strictSame(inFlight(script), ['ab'])
   publishAll(script, 'e', 1000)
   t.strictSame(inFlight(script), ['ab', 'cd'])
-  t.match(script.last.body, { sequence: 2, settled: 0 })
+  t.match(script.last.body, { sequence: 2, acked_below: 0 })
   t.end()
 })
 
@@ -122,14 +122,14 @@ test('requests do not overlap while they are still growing', (t) => {
   t.end()
 })
 
-test('named faults are refused, and the rest is sent again together', (t) => {
+test('named errors are refused, and the rest is sent again together', (t) => {
   for (const [code, rest] of [
     ['bad_channel', 'bcd'],
     ['forbidden', 'cd'],
   ] as const) {
     const script = new Script()
     const [first] = publishAll(script, 'abcd')
-    script.last.reply(faultReply(code, { 0: 'bad_channel', 1: 'forbidden' }))
+    script.last.reply(batchErrorReply(code, { 0: 'bad_channel', 1: 'forbidden' }))
     t.equal(first?.error?.code, 'bad_channel')
     t.strictSame(inFlight(script), [rest])
   }
@@ -139,7 +139,7 @@ test('named faults are refused, and the rest is sent again together', (t) => {
 test('a fault that names no message of the request does not stall the search', (t) => {
   const script = new Script()
   publishAll(script, 'ab')
-  script.last.reply(faultReply('bad_channel', { 7: 'bad_channel' }))
+  script.last.reply(batchErrorReply('bad_channel', { 7: 'bad_channel' }))
   t.strictSame(inFlight(script), ['a'])
   t.end()
 })
@@ -167,9 +167,9 @@ test('each forbidden message gets the opinion of a second node', (t) => {
 test('of a request that was stored in part, each message gets its own result', (t) => {
   const script = new Script()
   const [stored, refused] = publishAll(script, 'aB')
-  const partial = { outcome: 'partial', message_ids: ['c1', null], copies: 2 }
-  script.last.reply(faultReply('key_conflict', { 1: 'key_conflict', 7: 'key_conflict' }, partial))
-  t.strictSame(stored?.value, { id: 'c1', copies: 2 })
+  const partial = { outcome: 'partial', message_ids: ['c1', null], replicas: 2 }
+  script.last.reply(batchErrorReply('key_conflict', { 1: 'key_conflict', 7: 'key_conflict' }, partial))
+  t.strictSame(stored?.value, { id: 'c1', replicas: 2 })
   t.equal(refused?.error?.code, 'key_conflict')
   t.equal(refused?.value, undefined)
   t.end()
@@ -196,7 +196,7 @@ test('a cancelled message that was sent has an unknown outcome, and a key for it
   for (const [n, publish] of sent.entries()) {
     t.strictSame(inFlight(script), ['ab'])
     for (const _ of [1, 2]) script.step({ type: 'cancel', publish, reason: new Error('enough') })
-    t.match(publish.error, { code: 'outcome_unknown', why: /^enough$/, key: `carillon:${producer}:${n}` })
+    t.match(publish.error, { code: 'outcome_unknown', reason: /^enough$/, key: `carillon:${producer}:${n}` })
   }
   t.strictSame(inFlight(script), ['c'])
   t.strictSame(script.last.body.messages, [{ channel: 'c', message: {} }])
@@ -228,8 +228,8 @@ test('each message ends at its own deadline, and says whether it was sent', (t) 
       script.runUntil(() => sent[n]?.error),
       100,
     )
-  t.match(sent[0]?.error, { why: 'no answer in time' })
-  t.match(sent[1]?.error, { why: 'it could not be sent in time' })
+  t.match(sent[0]?.error, { reason: 'no answer in time' })
+  t.match(sent[1]?.error, { reason: 'it could not be sent in time' })
   t.end()
 })
 
@@ -258,23 +258,23 @@ test('a message does not inherit the failures of one that has timed out', (t) =>
   script.run(10)
   const sent = script.publish('a', { timeoutMs: 10 })
   script.run(10)
-  t.match(sent.error, { why: 'no answer in time' })
+  t.match(sent.error, { reason: 'no answer in time' })
   t.end()
 })
 
 test("a member's state does not wait behind messages, and is retried like them", (t) => {
   const script = new Script()
   script.publish()
-  script.publish('room', {}, { presence: { field: 'state', member: 'ann', visit: 'v' } })
+  script.publish('room', {}, { presence: { field: 'state', member: 'ann', presence_session: 'v' } })
   oldest(script).confirm()
   script.last.fail()
   script.awaitRetry()
-  t.strictSame(script.calls[2]?.body.messages, [{ channel: 'room', member: 'ann', visit: 'v', state: {} }])
+  t.strictSame(script.calls[2]?.body.messages, [{ channel: 'room', member: 'ann', presence_session: 'v', state: {} }])
   t.end()
 })
 
 test('a large request gets twice the time after each timeout, up to a limit, and successes take it back', (t) => {
-  const script = new Script({ servers: [a], attemptMs: 100, publishMs: Number.POSITIVE_INFINITY })
+  const script = new Script({ servers: [a], attemptTimeoutMs: 100, publishTimeoutMs: Number.POSITIVE_INFINITY })
   const measureSeconds = (): number => {
     const ms = script.awaitEnd()
     script.awaitRetry()

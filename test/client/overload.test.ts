@@ -95,8 +95,8 @@ test('retries after overload or timeouts have a budget, which time and successes
   for (const fail of [({ last }: Script) => last.reply(overloaded), (script: Script) => script.awaitEnd()]) {
     const script = new Script({
       servers: [a, b, c],
-      publishMs: never,
-      attemptMs: 1,
+      publishTimeoutMs: never,
+      attemptTimeoutMs: 1,
       backoff: { firstMs: 0, maxMs: 1e4 },
     })
     const countFreeRetries = (): number => {
@@ -139,7 +139,7 @@ test('a fallback after a timeout backs off, takes from the budget, and asks for 
     script.calls.map(({ route }) => route),
     ['socket', 'events', 'poll', 'cluster'],
   )
-  const hasty = new Script({ servers: [a], attemptMs: 10, backoff: { firstMs: 0, maxMs: 1e4 } })
+  const hasty = new Script({ servers: [a], attemptTimeoutMs: 10, backoff: { firstMs: 0, maxMs: 1e4 } })
   hasty.subscribe()
   hasty.run(60_000)
   compare(t, hasty.calls.length, '<=', 1 + retryBudget.burst + 60_000 / retryBudget.refillMs)
@@ -155,7 +155,7 @@ test('a polling client stays at a node that sheds its request for the list of no
   t.end()
 })
 
-test('the queue is bounded in size, and has room again when messages have ended', (t) => {
+test('the queue is bounded in size, and has capacity again when messages have ended', (t) => {
   setLimits(t, { queueSize: 2000 })
   const script = new Script()
   const json = JSON.stringify({ text: 'x'.repeat(1000) })
@@ -246,8 +246,8 @@ test('a new producer gives keys to all numbered messages, also behind those with
   for (const name of 'cd') script.publish(name)
   script.awaitRetry()
   const { producer } = script.last.body
-  const faults = ['key_conflict', 'bad_channel'].map((code, n) => ({ index: 2 * n, code, message: code, status: 400 }))
-  script.last.reply(errorReply(400, 'bad_channel', { error: { code: 'bad_channel', faults } }))
+  const errors = ['key_conflict', 'bad_channel'].map((code, n) => ({ index: 2 * n, code, message: code, status: 400 }))
+  script.last.reply(errorReply(400, 'bad_channel', { error: { code: 'bad_channel', errors } }))
   t.strictSame(
     script.last.body.messages.map(({ key }: { key?: string }) => key),
     [undefined, 'k', `carillon:${producer}:1`],
@@ -328,7 +328,7 @@ class Pipeline {
     }
     const reply = isShed
       ? shed()
-      : { status: 200, text: JSON.stringify({ message_ids: numbers.map(String), copies: 1 }) }
+      : { status: 200, text: JSON.stringify({ message_ids: numbers.map(String), replicas: 1 }) }
     const atMs = isShed ? this.#shedUntilMs : this.#freeMs + this.roundTripMs
     this.#responses = [...this.#responses, { atMs, input: { type: 'response', io, reply } } as const]
     this.#responses.sort((x, y) => x.atMs - y.atMs)
@@ -338,7 +338,7 @@ class Pipeline {
 for (const shedEvery of [never, 20])
   test(`a publisher that offers three times the capacity keeps the goodput, with every ${shedEvery}th request shed`, (t) => {
     setLimits(t, { batchCount: 50 })
-    const node = Object.assign(new Pipeline({ publishMs: 6000 }), { messageMs: 10, shedEvery })
+    const node = Object.assign(new Pipeline({ publishTimeoutMs: 6000 }), { messageMs: 10, shedEvery })
     node.offer(3, 60_000)
     const confirmed = node.results.filter(({ code, endMs = 0 }) => code === 'stored' && endMs > 30_000).length
     compare(t, confirmed, '>=', (shedEvery === never ? 0.95 : 0.65) * 3000)
@@ -424,7 +424,7 @@ test('batches start smaller again when only small requests have measured the lin
 
 for (const rate of [15, 30, 100, 400])
   test(`a link with ${rate} kB/s is used well`, (t) => {
-    const node = Object.assign(new Pipeline({ publishMs: never }), { characterMs: 1 / rate })
+    const node = Object.assign(new Pipeline({ publishTimeoutMs: never }), { characterMs: 1 / rate })
     node.publish(rate * 10, kilobyte)
     node.run(25_000)
     t.strictSame(node.codes, ['stored'])

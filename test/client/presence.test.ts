@@ -63,7 +63,7 @@ test('a member sends its latest state again if a list shows an older one', async
   t.strictSame(await findRepeats(annWith('here', 1)), ['away 8'])
 })
 
-test('a member leaves when its last Presence is closed, and returns with a new visit', async (t) => {
+test('a member leaves when its last Presence is closed, and returns with a new presence session', async (t) => {
   const { bus, sent, published, send } = openOffline(t)
   const enter = () => bus.presence('room', { member: 'ann', info: { seat: 1 } })
   const [first, second] = [enter(), enter()]
@@ -71,12 +71,12 @@ test('a member leaves when its last Presence is closed, and returns with a new v
   t.strictSame(published, [])
   await t.rejects(first.update({}), { name: 'ClosedError' })
   await second.close()
-  const { visit, info } = sent[0]
+  const { presence_session: presenceSession, info } = sent[0]
   t.strictSame(info, { seat: 1 })
-  t.strictSame(published, [{ channel: 'presence:room', member: 'ann', visit, leave: true }])
+  t.strictSame(published, [{ channel: 'presence:room', member: 'ann', presence_session: presenceSession, leave: true }])
   enter()
   await send()
-  t.not(sent.at(-1).visit, visit)
+  t.not(sent.at(-1).presence_session, presenceSession)
 })
 
 test('no leave is sent after a refusal, or with grace', async (t) => {

@@ -40,23 +40,23 @@ test('one bad message in twenty costs each batch one more request', async (t) =>
 test('the error names bad messages of every kind', async (t) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret, maxMessageBytes: 1024 })
   const token = await signToken({ publish: 'a' }, jwtSecret)
-  const findFaults = async (...items: readonly object[]): Promise<unknown> => {
+  const findErrors = async (...items: readonly object[]): Promise<unknown> => {
     const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
     const body = JSON.stringify({ messages: items.map((item) => ({ channel: 'a', message: {}, ...item })) })
     const { error } = JSON.parse(
       await (await fetch(`${node.url}/main/bus/publish`, { method: 'POST', headers, body })).text(),
     )
-    return error?.faults?.map(({ index, code, status }: Record<string, unknown>) => `${index} ${code} ${status}`)
+    return error?.errors?.map(({ index, code, status }: Record<string, unknown>) => `${index} ${code} ${status}`)
   }
   t.strictSame(
-    await findFaults({ channel: 'b' }, {}, { message: [1] }, { key: '' }, { message: { text: 'x'.repeat(1024) } }),
+    await findErrors({ channel: 'b' }, {}, { message: [1] }, { key: '' }, { message: { text: 'x'.repeat(1024) } }),
     ['0 forbidden 403', '2 bad_request 400', '3 bad_key 400', '4 too_large 413'],
   )
-  t.strictSame(await findFaults({}, { channel: 'b' }), ['1 forbidden 403'])
+  t.strictSame(await findErrors({}, { channel: 'b' }), ['1 forbidden 403'])
   const crowded = { channel: undefined, channels: numbers(600).map(String) }
-  t.equal(await findFaults(crowded, crowded), undefined, 'a batch with too many channels is not searched')
-  await findFaults({ key: 'k', message: { n: 1 } })
-  t.strictSame(await findFaults({}, { key: 'k' }), ['1 key_conflict 409'])
+  t.equal(await findErrors(crowded, crowded), undefined, 'a batch with too many channels is not searched')
+  await findErrors({ key: 'k', message: { n: 1 } })
+  t.strictSame(await findErrors({}, { key: 'k' }), ['1 key_conflict 409'])
 
   const renew = (isRefused: boolean) => (isRefused ? signToken({ publish: '*' }, jwtSecret) : token)
   const bus = connect({ servers: [node.url], token: renew })

@@ -68,9 +68,9 @@ test('a duplicate is reported for the keys of the user, and not for a retry', (t
   world.set('http://a', 'up')
   const [first, second] = [1, 2].map((n) => world.run(6000) ?? world.publish('a', n, { key: 'k' }))
   world.run(1000)
-  t.strictSame(retried.published, { id: 'c1', copies: 3 })
-  t.strictSame(first?.published, { id: 'c2', copies: 3 })
-  t.strictSame(second?.published, { id: 'c2', copies: 3, duplicate: true })
+  t.strictSame(retried.published, { id: 'c1', replicas: 3 })
+  t.strictSame(first?.published, { id: 'c2', replicas: 3 })
+  t.strictSame(second?.published, { id: 'c2', replicas: 3, duplicate: true })
   t.end()
 })
 
@@ -128,7 +128,7 @@ test('no answer of a proxy counts as that of a node', (t) => {
     [{ status: 404, text: '{"error":{"code":"NotFound"}}' }, 'unreachable'],
     [{ status: 429, text: '' }, 'unreachable'],
     [{ status: 413, text: '' }, 'refused'],
-    [errorReply(503, 'too_few_copies'), 'too_few_copies'],
+    [errorReply(503, 'too_few_replicas'), 'too_few_replicas'],
   ]
   for (const [reply, code] of strange) {
     const world = new World({ transport: 'poll' })

@@ -108,7 +108,10 @@ for (const [what, token, channelOf] of [
   ['a stream of forbidden messages', 'fixed', (n: number) => (n % 100 ? 'secret' : 'a')],
 ] as const)
   test(`${what} does not hold up a program that keeps publishing`, (t) => {
-    const world = Object.assign(new World({ token, publishMs: 500 }), { forbidden: ['secret'], namesFaults: true })
+    const world = Object.assign(new World({ token, publishTimeoutMs: 500 }), {
+      forbidden: ['secret'],
+      namesErrors: true,
+    })
     const channels = Array.from({ length: 900 }, (_, n) => channelOf(n))
     for (const [n, channel] of channels.entries()) world.after(2 * n, () => world.publish(channel, n))
     world.run(5000)

@@ -15,8 +15,8 @@ export const [a, b, c] = ['http://a', 'http://b', 'http://c'] as const
 /** The delay after a first failure. */
 export const pauseMs = 125
 
-export const notSent: Failure = { why: 'connection refused' }
-export const reset: Failure = { why: 'the connection was reset', inDoubt: true }
+export const notSent: Failure = { reason: 'connection refused' }
+export const reset: Failure = { reason: 'the connection was reset', inDoubt: true }
 
 export const errorFrame = (code: string, more: object = {}): object => ({
   type: 'error',
@@ -106,7 +106,7 @@ export class Call {
 
   /** Confirms a publish. Each message gets its channel as its id. */
   confirm(): this {
-    return this.answer({ message_ids: this.channels, copies: 1 })
+    return this.answer({ message_ids: this.channels, replicas: 1 })
   }
 
   #tell(input: ClientInput): this {
@@ -139,7 +139,7 @@ export class Script {
       { ...withDefaults({ servers: [a, b], discover: false, ...options }), firstServer: a },
       () => 0.5,
       () => `producer${producers++}`,
-      (why) => this.troubles.push(why),
+      (reason) => this.troubles.push(reason),
     )
   }
 
@@ -219,7 +219,7 @@ export class Script {
       channels: [channel],
       backlog,
       withText: false,
-      connectMs: undefined,
+      connectTimeoutMs: undefined,
       received: () => {},
       changed: (status) => statuses.push(status),
       ...more,

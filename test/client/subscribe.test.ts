@@ -30,7 +30,7 @@ for (const transport of transports) {
     t.end()
   })
 
-  test(`${transport}: a subscription that is refused, or finds no room, leaves the others alone`, (t) => {
+  test(`${transport}: a subscription that is refused, or finds no capacity, leaves the others alone`, (t) => {
     const world = Object.assign(new World({ transport }), { forbidden: ['secret'] })
     const good = world.subscribe(['a'])
     world.run(100)
@@ -65,7 +65,7 @@ for (const transport of transports) {
 
   test(`${transport}: subscriptions are told once that they wait for the token function`, (t) => {
     const world = Object.assign(new World({ transport, token: () => '' }), { tokenSeconds: 8 })
-    const waiting = { type: 'waiting', why: /token function failed/ }
+    const waiting = { type: 'waiting', reason: /token function failed/ }
     const early = world.subscribe(['a'])
     world.run(100)
     world.tokenFunction = 'fails'
@@ -85,7 +85,7 @@ for (const transport of transports) {
     tick(world, 3)
     world.run(41_000)
     t.strictSame(consumer.numbers, [0, 1, 2])
-    t.match(consumer.statuses, [{ type: 'connected' }, { type: 'waiting', why: /no answer/ }, { transport }])
+    t.match(consumer.statuses, [{ type: 'connected' }, { type: 'waiting', reason: /no answer/ }, { transport }])
     t.end()
   })
 }
@@ -121,12 +121,12 @@ test('an outage does not change the transport, and the client waits longer after
   t.end()
 })
 
-test('connectMs limits the first connection only', (t) => {
+test('connectTimeoutMs limits the first connection only', (t) => {
   const world = new World()
-  const early = world.subscribe(['a'], { connectMs: 1000 })
+  const early = world.subscribe(['a'], { connectTimeoutMs: 1000 })
   world.run(100)
   for (const server of servers) world.set(server, 'dead')
-  const late = world.subscribe(['a'], { connectMs: 1000 })
+  const late = world.subscribe(['a'], { connectTimeoutMs: 1000 })
   world.run(5000)
   t.match(late.statuses.at(-1), { type: 'ended', error: { code: 'unreachable', message: /connection refused/ } })
   t.match(early.statuses.at(-1), { type: 'waiting' })
@@ -312,7 +312,7 @@ for (const transport of transports) {
     t.end()
   })
 
-  test(`${transport}: a silent node is left after checkMs and answerMs`, (t) => {
+  test(`${transport}: a silent node is left after pingIntervalMs and answerMs`, (t) => {
     const world = startWithOneUrl(transport)
     const consumer = world.subscribe(['a'])
     world.run(300_000)

@@ -32,7 +32,7 @@ test('a handler may await the close of its own subscription', async (t) => {
 })
 
 test('close gives up on a handler that hangs', async (t) => {
-  const { bus, send } = openOffline(t, { attemptMs: 50, transport: 'ws' })
+  const { bus, send } = openOffline(t, { attemptTimeoutMs: 50, transport: 'ws' })
   bus.subscribe('a', () => deferred().promise)
   await send(message('c1'))
   await t.resolves(bus.close())
@@ -149,7 +149,7 @@ test('a subscription that is closed while its store loads does nothing more', as
 test('a closed client leaves no connection, timer or listener behind, and stays closed', async (t) => {
   const { signal } = new AbortController()
   const timers = countTimers()
-  const { bus, sockets, send } = openOffline(t, { signal, silenceMs: 600_000 })
+  const { bus, sockets, send } = openOffline(t, { signal, idleTimeoutMs: 600_000 })
   await bus.publish('a', {}, { signal })
   bus.subscribe('a', () => void bus.close(), { signal })
   await send(message('c1'))
@@ -178,7 +178,7 @@ test('a failing token function is reported, and close rejects the publishes that
 
 test('a time limit beyond the range of timers causes no warning', async (t) => {
   const warnings = t.capture(process, 'emitWarning')
-  await openOffline(t, { attemptMs: 2 ** 32 }).bus.publish('a', {})
+  await openOffline(t, { attemptTimeoutMs: 2 ** 32 }).bus.publish('a', {})
   t.strictSame(warnings(), [])
 })
 
@@ -192,10 +192,11 @@ test('history has a gap only if messages are missing', async (t) => {
 })
 
 test('arguments of the wrong type are explained', async (t) => {
-  const { bus } = openOffline(t, { waitMs: undefined })
+  const { bus } = openOffline(t, { pollTimeoutMs: undefined })
   t.throws(() => bus.subscribe(7 as never), /channels must be a name or/)
   t.throws(() => bus.subscribe('a', { from: 7 as never }), /from must be/)
-  for (const connectMs of [-1, '7' as never]) t.throws(() => bus.subscribe('a', { connectMs }), /must be a number/)
+  for (const connectTimeoutMs of [-1, '7' as never])
+    t.throws(() => bus.subscribe('a', { connectTimeoutMs }), /must be a number/)
   await t.rejects(bus.subscribe('a', { store: { load: () => 7 as never, save: t.fail } }).done, /a cursor is a string/)
   await t.rejects(bus.liftBan('ann', { ban: 'forever' } as never), /has no option ban/)
   await t.resolves(bus.liftBan('ann'))

@@ -8,7 +8,7 @@ const lasting = (seconds: number): string => `h.${btoa(JSON.stringify({ iat: 0, 
 const unauthorized = errorReply(401, 'unauthorized')
 
 const subscribe = (options: Partial<ConnectOptions> = {}) => {
-  const script = new Script({ token: () => '', silenceMs: Number.POSITIVE_INFINITY, ...options })
+  const script = new Script({ token: () => '', idleTimeoutMs: Number.POSITIVE_INFINITY, ...options })
   return { script, news: script.subscribe() }
 }
 

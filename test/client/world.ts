@@ -72,7 +72,7 @@ export class Consumer implements FeedSubscriber {
     from: string,
     public eventMs: number,
     eventsMax: number,
-    readonly connectMs: number | undefined,
+    readonly connectTimeoutMs: number | undefined,
   ) {
     this.backlog = new Backlog(from, eventsMax)
   }
@@ -128,7 +128,7 @@ export class World {
   tokenSeconds = 3600
   forbidden: readonly string[] = []
   /** Whether a refusal names the forbidden messages of a batch. If not, the client must search for them. */
-  namesFaults = false
+  namesErrors = false
   /** How far the client's calendar is ahead. */
   skewMs = 0
   readonly tokenCalls: boolean[] = []
@@ -143,7 +143,7 @@ export class World {
   #tasks: { readonly atMs: number; readonly run: () => void }[] = []
   #producers = 0
   /** What each producer has settled. */
-  readonly #settled = new Map<string, number>()
+  readonly #ackedBelow = new Map<string, number>()
 
   constructor(
     private readonly options: Partial<ConnectOptions> = {},
@@ -159,7 +159,7 @@ export class World {
       options,
       this.prng.next,
       () => `producer-${this.#producers++}`,
-      (why) => this.troubles.push(why),
+      (reason) => this.troubles.push(reason),
     )
   }
 
@@ -197,9 +197,9 @@ export class World {
 
   subscribe(
     channels: readonly string[],
-    { from = 'now', eventMs = 0, backlog = 1000, connectMs = undefined as number | undefined } = {},
+    { from = 'now', eventMs = 0, backlog = 1000, connectTimeoutMs = undefined as number | undefined } = {},
   ): Consumer {
-    const subscriber = new Consumer(this, channels, from, eventMs, backlog, connectMs)
+    const subscriber = new Consumer(this, channels, from, eventMs, backlog, connectTimeoutMs)
     this.step({ type: 'subscribe', subscriber })
     return subscriber
   }
@@ -315,9 +315,9 @@ export class World {
       this.#later(connection, () => this.open.get(connection.io) === connection && this.step(input))
   }
 
-  #fail(connection: Wire, why: string, inDoubt = true): void {
+  #fail(connection: Wire, reason: string, inDoubt = true): void {
     connection.isServed = false
-    this.#tell(connection, { type: 'failed', io: connection.io, failure: { why, inDoubt } })
+    this.#tell(connection, { type: 'failed', io: connection.io, failure: { reason: reason, inDoubt } })
   }
 
   /** Browsers do not show why a socket was refused. */
@@ -355,39 +355,43 @@ export class World {
   }
 
   #store(connection: Wire): void {
-    const { messages: given, producer, sequence, settled = sequence } = JSON.parse(connection.body)
+    const { messages: given, producer, sequence, acked_below: ackedBelow = sequence } = JSON.parse(connection.body)
     let number = sequence
     const messages: readonly { channel: string; key: string; message: { n: number } }[] = given.map(
       (each: { key?: string }) => ({ ...each, key: each.key ?? `carillon:${producer}:${number++}` }),
     )
     const { forbidden } = this.#claimsOf(connection)
     const error = { code: 'forbidden', message: 'because of forbidden', status: 403 }
-    const faults = messages.flatMap(({ channel }, index) => (forbidden.includes(channel) ? { ...error, index } : []))
-    if (faults.length > 0) {
-      this.#reply(connection, errorReply(403, 'forbidden', this.namesFaults ? { error: { ...error, faults } } : {}))
+    const errors = messages.flatMap(({ channel }, index) => (forbidden.includes(channel) ? { ...error, index } : []))
+    if (errors.length > 0) {
+      this.#reply(connection, errorReply(403, 'forbidden', this.namesErrors ? { error: { ...error, errors } } : {}))
       return
     }
     const indexOf = (key: string): number => this.log.findIndex((stored) => stored.key === key)
-    if (settled < sequence && indexOf(`carillon:${producer}:${sequence - 1}`) < 0) {
+    if (ackedBelow < sequence && indexOf(`carillon:${producer}:${sequence - 1}`) < 0) {
       this.#reply(connection, errorReply(503, 'overloaded'))
       return
     }
     const isSettled = ({ key }: { key: string }): boolean => {
       const [, id = '', digits] = key.split(':')
-      return Number(digits) < (this.#settled.get(id) ?? 0) && indexOf(key) >= 0
+      return Number(digits) < (this.#ackedBelow.get(id) ?? 0) && indexOf(key) >= 0
     }
     if (messages.some(isSettled)) {
       this.#reply(connection, errorReply(409, 'key_conflict'))
       return
     }
-    if (producer) this.#settled.set(producer, Math.max(settled, this.#settled.get(producer) ?? 0))
+    if (producer) this.#ackedBelow.set(producer, Math.max(ackedBelow, this.#ackedBelow.get(producer) ?? 0))
     const duplicates = messages.flatMap(({ key }, i) => (indexOf(key) < 0 ? [] : [i]))
     this.append(
       ...messages
         .filter(({ key }) => indexOf(key) < 0)
         .map(({ channel, key, message: { n } }) => ({ channel, key, n })),
     )
-    this.#answer(connection, { message_ids: messages.map(({ key }) => `c${indexOf(key) + 1}`), copies: 3, duplicates })
+    this.#answer(connection, {
+      message_ids: messages.map(({ key }) => `c${indexOf(key) + 1}`),
+      replicas: 3,
+      duplicates,
+    })
   }
 
   /** Returns the frames with which a subscription begins. */

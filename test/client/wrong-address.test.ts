@@ -16,7 +16,7 @@ const listen = async (t: Test, server: Server): Promise<number> => {
 const publishTo = async (t: Test, server: string, name: string, words: RegExp): Promise<void> => {
   // The first failure of all servers ends the wait.
   const failed = new AbortController()
-  const bus = connect({ servers: [server], onPublishTrouble: (why) => failed.abort(new Error(why)) })
+  const bus = connect({ servers: [server], onPublishRetry: (reason) => failed.abort(new Error(reason)) })
   const asked = bus.publish('a', {}, { signal: failed.signal })
   await t.rejects(asked, { name, message: words })
   await bus.close()
@@ -37,10 +37,10 @@ test('a wrong scheme or certificate is explained, and nothing counts as perhaps 
 test('a WebSocket explains the same', async (t) => {
   const plain = await listen(t, createServer())
   const bus = connect({ servers: [`https://127.0.0.1:${plain}`], discover: false, transport: 'ws' })
-  const why = await new Promise((resolve) =>
-    bus.subscribe('a', { onStatus: (status) => status.type === 'waiting' && resolve(status.why) }),
+  const reason = await new Promise((resolve) =>
+    bus.subscribe('a', { onStatus: (status) => status.type === 'waiting' && resolve(status.reason) }),
   )
-  t.equal(why, 'this port speaks http, not https')
+  t.equal(reason, 'this port speaks http, not https')
   await bus.close()
 })
 

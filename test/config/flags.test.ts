@@ -14,7 +14,7 @@ const flagsOf = ({ options, commands }: Command): readonly string[] => [
 
 /** Names that are not options of Carillon, by the program that has them. */
 const others = {
-  carillon: '--help CARILLON_SERVER CARILLON_DATABASE CARILLON_CONFIG CARILLON_TOKEN',
+  carillon: '--help CARILLON_SERVER CARILLON_TENANT CARILLON_CONFIG CARILLON_TOKEN',
   node: '--jitless --permission --max-old-space-size --max-semi-space-size --incremental-marking-soft-trigger',
   npm: '--global --ignore-scripts --omit --no-install',
   pip: '--no-build-isolation',

@@ -39,9 +39,9 @@ test('an option sets its limits and no others', (t) => {
         .map(([name, value]) => [name, JSON.parse(value)]),
     )
   const cases: readonly (readonly [Partial<Options>, object])[] = [
-    [{ observerLag: 0.3 }, { 'core.observerLagMs': 300 }],
-    [{ suspectTimeout: 1.1 }, { 'core.suspectMs': 1100 }],
-    [{ goneTimeout: 7 }, { 'core.goneMs': 7000 }],
+    [{ maxObserverLag: 0.3 }, { 'core.maxObserverLagMs': 300 }],
+    [{ suspectTimeout: 1.1 }, { 'core.suspectTimeoutMs': 1100 }],
+    [{ deadNodeTimeout: 7 }, { 'core.deadNodeTimeoutMs': 7000 }],
     [{ publishTimeout: 7 }, { 'core.publishTimeoutMs': 7000 }],
     [{ retentionCount: 7 }, { 'core.retentionCount': 7 }],
     [{ retentionSeconds: 61.25 }, { 'core.retentionMs': 61_250 }],
@@ -50,30 +50,30 @@ test('an option sets its limits and no others', (t) => {
       { 'core.retentionMs': 7000, 'core.presenceTimeoutMs': 7000, 'http.presenceTimeoutMs': 7000 },
     ],
     [{ channelRetention: ['a*=7'] }, { 'core.channelRetention': ['a*=7'] }],
-    [{ presenceMembers: 7 }, { 'core.presenceMembersMax': 7 }],
+    [{ maxPresenceMembers: 7 }, { 'core.maxPresenceMembers': 7 }],
     [{ presenceTimeout: 7 }, { 'core.presenceTimeoutMs': 7000, 'http.presenceTimeoutMs': 7000 }],
     [{ presenceGrace: 7 }, { 'core.presenceGraceMs': 7000 }],
     [{ retentionBytes: 2 ** 21 }, { 'core.retentionBytes': 2 ** 21 }],
-    [{ maxMemory: 7 }, { 'core.memoryBytes': 7 }],
-    [{ maxChannels: 7 }, { 'core.channelsMax': 7 }],
-    [{ maxDatabaseShare: 7 }, { 'core.databaseShare': 7, 'http.databaseShare': 7 }],
-    [{ maxMessageBytes: 2000 }, { 'http.bodyBytes': 2000 }],
-    [{ maxBatchBytes: 2 ** 21 }, { 'http.batchBytes': 2 ** 21, 'http.frameBytes': 2 ** 21 }],
-    [{ maxHeaderBytes: 2000 }, { 'http.headerBytes': 2000 }],
-    [{ maxUrlBytes: 2000 }, { 'http.urlBytes': 2000 }],
+    [{ maxMemory: 7 }, { 'core.maxMemory': 7 }],
+    [{ maxChannels: 7 }, { 'core.maxChannels': 7 }],
+    [{ maxTenantShare: 7 }, { 'core.maxTenantShare': 7, 'http.maxTenantShare': 7 }],
+    [{ maxMessageBytes: 2000 }, { 'http.maxMessageBytes': 2000 }],
+    [{ maxBatchBytes: 2 ** 21 }, { 'http.maxBatchBytes': 2 ** 21, 'http.frameBytes': 2 ** 21 }],
+    [{ maxHeaderBytes: 2000 }, { 'http.maxHeaderBytes': 2000 }],
+    [{ maxUrlBytes: 2000 }, { 'http.maxUrlBytes': 2000 }],
     [{ publishRate: 7 }, { 'http.publishRate': 7 }],
     [{ publishBurst: 7 }, { 'http.publishBurst': 7 }],
     [{ longPollTimeout: 7 }, { 'http.longPollTimeoutMs': 7000 }],
-    [{ streamHeartbeat: 7 }, { 'http.heartbeatMs': 7000 }],
-    [{ keepAliveTimeout: 7 }, { 'http.keepAliveMs': 7000 }],
-    [{ maxStreams: 7 }, { 'http.streamsMax': 7 }],
-    [{ maxConnections: 7 }, { 'http.connectionsMax': 7 }],
-    [{ maxConnectionsPerAddress: 7 }, { 'http.connectionsPerAddressMax': 7 }],
+    [{ heartbeatInterval: 7 }, { 'http.heartbeatIntervalMs': 7000 }],
+    [{ keepAliveTimeout: 7 }, { 'http.keepAliveTimeoutMs': 7000 }],
+    [{ maxStreamingConnections: 7 }, { 'http.maxStreamingConnections': 7 }],
+    [{ maxConnections: 7 }, { 'http.maxConnections': 7 }],
+    [{ maxConnectionsPerAddress: 7 }, { 'http.maxConnectionsPerAddress': 7 }],
     [{ standardSockets: true }, { 'http.standardSockets': true }],
     [{ corsOrigin: ['*'] }, { 'http.corsOrigins': ['*'] }],
-    [{ allowHost: ['a'], url: 'https://b/c' }, { 'http.allowedHosts': ['a', 'b'] }],
-    [{ trustProxy: ['10.0.0.1'] }, { 'http.trustedProxies': ['10.0.0.1'] }],
-    [{ proxies: 2 }, { 'http.proxyCount': 2 }],
+    [{ allowHost: ['a'], url: 'https://b/c' }, { 'http.allowHost': ['a', 'b'] }],
+    [{ trustProxy: ['10.0.0.1'] }, { 'http.trustProxy': ['10.0.0.1'] }],
+    [{ proxyHops: 2 }, { 'http.proxyHops': 2 }],
   ]
   for (const [given, limits] of cases) t.strictSame(changed(given), limits, Object.keys(given).join())
   t.end()
@@ -111,7 +111,7 @@ test('help shows each option once, under a heading', (t) => {
     optionGroups.flatMap(({ names }) => names),
     optionNames,
   )
-  for (const name of ['max-streams', 'join', 'cors-origin', 'retention-count', 'retention-bytes']) {
+  for (const name of ['max-streaming-connections', 'join', 'cors-origin', 'retention-count', 'retention-bytes']) {
     t.equal(shown.split(`  --${name} <`).length, 2, name)
   }
   t.end()
@@ -201,7 +201,7 @@ test('unprotected ports are refused unless asked for, and the error names the re
   t.equal(refusal({ listen: '0.0.0.0:7400', auth: 'trytond=http://127.0.0.1:8000' }), 'taken')
   t.match(refusal({ apiKey: secret }), /^apiKeyFile and apiKey \(CARILLON_API_KEY\) have no effect without --auth/)
   t.match(refusal({ secret, secretFile: '/run/secret' }), /exclude each other/)
-  t.match(refusal({ proxies: 1, trustProxy: ['10.0.0.1'] }), /^proxies and trustProxy exclude each other/)
+  t.match(refusal({ proxyHops: 1, trustProxy: ['10.0.0.1'] }), /^proxyHops and trustProxy exclude each other/)
   t.match(refusal({ peerListen: '0.0.0.0:7600', secret }), /^advertise must say where other nodes reach this one/)
   t.equal(refusal({ peerListen: '0.0.0.0:7600', secret, advertise: 'a:7600' }), 'taken')
   t.end()
@@ -307,12 +307,12 @@ test('options that contradict each other are refused together, and accepted alon
   const pairs = [
     [{ jetstream }, { join: peers }, /have no peers/],
     [{ jetstream }, { observe: peers }, /every node follows the streams/],
-    [{ jetstream }, { minMembers: 2 }, /replicas of its streams/],
+    [{ jetstream }, { quorum: 2 }, /replicas of its streams/],
     [{ jetstream }, { workers: 2 }, /start further nodes/],
     [{ jetstream }, { channelRetention: ['a=newest:1d'] }, /takes no age/],
     [{ jetstream, jetstreamRetentionSeconds: 4000 }, { retentionSeconds: 5000 }, /must be 0, or at least/],
     [{ observe: peers }, { join: peers }, /exclude each other/],
-    [{ proxies: 1 }, { trustProxy: ['10.0.0.0/8'] }, /exclude each other/],
+    [{ proxyHops: 1 }, { trustProxy: ['10.0.0.0/8'] }, /exclude each other/],
     [{ secret: 's'.repeat(32) }, { secretFile: 'file' }, /exclude each other/],
     [{ ...jwt, apiKey: 't'.repeat(32) }, { ...jwt, apiKeyFile: 'file' }, /exclude each other/],
     [jwt, { auth: 'jwt', jwtKeyFile: 'file' }, /exclude each other/],

@@ -52,7 +52,7 @@ class Crowd {
       id: `${i}`,
       subscribers,
       weight: this.weights[i] ?? 1,
-      room: (this.capacities[i] ?? 1e6) - subscribers,
+      capacity: (this.capacities[i] ?? 1e6) - subscribers,
     }))
   }
 
@@ -161,7 +161,7 @@ for (const { proxy, route, connections, staySeconds } of attacks)
     t.end()
   })
 
-test('nobody is moved for the sake of a node without room', (t) => {
+test('nobody is moved for the sake of a node without capacity', (t) => {
   t.equal(new Crowd([45, 45, 9], leastConnections, undefined, [1000, 1000, 9]).run(300), 0)
   t.equal(new Crowd([900, 90, 9], leastConnections, undefined, [900, 90, 9]).run(300), 0, 'all are full')
   t.end()
@@ -176,7 +176,7 @@ test('full nodes fill a small node, and then stop moving', (t) => {
 })
 
 test('equal counts are uneven if one node has all the polls', (t) => {
-  const loads = [0, 0, 80].map((polls, i) => ({ id: `${i}`, subscribers: 80, polls, weight: 1, room: 1000 }))
+  const loads = [0, 0, 80].map((polls, i) => ({ id: `${i}`, subscribers: 80, polls, weight: 1, capacity: 1000 }))
   const [first, , last] = loads.map((own) => {
     const balancer = new MixedBalancer()
     balancer.check(own, loads, 0)
@@ -196,8 +196,8 @@ test('nobody is moved for a while after a node has joined', (t) => {
 
 test('a node that is slightly too full moves no more clients than its excess', (t) => {
   // The reports of the other nodes lag behind, so at first they show none of the moved clients.
-  const others = [1100, 880].map((subscribers, i) => ({ id: `${i}`, subscribers, weight: 1, room: 1e6 }))
-  const own = { id: 'own', subscribers: 1020, weight: 1, room: 1e6 }
+  const others = [1100, 880].map((subscribers, i) => ({ id: `${i}`, subscribers, weight: 1, capacity: 1e6 }))
+  const own = { id: 'own', subscribers: 1020, weight: 1, capacity: 1e6 }
   const balancer = new Balancer()
   for (let ms = 0; ms < balancerLimits.afterChangeMs + 3000; ms += 1000)
     own.subscribers -= balancer.check(own, [own, ...others], ms)
@@ -207,7 +207,7 @@ test('a node that is slightly too full moves no more clients than its excess', (
 })
 
 const loadsOf = (...counts: number[]): Load[] =>
-  counts.map((subscribers, i) => ({ id: `${i}`, subscribers, weight: 1, room: 1e6 }))
+  counts.map((subscribers, i) => ({ id: `${i}`, subscribers, weight: 1, capacity: 1e6 }))
 
 /** Returns a function that shows the same loads to the first node's balancer for some seconds, and lists its moves. */
 const createWatcher = () => {
@@ -261,7 +261,7 @@ test('nobody is moved while clients reconnect in a storm', (t) => {
     let moves = 0
     for (let second = 0; second < 60; second++) {
       const counts = [5000 + growth * second, 1000]
-      const loads = counts.map((subscribers, i) => ({ id: `${i}`, subscribers, weight: 1, room: 1e6 }))
+      const loads = counts.map((subscribers, i) => ({ id: `${i}`, subscribers, weight: 1, capacity: 1e6 }))
       moves += balancer.check(loads[0] as Load, loads, second * 1000)
     }
     return moves

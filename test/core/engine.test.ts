@@ -1,6 +1,6 @@
 // What the engine does around its log: it takes back what a large payer holds, wakes in time, and contains bugs.
 import { test } from 'tap'
-import { leaseDatabaseOf, patternName } from '../../src/core/channels/names.js'
+import { leaseTenantOf, patternName } from '../../src/core/channels/names.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { Poll } from '../../src/core/step.js'
@@ -23,7 +23,7 @@ const fill = (node: SingleNode): PollResult[] => {
   return held
 }
 
-const limits: Partial<CoreOptions>[] = [{ subscribersMax: 40 }, { subscriptionsMax: 40 }, { memoryBytes: 200_000 }]
+const limits: Partial<CoreOptions>[] = [{ subscribersMax: 40 }, { subscriptionsMax: 40 }, { maxMemory: 200_000 }]
 for (const options of limits)
   test(`at the limit ${Object.keys(options)}, the largest payer loses its oldest poll to a newcomer`, (t) => {
     const node = new SingleNode(options)
@@ -88,19 +88,19 @@ test('a bug in a poll fails only that poll, is reported, and leaves no subscript
 })
 
 test('after a long pause, a node refuses presence messages, but no others', (t) => {
-  const outcomesAfterPause = (database: string): unknown[] => {
+  const outcomesAfterPause = (tenant: string): unknown[] => {
     const node = new SingleNode()
     node.pass(300)
     node.ms += 2 * coreDefaults.presenceTimeoutMs
-    const messages = [message('presence:a\0ann\0\0left', 1, { database })]
+    const messages = [message('presence:a\0ann\0\0left', 1, { tenant })]
     const id = { observer: nodeId(1), number: 1 }
     const forwarded = node
-      .received(id.observer, { type: 'forward', ...id, ageMs: 0, ack: 'all', minCopies: 1, more: false, messages })
+      .received(id.observer, { type: 'forward', ...id, ageMs: 0, ack: 'all', minReplicas: 1, more: false, messages })
       .flatMap((each) => (each.type === 'send' && each.message.type === 'forwarded' ? each.message.outcome.ok : []))
     return [...forwarded, node.publish(messages)?.ok]
   }
   t.strictSame(outcomesAfterPause('main'), [true, true])
-  t.strictSame(outcomesAfterPause(leaseDatabaseOf('main')), [false, false])
+  t.strictSame(outcomesAfterPause(leaseTenantOf('main')), [false, false])
   t.end()
 })
 
@@ -115,7 +115,7 @@ test('a node that is not ready reserves no channels for the requests that it ref
 })
 
 test('the patterns of the largest payer give way, too', (t) => {
-  const node = new SingleNode({ memoryBytes: 200_000 })
+  const node = new SingleNode({ maxMemory: 200_000 })
   for (let n = 0; n < 200; n++) node.poll('now', [patternName(`${n}*`)], { subscriber: { payer: 'eve' }, waitMs: 0 })
   for (let n = 0; n < 20; n++) t.equal(wait(node, `user${n}`, 'news').refusal, undefined)
   t.strictSame(node.engine.audit(), [])
@@ -125,7 +125,7 @@ test('the patterns of the largest payer give way, too', (t) => {
 test('a bug in the checks of a publish fails only that publish, and is reported', (t) => {
   const node = new SingleNode()
   const claim = {
-    subject: '',
+    user: '',
     get key(): string {
       throw new Error('a bug')
     },
@@ -139,15 +139,15 @@ test('a bug in the checks of a publish fails only that publish, and is reported'
   t.end()
 })
 
-test('a node without room for channels still takes the leases and lists that are forwarded to it', (t) => {
-  const node = new SingleNode({ channelsMax: 10, databaseShare: 100 })
+test('a node without capacity for channels still takes the leases and lists that are forwarded to it', (t) => {
+  const node = new SingleNode({ maxChannels: 10, maxTenantShare: 100 })
   for (let n = 0; n < 20; n++) node.publish(message(`${n}`, n), { payer: `user${n}` })
   const messages = [
     message('new', 1),
     message('presence:a', 1),
-    message('a\0ann\0\0lease', 1, { database: leaseDatabaseOf('main'), ttlMs: 1000 }),
+    message('a\0ann\0\0lease', 1, { tenant: leaseTenantOf('main'), ttlMs: 1000 }),
   ]
-  const forward = { type: 'forward', observer: nodeId(1), ageMs: 0, ack: 'all', minCopies: 1, more: false } as const
+  const forward = { type: 'forward', observer: nodeId(1), ageMs: 0, ack: 'all', minReplicas: 1, more: false } as const
   const effects = messages.flatMap((each, number) => node.received(nodeId(1), { ...forward, number, messages: [each] }))
   t.strictSame(
     effects.flatMap((each) =>

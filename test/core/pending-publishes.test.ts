@@ -10,7 +10,7 @@ test('a publish that has waited for its predecessor times out before the younger
   const results = { published: (publisher: object) => ended.push(publisher) } as unknown as Results
   const pending = new PendingPublishes({ results, timeoutMs: 1000, timedOut: () => ({}) as Outcome })
   for (const sinceMs of [500, 100, 200, 600]) {
-    const publish = { type: 'publish', publisher: { sinceMs }, messages: [], ack: 'all', minCopies: 1 } as const
+    const publish = { type: 'publish', publisher: { sinceMs }, messages: [], ack: 'all', minReplicas: 1 } as const
     pending.add(new PendingPublish(publish, sinceMs, []))
   }
   t.equal(pending.nextMs, 1100)
@@ -23,7 +23,7 @@ test('a publish that has waited for its predecessor times out before the younger
 test('of several publishes that have waited for their predecessors, the oldest times out first', (t) => {
   const results = { published: () => {} } as unknown as Results
   const pending = new PendingPublishes({ results, timeoutMs: 1000, timedOut: () => ({}) as Outcome })
-  const publish = { type: 'publish', publisher: {}, messages: [], ack: 'all', minCopies: 1 } as const
+  const publish = { type: 'publish', publisher: {}, messages: [], ack: 'all', minReplicas: 1 } as const
   for (const sinceMs of [500, 600, 300, 100, 550]) pending.add(new PendingPublish(publish, sinceMs, []))
   const deadlines: number[] = []
   for (; pending.size > 0; pending.expire(pending.nextMs)) deadlines.push(pending.nextMs)
@@ -44,21 +44,21 @@ test('a key that two members accept together for different messages is refused a
   t.end()
 })
 
-test('a publish fails with an unknown outcome if the view shrinks below its number of copies', (t) => {
+test('a publish fails with an unknown outcome if the view shrinks below its number of replicas', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-  const publisher = a.publish(message('a', 1), { minCopies: 2 })
+  const publisher = a.publish(message('a', 1), { minReplicas: 2 })
   net.kill(b)
   net.until(() => a.outcomes.has(publisher))
-  t.match(a.outcomes.get(publisher), { code: 'too_few_copies', reason: /held by 1 node, not 2/, unknown: true })
+  t.match(a.outcomes.get(publisher), { code: 'too_few_replicas', reason: /held by 1 node, not 2/, unknown: true })
   t.end()
 })
 
-test('forwarded requests that overtake their predecessors are charged to their publisher in their database', (t) => {
+test('forwarded requests that overtake their predecessors are charged to their publisher in their tenant', (t) => {
   const node = new SingleNode({ unacknowledgedBytes: 10_000 / earlyLimits.bytesShare })
-  const claim = { subject: '', key: 'producer', settled: 1 }
-  const waits = (database: string, bytes: number): boolean =>
-    !node.publish(message('a', 'x'.repeat(bytes), { database, publisher: 'eve', claim, number: 5 }))
+  const claim = { user: '', key: 'producer', ackedBelow: 1 }
+  const waits = (tenant: string, bytes: number): boolean =>
+    !node.publish(message('a', 'x'.repeat(bytes), { tenant, publisher: 'eve', claim, number: 5 }))
   t.strictSame([waits('main', 7000), waits('main', 1000), waits('other', 1000)], [true, false, true])
   t.end()
 })

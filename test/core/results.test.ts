@@ -18,7 +18,7 @@ test('deliveries are counted for each subscriber, and those to streams once more
 test('each successful publish is timed, and counts as a duplicate only if it repeats a message', (t) => {
   const node = new SingleNode()
   for (const key of 'abca') node.publish(message('a', 1, { key }))
-  node.publish(message('a', 1), { minCopies: 2 })
+  node.publish(message('a', 1), { minReplicas: 2 })
   const { counters, times } = node.engine.status(node.now)
   t.equal(counters['duplicates'], 1)
   t.equal(times.publish.counts[0], 4)
@@ -27,9 +27,9 @@ test('each successful publish is timed, and counts as a duplicate only if it rep
 
 test('gaps are counted in total and by their reason', (t) => {
   const results = new Results(() => {})
-  for (const reason of [undefined, 'evicted', 'other_log', 'unknown_origin', 'unknown_origin'] as const)
+  for (const reason of [undefined, 'evicted', 'log_replaced', 'unknown_cursor', 'unknown_cursor'] as const)
     results.makeAnswer([], '', reason)
-  t.match(results.counters, { gaps: 4, gaps_other_log: 1, gaps_unknown_origin: 2 })
+  t.match(results.counters, { gaps: 4, gaps_log_replaced: 1, gaps_unknown_cursor: 2 })
   t.end()
 })
 
@@ -49,7 +49,7 @@ test('the refusal of a batch names its faulty messages, and other refusals have 
   const node = new SingleNode()
   node.publish(message('a', 1, { key: 'k', digest: 'one' }))
   const conflict = message('a', 2, { key: 'k', digest: 'two' })
-  t.match(node.publish([message('a', 0), conflict])?.faults, [{ index: 1, code: 'key_conflict' }])
-  t.equal('faults' in (node.publish(conflict) ?? {}), false)
+  t.match(node.publish([message('a', 0), conflict])?.errors, [{ index: 1, code: 'key_conflict' }])
+  t.equal('errors' in (node.publish(conflict) ?? {}), false)
   t.end()
 })

@@ -53,7 +53,7 @@ test("the node's limits apply to heads, and its idle time closes nothing of the 
   const { server, connect, pass } = openProgram(t)
   const socket = await connect().send(get('/push/livez', 'Host: second'), health)
   t.strictSame(socket.statuses, [400, 200])
-  await pass(httpDefaults.keepAliveMs)
+  await pass(httpDefaults.keepAliveTimeoutMs)
   t.equal(server.connections.size, 0)
   t.equal(socket.state, 'open')
 })

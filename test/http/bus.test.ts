@@ -26,7 +26,7 @@ test('a Tryton client is given one message, byte by byte as it was published', a
   t.equal(reply.status, 200)
   t.equal(reply.headers.get('content-type'), 'application/json')
   t.equal(reply.body, '{"channel":"client:é","message":{"b":"é","message_id":"id-1","a": 1E2}}')
-  t.match(server.bus.polls[0], { database: 'tryton', channels: ['client:é'], from: { recentMs: 5000 } })
+  t.match(server.bus.polls[0], { tenant: 'tryton', channels: ['client:é'], from: { recentMs: 5000 } })
 })
 
 test('headers that stay in memory while a poll waits count as its own', async (t) => {
@@ -79,8 +79,8 @@ test('a page of messages with gap and late marks', async (t) => {
     '{"messages":[],"cursor":"c","gap":true,"reason":"evicted","oldest":"o"}',
   )
   t.equal(
-    await ask({ messages: [], cursor: 'c', gap: { reason: 'unknown_origin' } }),
-    '{"messages":[],"cursor":"c","gap":true,"reason":"unknown_origin"}',
+    await ask({ messages: [], cursor: 'c', gap: { reason: 'unknown_cursor' } }),
+    '{"messages":[],"cursor":"c","gap":true,"reason":"unknown_cursor"}',
   )
 })
 
@@ -99,32 +99,32 @@ test('many subscribers, of both kinds, share one answer', async (t) => {
   t.equal(JSON.parse(bodies[1]?.body ?? '').messages[0].message.d.length, 20_000)
 })
 
-test('a publish is answered with id and copies', async (t) => {
+test('a publish is answered with id and replicas', async (t) => {
   const server = await TestServer.set(t)
   const reply = await server.post('/main/bus/publish', '{"channel":"a","message":{"n":1}}', ['Idempotency-Key: k'])
   t.equal(reply.status, 200)
-  t.equal(reply.body, '{"message_id":"id-0","copies":3}')
+  t.equal(reply.body, '{"message_id":"id-0","replicas":3}')
   t.match(server.bus.publishes[0], {
-    messages: [{ database: 'main', channel: 'a', claim: { key: 'k' } }],
+    messages: [{ tenant: 'main', channel: 'a', claim: { key: 'k' } }],
     ack: 'all',
-    minCopies: 1,
+    minReplicas: 1,
   })
-  server.bus.outcome = () => ({ ok: true, ids: ['first'], copies: 2, duplicates: [true] })
+  server.bus.outcome = () => ({ ok: true, ids: ['first'], replicas: 2, duplicates: [true] })
   const again = await server.post('/main/bus/publish', '{"channel":"a","message":{"n":1}}', ['idempotency-key: k'])
-  t.equal(again.body, '{"message_id":"first","copies":2,"duplicate":true}')
+  t.equal(again.body, '{"message_id":"first","replicas":2,"duplicate":true}')
   const notify = await server.post('/main/bus/notify', '{"title":"t","user":1}')
-  t.equal(notify.body, '{"message_id":"first","copies":2,"duplicate":true}')
+  t.equal(notify.body, '{"message_id":"first","replicas":2,"duplicate":true}')
 })
 
 test('a batch is answered with ids', async (t) => {
   const server = await TestServer.set(t)
   const items = '{"channel":"a","message":{}},{"channel":"b","message":{}}'
-  const reply = await server.post('/d%2Fb/bus/publish', `{"messages":[${items}],"min_copies":2}`)
-  t.equal(reply.body, '{"message_ids":["id-0","id-1"],"copies":3}')
-  t.match(server.bus.publishes[0], { messages: [{ database: 'd/b' }, { channel: 'b' }], minCopies: 2 })
-  server.bus.outcome = () => ({ ok: true, ids: ['new', 'old'], copies: 2, duplicates: [false, true] })
+  const reply = await server.post('/d%2Fb/bus/publish', `{"messages":[${items}],"min_replicas":2}`)
+  t.equal(reply.body, '{"message_ids":["id-0","id-1"],"replicas":3}')
+  t.match(server.bus.publishes[0], { messages: [{ tenant: 'd/b' }, { channel: 'b' }], minReplicas: 2 })
+  server.bus.outcome = () => ({ ok: true, ids: ['new', 'old'], replicas: 2, duplicates: [false, true] })
   const again = await server.post('/main/bus/publish', `{"messages":[${items}]}`)
-  t.equal(again.body, '{"message_ids":["new","old"],"copies":2,"duplicates":[1]}')
+  t.equal(again.body, '{"message_ids":["new","old"],"replicas":2,"duplicates":[1]}')
 })
 
 test('a body in pieces is the same as a body in one', async (t) => {
@@ -162,7 +162,7 @@ test('errors of the core have a status and a Retry-After', async (t) => {
   const server = await TestServer.set(t)
   const codes = [
     ['key_conflict', 409, undefined],
-    ['too_few_copies', 503, '1'],
+    ['too_few_replicas', 503, '1'],
     ['overloaded', 503, '1'],
     ['draining', 503, '1'],
   ] as const

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { ClientEvents, eventLimits } from '../../src/http/client-events.js'
 
-const user = (subject?: string, database = 'main') => ({ subject, database, address: '192.0.2.1' })
+const user = (user?: string, tenant = 'main') => ({ user, tenant, address: '192.0.2.1' })
 
 test('a noisy user keeps a few short events, and pushes out nobody else', (t) => {
   const events = new ClientEvents()
@@ -15,12 +15,12 @@ test('a noisy user keeps a few short events, and pushes out nobody else', (t) =>
   t.end()
 })
 
-test('the events of a user are those of one database, and the refusals of unknown clients', (t) => {
+test('the events of a user are those of one tenant, and the refusals of unknown clients', (t) => {
   const events = new ClientEvents()
-  for (const database of ['main', 'other']) events.add('gap', 'evicted', user('ann', database))
+  for (const tenant of ['main', 'other']) events.add('gap', 'evicted', user('ann', tenant))
   events.add('refusal', 'too many connections', user(undefined, ''))
   events.add('disconnect', 'closed', user())
-  const found = events.of('ann', 'main').map(({ subject, reason, count }) => `${subject} ${reason} ${count}`)
+  const found = events.of('ann', 'main').map(({ user, reason, count }) => `${user} ${reason} ${count}`)
   t.strictSame(found, ['ann evicted 1', 'undefined too many connections 1'])
   t.end()
 })

@@ -7,7 +7,7 @@ import { WorkQueue } from '../../src/runtime/work-queue.js'
 import { compare } from '../support/compare.js'
 
 test('an IPv6 client counts by its first 64 bits, and a trusted proxy has no limit of its own', (t) => {
-  const options = { ...httpDefaults, connectionsMax: 6, connectionsPerAddressMax: 2, trustedProxies: ['10.0.0.0/8'] }
+  const options = { ...httpDefaults, maxConnections: 6, maxConnectionsPerAddress: 2, trustProxy: ['10.0.0.0/8'] }
   const limits = new Connections(
     options,
     new Counters(0, () => {}),
@@ -26,6 +26,6 @@ test('an IPv6 client counts by its first 64 bits, and a trusted proxy has no lim
 })
 
 test('one address can take no more than a quarter of all connections', (t) => {
-  compare(t, httpDefaults.connectionsPerAddressMax, '<=', httpDefaults.connectionsMax / 4)
+  compare(t, httpDefaults.maxConnectionsPerAddress, '<=', httpDefaults.maxConnections / 4)
   t.end()
 })

@@ -7,12 +7,12 @@ import { httpDefaults } from '../../src/http/limits.js'
 import { empty } from '../support/fake-bus.js'
 import { get, openPort, poll, post, publish, rest } from './in-memory.js'
 
-const { headerTimeoutMs, bodyTimeoutMs, keepAliveMs, writeTimeoutMs } = httpDefaults
+const { headerTimeoutMs, bodyTimeoutMs, keepAliveTimeoutMs, writeTimeoutMs } = httpDefaults
 const large = { ...empty, cursor: 'c'.repeat(2 ** 16) }
 const health = get('/livez')
 
 for (const [what, text, limitMs, statuses, state] of [
-  ['an idle connection', '', keepAliveMs - 1000, [200], 'closed'],
+  ['an idle connection', '', keepAliveTimeoutMs - 1000, [200], 'closed'],
   ['half a head', 'GET /', headerTimeoutMs, [200, 408], 'ended'],
   ['half a body', publish().slice(0, -1), bodyTimeoutMs, [200, 408], 'ended'],
   ['half the body of a refused request', post('/nowhere', {}).slice(0, -1), bodyTimeoutMs, [200, 404], 'ended'],
@@ -36,7 +36,7 @@ test('a silent new connection times out, but not one whose request arrives just 
   clock.ms += headerTimeoutMs
   server.connections.check(clock.ms)
   await late.send(poll())
-  await pass(keepAliveMs)
+  await pass(keepAliveTimeoutMs)
   t.strictSame(silent.statuses, [408])
   t.strictSame(late.statuses, [])
 })
@@ -128,7 +128,7 @@ test('after a last response, the node keeps reading unless the client is known t
 })
 
 test('only a limited number of refused connections linger', async (t) => {
-  const { server, connect } = openPort(t, { connectionsMax: 0, lingerMax: 1 })
+  const { server, connect } = openPort(t, { maxConnections: 0, lingerMax: 1 })
   const [first, second] = [await connect().send(publish()), await connect().send(publish())]
   t.equal(first.state, 'ended')
   t.equal(second.state, 'closed')
@@ -216,7 +216,7 @@ test('a reload applies to a connection that repeats its request', async (t) => {
   const { server, connect } = openPort(t)
   const request = publish('Origin: http://app')
   const socket = await connect().send(request)
-  server.applyConfig({ corsOrigins: ['http://app'], urlBytes: 5 }, undefined)
+  server.applyConfig({ corsOrigins: ['http://app'], maxUrlBytes: 5 }, undefined)
   t.strictSame((await socket.send(request)).statuses, [200, 431])
   t.match(socket.text, /Access-Control-Allow-Origin: http:\/\/app/)
 })
@@ -304,7 +304,7 @@ test('a move takes each waiting poll once, and leaves browsers alone that publis
 })
 
 test('a connection that has failed frees its place', async (t) => {
-  const { connect } = openPort(t, { connectionsMax: 1 })
+  const { connect } = openPort(t, { maxConnections: 1 })
   connect().emit('error', new Error('a TLS socket stays open after an error'))
   await rest()
   t.strictSame((await connect().send(publish())).statuses, [200])

@@ -111,12 +111,8 @@ test("a page is the node's own by Host, or by the headers of a trusted proxy", (
 test('an open node answers for names that no attacker can own, and for those that it was given', (t) => {
   const own = ['10.0.0.1:7400', '[::ffff:10.0.0.1]', 'push', 'push.internal', 'node.example:7400']
   const all = [...own, 'given.example.', 'app.example', 'evil.example']
-  const findAllowed = (allowedHosts: string[], corsOrigins: string[], hasAccessControl = false): string[] => {
-    const hosts = new AllowedHosts(
-      { allowedHosts, corsOrigins },
-      (host) => host === 'node.example:7400',
-      hasAccessControl,
-    )
+  const findAllowed = (allowHost: string[], corsOrigins: string[], hasAccessControl = false): string[] => {
+    const hosts = new AllowedHosts({ allowHost, corsOrigins }, (host) => host === 'node.example:7400', hasAccessControl)
     return all.filter((host) => hosts.isAllowed(host))
   }
   t.strictSame(findAllowed([], []), own)

@@ -38,7 +38,13 @@ test('members, elements and escapes count towards jsonValues', async (t) => {
   const publish = (value: string) => server.post('/main/bus/publish', `{"channel":"a","message":{"v":${value}}}`)
   for (const value of values(97)) t.equal((await publish(value)).status, 200)
   for (const value of values(98)) t.match(await publish(value), { status: 413, body: /send fewer messages/ })
-  compare(t, httpDefaults.jsonValues, '>', httpDefaults.bodyBytes / 2 + 10, 'by default, every single message fits')
+  compare(
+    t,
+    httpDefaults.jsonValues,
+    '>',
+    httpDefaults.maxMessageBytes / 2 + 10,
+    'by default, every single message fits',
+  )
 })
 
 test('escaped keys are compared without decoding them', (t) => {
@@ -58,16 +64,16 @@ test('only the first cookies of one name are tried', (t) => {
   t.end()
 })
 
-test('a database and a subject leave inbound bytes to others, but the largest request fits', (t) => {
-  const options = { ...httpDefaults, inboundBytes: 1000, batchBytes: 100, headerBytes: 0 }
+test('a tenant and a user leave inbound bytes to others, but the largest request fits', (t) => {
+  const options = { ...httpDefaults, inboundBytes: 1000, maxBatchBytes: 100, maxHeaderBytes: 0 }
   const inbound = new Inbound(options)
-  const sender = (database: string, subject: string) => ({
-    database,
-    identity: { ...anonymous, subject },
-    payer: `${database} ${subject}`,
+  const sender = (tenant: string, user: string) => ({
+    tenant,
+    identity: { ...anonymous, user },
+    payer: `${tenant} ${user}`,
   })
-  const take = (database: string, subject: string): number => {
-    const hold = inbound.openAccount(sender(database, subject), () => hold(0))
+  const take = (tenant: string, user: string): number => {
+    const hold = inbound.openAccount(sender(tenant, user), () => hold(0))
     let bytes = 0
     t.throws(
       () => {
@@ -81,7 +87,7 @@ test('a database and a subject leave inbound bytes to others, but the largest re
   t.equal(take('one', 'bob'), 810, 'the larger body gives way')
   compare(t, take('two', 'alice'), '>', 0)
   t.doesNotThrow(() =>
-    new Inbound({ ...options, batchBytes: 1000 }).openAccount(sender('one', 'alice'), () => {})(1000),
+    new Inbound({ ...options, maxBatchBytes: 1000 }).openAccount(sender('one', 'alice'), () => {})(1000),
   )
   t.end()
 })
@@ -156,7 +162,7 @@ test('incomplete bodies without a token leave inbound bytes to clients with one'
   })
   const server = await TestServer.set(
     t,
-    { inboundBytes: 100_000, batchBytes: 10_000, headerBytes: 1024 },
+    { inboundBytes: 100_000, maxBatchBytes: 10_000, maxHeaderBytes: 1024 },
     authenticator,
   )
   for (let i = 0; i < 60; i++) {
@@ -186,7 +192,7 @@ test('streams whose tokens expire together end in several turns', async (t) => {
   for (let i = 0; i < 100; i++) {
     const end = (): void => streams.remove(Object.assign(stream, { isClosed: true }))
     const identity = { ...anonymous, untilMs: 0 }
-    const request = { database: 'main', identity, reportAccess() {} }
+    const request = { tenant: 'main', identity, reportAccess() {} }
     const fields = { transport: { counts }, end, identity, request, socket: { writableLength: 0 } }
     const stream = fields as unknown as Stream
     streams.add(stream)

@@ -5,7 +5,7 @@ import { Counters } from '../../src/http/counters.js'
 import { createErrorResponse } from '../../src/http/errors.js'
 import { stopClock } from '../support/clock.js'
 
-const ann = { subject: 'ann', address: '10.0.0.1', database: 'main' }
+const ann = { user: 'ann', address: '10.0.0.1', tenant: 'main' }
 
 const createCounters = () => {
   const reports: Report[] = []
@@ -16,8 +16,8 @@ test('refusals are counted, logged unless the node is at fault, and kept for the
   const { counters, reports } = createCounters()
   for (const code of ['moved', 'not_ready', 'forbidden'] as const)
     counters.refuse(createErrorResponse(code, 'why'), ann)
-  counters.refuse(createErrorResponse('not_found', 'why'), { ...ann, database: '' })
-  counters.refuse(createErrorResponse('overloaded', 'why', { limit: 'connections' }), { ...ann, database: '' })
+  counters.refuse(createErrorResponse('not_found', 'why'), { ...ann, tenant: '' })
+  counters.refuse(createErrorResponse('overloaded', 'why', { limit: 'connections' }), { ...ann, tenant: '' })
   t.strictSame([...counters.refusals.keys()], ['not_ready', 'forbidden', 'not_found', 'overloaded'])
   t.strictSame([...counters.limits], [['connections', 1]])
   t.strictSame(
@@ -59,15 +59,15 @@ test('an internal error is logged with its stack, and free descriptors are not l
   t.end()
 })
 
-test('events are merged only if their type, reason and database are equal', (t) => {
+test('events are merged only if their type, reason and tenant are equal', (t) => {
   const { events } = createCounters().counters
   events.add('gap', 'why', ann)
   events.add('disconnect', 'why', ann)
-  events.add('gap', 'why', { ...ann, database: 'shop' })
+  events.add('gap', 'why', { ...ann, tenant: 'shop' })
   events.add('gap', 'why', ann)
-  for (const type of ['gap', 'refusal'] as const) events.add(type, 'why', { ...ann, subject: undefined })
+  for (const type of ['gap', 'refusal'] as const) events.add(type, 'why', { ...ann, user: undefined })
   t.strictSame(
-    events.of('ann', 'main').map(({ subject, type, count }) => `${subject} ${type} ${count}`),
+    events.of('ann', 'main').map(({ user, type, count }) => `${user} ${type} ${count}`),
     ['ann disconnect 1', 'ann gap 2', 'undefined refusal 1'],
   )
   t.end()

@@ -66,8 +66,8 @@ test('a changed list reaches a limited number of clients in each check', (t) => 
 
 test('only the single member of a mesh is alone', (t) => {
   const single = { ...new FakeBus().status(), members: membersAt('a') }
-  t.hasStrict(identify(single), { isAlone: true })
+  t.hasStrict(identify(single), { alone: true })
   for (const more of [{ members: membersAt('a', 'b') }, { log: { kind: 'jetstream' } }, { observer: {} }])
-    t.hasStrict(identify({ ...single, ...more } as Status), { isAlone: false })
+    t.hasStrict(identify({ ...single, ...more } as Status), { alone: false })
   t.end()
 })

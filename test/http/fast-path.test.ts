@@ -55,7 +55,7 @@ test('cut at every byte', async (t) => {
 })
 
 test('long messages, in one piece or in many, one behind the other or behind others', async (t) => {
-  const stages = await pair(t, { bodyBytes: 2 ** 20 })
+  const stages = await pair(t, { maxMessageBytes: 2 ** 20 })
   const publish = (size: number, more = ''): string =>
     post('/main/bus/publish', `{"channel":"a","message":{"n":${size},"x":"${'x'.repeat(size)}","y":"é\\n"${more}}}`)
   const long = publish(16_384)
@@ -139,7 +139,7 @@ test('a poll ends when its connection closes', async (t) => {
 })
 
 test('an idle connection is closed, a waiting one is not', async (t) => {
-  const server = await TestServer.set(t, { keepAliveMs: 20, checkMs: 5 })
+  const server = await TestServer.set(t, { keepAliveTimeoutMs: 20, checkMs: 5 })
   const [waiting, resting] = [await server.open(), await server.open()]
   waiting.send('POST', '/main/bus/poll', waits)
   await until('waiting', () => server.bus.waiting.size === 1)

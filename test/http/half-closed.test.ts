@@ -79,7 +79,7 @@ class Scene {
 
   /** Waits for this many publishes, and answers them some turns after the clients have closed their sending side. */
   async confirm(count: number): Promise<void> {
-    const outcome = { ok: true, ids: ['id'], copies: 3, duplicates: [false] } as const
+    const outcome = { ok: true, ids: ['id'], replicas: 3, duplicates: [false] } as const
     for (let n = 0; n < count; n++) {
       const { publisher } = await until('published', () => this.bus.publishes[n])
       for (let i = 0; i < 20; i++) await new Promise((resolve) => setTimeout(resolve, 1))

@@ -111,13 +111,13 @@ run('what is asked of the wrong place, or in the wrong way', [
   ['a slash too many', post('/main/bus/', poll), 404, 'not_found', 'open'],
   ['one too few', post('/main', poll), 404, 'not_found', 'open'],
   ['__proto__ for an action', post('/main/bus/__proto__', poll), 404, 'not_found', 'open'],
-  ['no database', post('//bus', poll), 400, 'bad_request', 'open'],
-  ['dots for a database', post('/../bus', poll), 400, 'bad_request', 'open'],
+  ['no tenant', post('//bus', poll), 400, 'bad_request', 'open'],
+  ['dots for a tenant', post('/../bus', poll), 400, 'bad_request', 'open'],
   ['encoded dots', post('/%2e%2e/bus', poll), 400, 'bad_request', 'open'],
   ['%00', post('/%00/bus', poll), 400, 'bad_request', 'open'],
   ['%ZZ', post('/%ZZ/bus', poll), 400, 'bad_request', 'open'],
   ['overlong UTF-8', post('/%c0%af/bus', poll), 400, 'bad_request', 'open'],
-  ['a long database', post(`/${'x'.repeat(257)}/bus`, poll), 400, 'bad_request', 'open'],
+  ['a long tenant', post(`/${'x'.repeat(257)}/bus`, poll), 400, 'bad_request', 'open'],
   ['GET of a route for POST', get('/main/bus'), 405, 'method_not_allowed', 'open'],
   ['DELETE', 'DELETE /main/bus/publish HTTP/1.1\r\nHost: h\r\n\r\n', 405, 'method_not_allowed', 'open'],
   ['POST to a route for GET', post('/cluster', poll), 405, 'method_not_allowed', 'open'],
@@ -218,7 +218,7 @@ run('what is no good body', [
 ])
 
 const big = 'x'.repeat(3000)
-const small: Partial<HttpOptions> = { bodyBytes: 1000, batchBytes: 2000, dropBytes: 100, inboundBytes: 10_000 }
+const small: Partial<HttpOptions> = { maxMessageBytes: 1000, maxBatchBytes: 2000, dropBytes: 100, inboundBytes: 10_000 }
 
 run(
   'what is too large',

@@ -68,7 +68,7 @@ test('the request timeout does not apply to a waiting poll', async (t) => {
 })
 
 test('idle connections are closed', async (t) => {
-  const server = await TestServer.set(t, { keepAliveMs: 1, checkMs: 10 })
+  const server = await TestServer.set(t, { keepAliveTimeoutMs: 1, checkMs: 10 })
   const connection = await server.open()
   t.equal((await connection.send('GET', '/livez').reply()).status, 200)
   await connection.closed
@@ -76,7 +76,7 @@ test('idle connections are closed', async (t) => {
 })
 
 test('connections, all together', async (t) => {
-  const server = await TestServer.set(t, { connectionsMax: 2, checkMs: 10, lingerMs: 60_000 })
+  const server = await TestServer.set(t, { maxConnections: 2, checkMs: 10, lingerMs: 60_000 })
   const wires = [await server.open(), await server.open()] as const
   t.ok((await serves(wires[0])) && (await serves(wires[1])))
   const refusal = await server.post('/main/bus/poll', now)
@@ -86,7 +86,7 @@ test('connections, all together', async (t) => {
   t.ok(await serves(wires[0]))
   wires[1].close()
   await until('room', () => server.server.counters().http_connections === 1)
-  t.ok(await serves(await server.open()), 'there is room again')
+  t.ok(await serves(await server.open()), 'there is capacity again')
 })
 
 test('during a flood, the accept queue shrinks to what the port accepts in a second', async (t) => {
@@ -109,7 +109,7 @@ test('during a flood, the accept queue shrinks to what the port accepts in a sec
 })
 
 test('connections of one address', async (t) => {
-  const server = await TestServer.set(t, { connectionsPerAddressMax: 1 })
+  const server = await TestServer.set(t, { maxConnectionsPerAddress: 1 })
   const connection = await server.open()
   t.ok(await serves(connection))
   const refusal = await server.post('/main/bus/poll', now)
@@ -136,11 +136,15 @@ test('bodies of all connections together', async (t) => {
   const refusal = await (await begin()).reply()
   t.equal(refusal.status, 503)
   t.equal(codeOf(refusal), 'overloaded')
-  t.equal((await server.post('/main/bus/publish', 'x'.repeat(900))).status, 400, 'a body in one piece needs no room')
+  t.equal(
+    (await server.post('/main/bus/publish', 'x'.repeat(900))).status,
+    400,
+    'a body in one piece needs no capacity',
+  )
   t.equal((await first.write('x'.repeat(100)).reply()).status, 400)
   const second = await begin()
   second.close()
-  await until('there is room again', async () => {
+  await until('there is capacity again', async () => {
     const third = await begin()
     return (await third.write('x'.repeat(100)).reply()).status === 400
   })
@@ -185,7 +189,7 @@ test('unread responses of all connections together', async (t) => {
 })
 
 test('a refusal arrives though the client is still sending', async (t) => {
-  const server = await TestServer.set(t, { bodyBytes: 1000, lingerMs: 60_000 })
+  const server = await TestServer.set(t, { maxMessageBytes: 1000, lingerMs: 60_000 })
   const connection = await server.open()
   connection.send('POST', '/main/bus', 'x'.repeat(2 ** 20))
   t.equal((await connection.reply()).status, 413)

@@ -168,19 +168,19 @@ test('probes and publishes do not wait behind new subscribers, and probes are ne
 test('a revocation is never shed', async (t) => {
   const { ask, server } = openBusyPort(t)
   const handle = (request: HttpRequest): void => request.respond(200, [], '')
-  server.context.router.add([{ path: '/{database}/bus/revoke', methods: ['POST'], right: 'admin', handle }])
+  server.context.router.add([{ path: '/{tenant}/bus/revoke', methods: ['POST'], right: 'admin', handle }])
   t.strictSame((await ask(post('/main/bus/revoke', {}))).statuses, [200])
 })
 
 test('a full node answers probes, and refuses clients in the form that they retry', async (t) => {
-  const { connect, server } = openBusyPort(t, { connectionsMax: 1, excessMax: 2 })
+  const { connect, server } = openBusyPort(t, { maxConnections: 1, excessMax: 2 })
   const served = await connect().send(publish())
   const silent = [connect(), connect()]
   t.match(await connect().send(get('/livez')), { statuses: [200], state: 'ended' })
   t.strictSame(
     silent.map(({ state }) => state),
     ['closed', 'open'],
-    'the oldest of the excess has made room',
+    'the oldest of the excess has made space',
   )
   t.match((await connect().send(publish())).text, /^HTTP.1.1 503 .*"limit":"connections"/s)
   t.match((await connect().send(eventSource())).text, /^HTTP.1.1 200 .*event: end\ndata: .*"limit":"connections"/s)

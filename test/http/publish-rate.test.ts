@@ -22,7 +22,7 @@ const rateOf = (publishRate: number, publishBurst: number, more = {}) => {
   const rate = new PublishRate(options, new TrustedProxies(options), () => clock.ms)
   const charge = (messages: number, address = '10.0.0.1', identity: Identity = anonymous): number | undefined => {
     try {
-      rate.charge(messages, { identity, payer: identity.subject ?? address })
+      rate.charge(messages, { identity, payer: identity.user ?? address })
       return undefined
     } catch (error) {
       return (error as { retryAfterSeconds: number }).retryAfterSeconds
@@ -72,10 +72,10 @@ test('there are so many accounts', (t) => {
   t.end()
 })
 
-test('identifies clients by subject, or by address prefix', (t) => {
-  const nameFrom = (trustedProxies: readonly string[], address: string, forwarded?: string, identity?: Identity) => {
-    const proxies = new TrustedProxies({ trustedProxies, proxyCount: 0 })
-    return identity?.subject ? `subject ${identity.subject}` : addressKey(proxies.clientOf(from(address, forwarded)))
+test('identifies clients by user, or by address prefix', (t) => {
+  const nameFrom = (trustProxy: readonly string[], address: string, forwarded?: string, identity?: Identity) => {
+    const proxies = new TrustedProxies({ trustProxy, proxyHops: 0 })
+    return identity?.user ? `user ${identity.user}` : addressKey(proxies.clientOf(from(address, forwarded)))
   }
   const proxies = ['127.0.0.1', '10.0.0.0/8', 'fd00::/8']
   const rows: readonly (readonly [address: string, forwarded: string | undefined, name: string])[] = [
@@ -97,8 +97,8 @@ test('identifies clients by subject, or by address prefix', (t) => {
     ['fd00::1', '2001:db8:1:2::9', '2001:db8:1:2'],
   ]
   for (const [address, forwarded, name] of rows) t.equal(nameFrom(proxies, address, forwarded), name)
-  const named = { ...anonymous, subject: 'ann' }
-  t.equal(nameFrom(proxies, '192.0.2.1', undefined, named), 'subject ann')
+  const named = { ...anonymous, user: 'ann' }
+  t.equal(nameFrom(proxies, '192.0.2.1', undefined, named), 'user ann')
   t.equal(nameFrom([], '127.0.0.1', '203.0.113.9'), '127.0.0.1', 'nobody is believed unless told so')
   for (const good of ['::1', '10.0.0.0/8', 'fd00::/128']) t.ok(isNetwork(good), good)
   for (const bad of ['', 'localhost', '10.0.0.0/33', '10.0.0/8', '::/129', '::/x', '1.2.3.4/8/8', '1.2.3.4/'])
@@ -143,7 +143,7 @@ test('without a limit, clients are not tracked', async (t) => {
   t.equal(server.server.counters().limit_publish_rate, undefined)
 })
 
-test('a subject has one bucket, wherever it publishes from; the operator has none', async (t) => {
+test('a user has one bucket, wherever it publishes from; the operator has none', async (t) => {
   const { server } = await startAuthServer(t, { http: tight, tokens: ['the-token-of-a-server'] })
   const publishes = async (headers: readonly string[]): Promise<number> =>
     (await server.post('/main/bus/publish', one, headers)).status
@@ -161,7 +161,7 @@ test('a subject has one bucket, wherever it publishes from; the operator has non
 })
 
 test('behind a proxy that is trusted everyone has a bucket; a header of one’s own gives none', async (t) => {
-  const options = { ...tight, trustedProxies: ['127.0.0.0/8'] }
+  const options = { ...tight, trustProxy: ['127.0.0.0/8'] }
   const server = await TestServer.set(t, options)
   const by = async (forwarded: string): Promise<number> =>
     (await server.post('/main/bus/publish', one, [`X-Forwarded-For: ${forwarded}`])).status
@@ -196,7 +196,7 @@ test('a refused client that goes on is not read for a while, and others are serv
     ...tight,
     publishBurst: 1,
     publishPauseMs: 60_000,
-    trustedProxies: ['127.0.0.1'],
+    trustProxy: ['127.0.0.1'],
   })
   const connection = await proxied.open()
   for (let n = 0; n < 3; n++) connection.send('POST', '/main/bus/publish', one)
@@ -267,7 +267,7 @@ test('a refused client is asked to wait for at least a second', (t) => {
 })
 
 test('a connection is paused only for its rate, and never that of a proxy', (t) => {
-  const { rate } = rateOf(1, 1, { trustedProxies: ['10.0.0.9'] })
+  const { rate } = rateOf(1, 1, { trustProxy: ['10.0.0.9'] })
   t.equal(rate.pauseMs({ limit: 'publish_rate' }, '10.0.0.1'), httpDefaults.publishPauseMs)
   t.equal(rate.pauseMs({ limit: 'publish_rate' }, '10.0.0.9'), 0)
   t.equal(rate.pauseMs({ limit: 'pipeline' }, '10.0.0.1'), 0)

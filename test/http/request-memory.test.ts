@@ -34,7 +34,7 @@ for (const [name, bytes] of Object.entries(held))
     t.equal((await connection.reply()).status, 200)
   })
 
-test('a refused head does not wait for its body if there is no room', async (t) => {
+test('a refused head does not wait for its body if there is no capacity', async (t) => {
   const server = await TestServer.set(t, { requestMemoryBytes: 10_000 })
   const connection = (await server.open()).write(post('/nowhere', '{}', large).slice(0, -1))
   t.equal((await connection.reply()).status, 404)
@@ -53,7 +53,7 @@ test('answered requests no longer count', async (t) => {
   t.equal(refusals(server), 0)
 })
 
-test('a large head without room gets 503, and an EventSource is told to try again', async (t) => {
+test('a large head without capacity gets 503, and an EventSource is told to try again', async (t) => {
   const server = await TestServer.set(t, { requestMemoryBytes: 12_000 })
   t.equal((await server.ask('GET', '/livez', undefined, [large])).status, 503)
   await until('it has closed', () => server.server.counters().http_connections === 0)
@@ -62,7 +62,7 @@ test('a large head without room gets 503, and an EventSource is told to try agai
   t.match(connection.rest, /^HTTP\/1.1 200 .*memory for requests/s)
 })
 
-test('one address leaves room for the others', async (t) => {
+test('one address leaves capacity for the others', async (t) => {
   const server = await TestServer.set(t, { requestMemoryBytes: 200_000 })
   while (refusals(server) === 0) {
     ;(await server.open()).write(held['large heads without their body'])

@@ -20,7 +20,7 @@ const lines: ResponseFormat = {
 }
 
 const linesRoute = (streams: Streams): Route => ({
-  path: '/{database}/lines',
+  path: '/{tenant}/lines',
   methods: ['GET'],
   right: 'subscribe',
   handle(request) {

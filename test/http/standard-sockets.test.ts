@@ -17,6 +17,6 @@ test('/cluster says whether undocumented functions of Node.js are in use', async
       standardSockets,
     })
     t.teardown(() => node.close())
-    t.equal(node.status().nodeInternals, !standardSockets)
+    t.equal(node.status().node_internals, !standardSockets)
   }
 })

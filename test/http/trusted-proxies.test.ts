@@ -8,8 +8,8 @@ import { until } from '../support/until.js'
 const clientOf = (proxies: TrustedProxies, forwarded: string | undefined, address = '10.0.0.1'): string =>
   proxies.clientOf({ headers: forwarded === undefined ? {} : { 'x-forwarded-for': forwarded }, address })
 
-const named = new TrustedProxies({ trustedProxies: ['10.0.0.0/8', 'fd00::/8'], proxyCount: 0 })
-const counted = (proxyCount: number) => new TrustedProxies({ trustedProxies: [], proxyCount })
+const named = new TrustedProxies({ trustProxy: ['10.0.0.0/8', 'fd00::/8'], proxyHops: 0 })
+const counted = (proxyHops: number) => new TrustedProxies({ trustProxy: [], proxyHops })
 
 /** Entries as proxies write them, with the address that each means. */
 const spellings: readonly (readonly [entry: string, address: string])[] = [
@@ -61,7 +61,7 @@ test('entries from before the trusted proxies do not count', (t) => {
 
 test('a proxy may be named in any spelling', (t) => {
   for (const network of ['::ffff:10.0.0.1', '2001:0DB8::1']) {
-    const proxies = new TrustedProxies({ trustedProxies: [network], proxyCount: 0 })
+    const proxies = new TrustedProxies({ trustProxy: [network], proxyHops: 0 })
     t.ok(proxies.has(network.includes('10.') ? '10.0.0.1' : '2001:db8::1'), network)
   }
   t.end()
@@ -77,7 +77,7 @@ test('addresses of one IPv6 network are one client of the rate limit', (t) => {
 const message = '{"channel":"a","message":{}}'
 
 test('the rate limit and the log know a client behind a proxy that writes ports', async (t) => {
-  const options = { publishRate: 0.001, publishBurst: 1, publishPauseMs: 0, trustedProxies: ['127.0.0.1'] }
+  const options = { publishRate: 0.001, publishBurst: 1, publishPauseMs: 0, trustProxy: ['127.0.0.1'] }
   for (const odd of [[], ['X-Odd: 1']]) {
     const server = await TestServer.set(t, options)
     const from = (entry: string) => server.post('/main/bus/publish', message, [`X-Forwarded-For: ${entry}`, ...odd])

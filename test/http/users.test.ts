@@ -65,7 +65,7 @@ test('the access log names each channel of a batch once, and the user of a refus
   t.strictSame(
     bus.reports
       .filter(({ event }) => event === 'access')
-      .map(({ detail = {} }) => ['subject', 'action', 'database', 'channels'].map((name) => detail[name]).join(' ')),
+      .map(({ detail = {} }) => ['user', 'action', 'tenant', 'channels'].map((name) => detail[name]).join(' ')),
     ['ann publish main a', 'bo publish shop ', 'ann subscribe main a'],
   )
 })
@@ -138,16 +138,16 @@ test("a revocation ends its user's polls, but not a publish that may be stored a
   bus.outcome = () => undefined
   const sockets = await Promise.all([poll(ann), publish(ann), poll(bo)].map((request) => connect().send(request)))
   guard.confirm = () => Promise.reject(new BusError('unauthorized', 'revoked'))
-  const subjects = new Set(['ann'])
+  const users = new Set(['ann'])
   bus.reports.length = 0
-  server.confirmUsers(subjects)
+  server.confirmUsers(users)
   await rest()
   t.strictSame(
     sockets.map(({ statuses }) => statuses),
     [[401], [], []],
   )
   t.match(bus.reports[0], { event: 'access', detail: { action: 'connected', reason: 'revoked' } })
-  t.equal(subjects.size, 0)
+  t.equal(users.size, 0)
 })
 
 test('a batch that has lost a race for a key is told which of its messages are stored', async (t) => {
@@ -155,9 +155,9 @@ test('a batch that has lost a race for a key is told which of its messages are s
   bus.outcome = () => ({
     ok: true,
     ids: ['c1', ''],
-    copies: 1,
+    replicas: 1,
     duplicates: [false, false],
-    faults: [{ index: 1, code: 'key_conflict', message: 'taken' }],
+    errors: [{ index: 1, code: 'key_conflict', message: 'taken' }],
   })
   const messages = Array(2).fill({ channel: 'a', message: {} })
   const { text } = await connect().send(post('/main/bus/publish', { messages }))

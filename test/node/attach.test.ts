@@ -136,12 +136,12 @@ test('pipelined requests are answered in order, and a large response arrives who
 test('an event stream has no chunks for a client that wants its connection closed', async (t) => {
   const { node, port } = await startProgram(t)
   const path = '/push/main/bus/events?channel=a'
-  const [closing, lasting] = await Promise.all(
+  const [closing, lastValue] = await Promise.all(
     ['close', 'keep-alive'].map((connection) => send({ port, path, headers: { connection } })),
   )
   t.equal(closing?.headers['transfer-encoding'], undefined)
-  t.equal(lasting?.headers['transfer-encoding'], 'chunked')
-  lasting?.destroy()
+  t.equal(lastValue?.headers['transfer-encoding'], 'chunked')
+  lastValue?.destroy()
   t.match((await Promise.all([textOf(closing as IncomingMessage), node.close()]))[0], /event: end/)
 })
 

@@ -76,7 +76,7 @@ export const http: readonly Row[] = [
   ['a cursor too long', post('/main/bus/poll', `{"channels":["a"],"cursor":"1.${'0'.repeat(2000)}"}`), 400],
   ['a notification for nobody', post('/main/bus/notify', '{"title":"t"}'), 400],
   ['__proto__ as a channel', post('/main/bus/poll', '{"channels":["__proto__","constructor"],"timeout":0}'), 200],
-  ['__proto__ as a database', post('/__proto__/bus/poll', wanted), 200],
+  ['__proto__ as a tenant', post('/__proto__/bus/poll', wanted), 200],
   ['__proto__ as a field', post('/main/bus/poll', '{"channels":["a"],"timeout":0,"__proto__":{"limit":-1}}'), 200],
 ]
 

@@ -51,7 +51,7 @@ test('an exception in membership stops that node, and the others go on', async (
   await failed.close()
   const others = nodes.filter((node) => node !== failed)
   await agreed(others)
-  t.match(JSON.parse((await publish(others[0] ?? failed, 'a', {})).text), { copies: 2 })
+  t.match(JSON.parse((await publish(others[0] ?? failed, 'a', {})).text), { replicas: 2 })
 })
 
 for (const bug of ['an exception in ordering', 'a broken invariant'])

@@ -35,7 +35,7 @@ test('a lone node has no port, and logs to the logger of the program', async (t)
   const logger = { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }
   const node = await embed(t, { logger, logLevel: undefined })
   await node.whenReady()
-  t.match(node, { ready: true, url: /^$/, address: /^$/, members: [node.name] })
+  t.match(node, { ready: true, url: /^$/, address: /^$/, peers: [node.name] })
   await node.publish('a', {})
   await node.close()
   t.match(lines[0], ['info', 'started', { at: node.name }])
@@ -45,7 +45,7 @@ test('a lone node has no port, and logs to the logger of the program', async (t)
 })
 
 test('the program has no limits for its rate and its subscriptions, and needs no token', async (t) => {
-  const options = { auth: 'jwt', jwtSecret: 'k'.repeat(32), publishRate: 1, publishBurst: 1, database: 'shop' }
+  const options = { auth: 'jwt', jwtSecret: 'k'.repeat(32), publishRate: 1, publishBurst: 1, tenant: 'shop' }
   const node = await embed(t, options)
   let count = 0
   await Promise.all(Array.from({ length: 1100 }, () => node.subscribe('a', () => count++).ready))
@@ -64,19 +64,19 @@ test('a loop of publishes lets timers run', async (t) => {
 
 test('events tell of readiness and members, and calls wait until the node is ready', async (t) => {
   const peerListen = `127.0.0.1:${await freePort()}`
-  const first = await embed(t, { name: 'first', peerListen: '127.0.0.1:0', join: [peerListen], minMembers: 2 })
+  const first = await embed(t, { name: 'first', peerListen: '127.0.0.1:0', join: [peerListen], quorum: 2 })
   const events = new Inbox<string>()
   for (const event of ['ready', 'unready'] as const) first.on(event, () => events.put(event))
-  for (const event of ['memberJoined', 'memberLeft'] as const)
+  for (const event of ['peerJoined', 'peerLeft'] as const)
     first.on(event, (name) => name === 'first' || events.put(`${event} ${name}`))
   const [ready, published] = [first.whenReady(), first.publish('a', {})]
   t.equal(first.ready, false)
-  const second = await embed(t, { name: 'second', peerListen, join: [first.address], minMembers: 2 })
+  const second = await embed(t, { name: 'second', peerListen, join: [first.address], quorum: 2 })
   await ready
-  t.match(await published, { copies: 2 })
-  t.strictSame((await events.first(2)).toSorted(), ['memberJoined second', 'ready'])
+  t.match(await published, { replicas: 2 })
+  t.strictSame((await events.first(2)).toSorted(), ['peerJoined second', 'ready'])
   await second.close()
-  t.strictSame((await events.first(4)).slice(2).toSorted(), ['memberLeft second', 'unready'])
+  t.strictSame((await events.first(4)).slice(2).toSorted(), ['peerLeft second', 'unready'])
 })
 
 test('an observer needs no port, and knows the members', async (t) => {
@@ -87,7 +87,7 @@ test('an observer needs no port, and knows the members', async (t) => {
   await subscription.ready
   await observer.publish('a', { n: 1 })
   t.match(await subscription[Symbol.asyncIterator]().next(), { value: { message: { n: 1 } } })
-  await until('both members', () => observer.members.join() === 'node-1,node-2')
+  await until('both members', () => observer.peers.join() === 'node-1,node-2')
 })
 
 test('nodes join after a message on very many channels was evicted', async (t) => {
@@ -109,7 +109,7 @@ test('invalid options are explained', async (t) => {
     [{ auth: 'jwt', authenticate: () => undefined }, /exclude each other/],
     [{ listen: '0.0.0.0:0' }, /open to other machines/],
     [{ retentionCont: 1 }, /did you mean retentionCount/],
-    [{ database: '' }, /database/],
+    [{ tenant: '' }, /tenant/],
     [{ authenticate: 'cookie' }, /authenticate must be a function/],
   ]
   for (const [options, words] of wrong) {
@@ -183,11 +183,11 @@ test('a client that leaves an attached node ends its subscription', async (t) =>
 test('authenticate decides by the sessions of the program', async (t) => {
   const sessions = new Map<string, TokenClaims>([['id=ann', { sub: 'ann', subscribe: 'user:ann', publish: 'chat' }]])
   const authenticate: Authenticate = ({ headers: { cookie = '', authorization }, address }) => {
-    if (cookie === 'id=broken') throw new Error('the database is down')
+    if (cookie === 'id=broken') throw new Error('the tenant is down')
     return address === '127.0.0.1' ? sessions.get(authorization?.slice('Bearer '.length) ?? cookie) : undefined
   }
   const { server, host } = await serve(t)
-  const node = await embed(t, { authenticate, authCache: 0, listen: '127.0.0.1:0' })
+  const node = await embed(t, { authenticate, authCacheTtl: 0, listen: '127.0.0.1:0' })
   node.attach(server)
   const cookie = 'id=ann'
   for (const base of [`http://${host}/push`, node.url]) {
@@ -217,7 +217,7 @@ test('authenticate decides by the sessions of the program', async (t) => {
 })
 
 test('a poll waits no longer than its session is trusted', async (t) => {
-  const node = await embed(t, { authenticate: () => ({ subscribe: 'a' }), authCache: 1, listen: '127.0.0.1:0' })
+  const node = await embed(t, { authenticate: () => ({ subscribe: 'a' }), authCacheTtl: 1, listen: '127.0.0.1:0' })
   const body = '{"channels":["a"],"timeout":300}'
   const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body }
   t.match(await (await fetch(`${node.url}/main/bus/poll`, request)).json(), { messages: { length: 0 } })
@@ -264,5 +264,5 @@ test('authenticate sees the token on every transport, and subscribers do not kee
     t.match(await new Promise((onStatus) => bus.subscribe('news', { onStatus })), { type: 'connected', transport })
   }
   await once(server.close(), 'close')
-  t.match(await node.publish('news', {}), { copies: 1 }, 'the node goes on')
+  t.match(await node.publish('news', {}), { replicas: 1 }, 'the node goes on')
 })

@@ -71,8 +71,8 @@ const cases: readonly Case[] = [
     },
   },
   {
-    limit: 'streams',
-    options: { maxStreams: 1 },
+    limit: 'streaming_connections',
+    options: { maxStreamingConnections: 1 },
     reach: async (t, node) => {
       const readers = [1, 2].map(() => new EventReader(portOf(node), '/main/bus/events?channel=a'))
       t.teardown(() => {

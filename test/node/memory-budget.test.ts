@@ -10,8 +10,8 @@ const fit = (maxConnectionsPerAddress: number) => {
 }
 
 test('a small limit for an address stays, and a large one keeps its share', (t) => {
-  t.equal(fit(100).connectionsPerAddressMax, 100)
-  const { connectionsPerAddressMax, connectionsMax } = fit(100_000)
-  t.equal(connectionsPerAddressMax, connectionsMax)
+  t.equal(fit(100).maxConnectionsPerAddress, 100)
+  const { maxConnectionsPerAddress, maxConnections } = fit(100_000)
+  t.equal(maxConnectionsPerAddress, maxConnections)
   t.end()
 })

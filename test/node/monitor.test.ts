@@ -30,7 +30,7 @@ test('nodes warn of each setting that differs, and show no digest', async (t) =>
     [{ jwtSecret: 'k'.repeat(32) }, 'the keys that verify tokens'],
     [{ apiKey: 'u'.repeat(16) }, 'the API keys'],
     [{ retentionSeconds: 60, corsOrigin: ['https://a.example'] }, '--cors-origin, --retention-seconds'],
-    [{ minMembers: 2 }, '--min-members'],
+    [{ quorum: 2 }, '--quorum'],
   ]
   for (const [options, names] of differences) {
     const other = await startNode(t, { ...shared, ...options, name: 'b', join: [first.address] })
@@ -75,7 +75,7 @@ test('nodes that have left do not count towards the majority', async (t) => {
   for (const node of others) await node.close()
   await agreed([first])
   t.match((await statusOf(first)).members, [{ state: 'alive' }, { state: 'left' }, { state: 'left' }])
-  t.match((await ask(first.url, 'GET', '/metrics')).text, /^carillon_view_is_majority 1$/m)
+  t.match((await ask(first.url, 'GET', '/metrics')).text, /^carillon_has_quorum 1$/m)
 })
 
 test('only an admin may remove a node, and never a running one', async (t) => {
@@ -90,5 +90,5 @@ test('only an admin may remove a node, and never a running one', async (t) => {
 
 test('an observer that knows no member yet does not call itself the only node', async (t) => {
   const observer = await startNode(t, { name: 'o', secret, observe: ['127.0.0.1:1'] })
-  t.equal(JSON.parse((await ask(observer.url, 'GET', '/cluster')).text).isAlone, false)
+  t.equal(JSON.parse((await ask(observer.url, 'GET', '/cluster')).text).alone, false)
 })

@@ -40,7 +40,7 @@ test('three nodes find each other, and each returns the messages of the others',
   const waiting = poll(two, { channels: ['a'], cursor, timeout: 15 })
   await until('it waits', async () => (await statusOf(two)).gauges.subscribers === 1)
   const reply = await publish(one, 'a', { text: 'hi' })
-  t.match(JSON.parse(reply.text), { copies: 3, message_id: /./ })
+  t.match(JSON.parse(reply.text), { replicas: 3, message_id: /./ })
   const batch = await waiting
   t.match(batch.messages, [{ channel: 'a', message: { text: 'hi' } }])
   t.strictSame(
@@ -115,11 +115,11 @@ test('a publish that was taken before close() is finished by it', async (t) => {
   const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
   const outcomes: unknown[] = []
   const publisher = { settle: (effect: unknown) => outcomes.push(effect) }
-  const message = { database: 'main', channel: 'a', head: '', tail: '"n":1}' }
-  one.step({ type: 'publish', publisher, messages: [message], ack: 'all', minCopies: 1 })
+  const message = { tenant: 'main', channel: 'a', head: '', tail: '"n":1}' }
+  one.step({ type: 'publish', publisher, messages: [message], ack: 'all', minReplicas: 1 })
   t.strictSame(outcomes, [], 'the other one has not confirmed it yet')
   await one.close()
-  t.match(outcomes, [{ type: 'published', outcome: { ok: true, copies: 2 } }])
+  t.match(outcomes, [{ type: 'published', outcome: { ok: true, replicas: 2 } }])
   t.match((await poll(two, { channels: ['a'], cursor: 'earliest' })).messages, [{ message: { n: 1 } }])
 })
 
@@ -201,7 +201,7 @@ test('two secrets are good at once while nodes change from one to the other, and
     const { view } = one.status()
     for (const node of [one, two]) {
       await turn(node, secrets)
-      t.match(JSON.parse((await publish(node, 'a', { secrets })).text), { copies: 2 }, 'also between the two')
+      t.match(JSON.parse((await publish(node, 'a', { secrets })).text), { replicas: 2 }, 'also between the two')
     }
     t.strictSame(one.status().view, view)
     const by = secrets.split('\n')[0] ?? ''
@@ -268,7 +268,7 @@ test('a message as large as it is allowed to be gets to the others', async (t) =
   const [one, two] = (await startNodes(t, 2, { maxMessageBytes: 8 * 2 ** 20 })) as [NodeRuntime, NodeRuntime]
   const text = 'x'.repeat(size)
   const reply = await publish(one, 'a', { text })
-  t.match(JSON.parse(reply.text), { copies: 2 })
+  t.match(JSON.parse(reply.text), { replicas: 2 })
   const { messages } = await poll(two, { channels: ['a'], cursor: 'earliest' })
   t.equal(messages[0]?.message.text, text)
 })

@@ -17,7 +17,7 @@ test('an episode of overload is logged once, shown as a warning, and stops the b
   await until('both balance', () => mayMove(true) && weightAt(other) === 1)
   const reports = t.capture(node, 'report')
   const episodes = (): number => reports.calls.filter(({ args }) => args[0]?.event === 'overloaded').length
-  const shed = setInterval(() => node.http.server.context.counters.refuse(shedding, { address: '', database: '' }), 5)
+  const shed = setInterval(() => node.http.server.context.counters.refuse(shedding, { address: '', tenant: '' }), 5)
   t.teardown(() => clearInterval(shed))
   await until('nobody is moved', () => mayMove(false))
   t.equal(weightAt(other), 0, 'the libraries prefer other nodes')
@@ -29,6 +29,6 @@ test('an episode of overload is logged once, shown as a warning, and stops the b
   clearInterval(shed)
   t.equal(episodes(), 1)
   await until('the episode ends', () => mayMove(true) && node.status().warnings === undefined)
-  node.http.server.context.counters.refuse(shedding, { address: '', database: '' })
+  node.http.server.context.counters.refuse(shedding, { address: '', tenant: '' })
   await until('the next is logged', () => episodes() === 2)
 })

@@ -22,7 +22,7 @@ test(`real processes killed, paused and cut off: every promise is kept (seed ${s
   const verdict = await verify({
     ...{
       nodes: await ownNodes({ members: 3, observers: 0, areCut: true }, [command, 'start']),
-      database: 'main',
+      tenant: 'main',
       seed,
       faults: faultKinds,
       history,
@@ -48,7 +48,7 @@ test('a node that drops members during a reload is found', async (t) => {
   const verdict = await verify({
     nodes: await ownNodes({ members: 1, observers: 0, areCut: false }, program),
     ...{
-      database: 'main',
+      tenant: 'main',
       seed: '1',
       faults: [],
       durationMs: 10_000,

@@ -26,7 +26,7 @@ const run = async (server: string, setUp = '', env = {}): Promise<string> => {
     import { connect } from '${new URL('../../src/client/index.js', import.meta.url)}'
     let fetched = 0
     subscribe('undici:request:create', ({ request }) => { if (request.method === 'POST') fetched++ })
-    const noTimers = { discover: false, attemptMs: Infinity, publishMs: Infinity }
+    const noTimers = { discover: false, attemptTimeoutMs: Infinity, publishTimeoutMs: Infinity }
     const bus = connect({ servers: ['${server}'], token: '${token}', ...noTimers })
     await bus.publish('a', { text: 'é' })
     new Response()
@@ -56,7 +56,7 @@ test('publishes use fetch from the moment that a program configures it', async (
 
 test('publishes follow NODE_USE_ENV_PROXY wherever fetch does', async (t) => {
   const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
-  const proxy = createServer((_, response) => response.end('{"message_ids":["a"],"copies":1}'))
+  const proxy = createServer((_, response) => response.end('{"message_ids":["a"],"replicas":1}'))
   proxy.on('connect', (_, socket) => {
     socket.write('HTTP/1.1 200 OK\r\n\r\n')
     pipeline(socket, connect(Number(new URL(url).port), '127.0.0.1'), socket, () => {})
@@ -77,7 +77,7 @@ test('a proxy is told not to compress its response', async (t) => {
   const encodings = new Set<unknown>()
   const proxy = createServer(({ headers }, response) => {
     encodings.add(headers['accept-encoding'])
-    response.end('{"message_ids":["a"],"copies":1}')
+    response.end('{"message_ids":["a"],"replicas":1}')
   })
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => void proxy.close())
@@ -94,6 +94,6 @@ test('over TLS, a publish is sent only to a node with a trusted certificate', as
   const request = { type: 'fetch', io: 1, method: 'POST', headers: {}, body: '{}', isStream: false } as const
   const ask = (server: string) =>
     new Promise((resolve) => open({ ...request, url: `${server}/main/bus/publish` }, resolve))
-  t.match(await ask(secure.url), { failure: { why: /NODE_EXTRA_CA_CERTS/, inDoubt: false } })
-  t.match(await ask(plain.url.replace('http', 'https')), { failure: { why: /speaks http,/, inDoubt: false } })
+  t.match(await ask(secure.url), { failure: { reason: /NODE_EXTRA_CA_CERTS/, inDoubt: false } })
+  t.match(await ask(plain.url.replace('http', 'https')), { failure: { reason: /speaks http,/, inDoubt: false } })
 })

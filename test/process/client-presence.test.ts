@@ -256,7 +256,7 @@ test('a watcher with polls reads the list afresh, although it never notices that
   await once(server.listen(0, host), 'listening')
   t.teardown(() => server.close().closeAllConnections())
   const url = `http://${host}:${(server.address() as AddressInfo).port}`
-  const watcher = watch(open(t, [url], { transport: 'poll', discover: false, waitMs: 1000 }), 'room')
+  const watcher = watch(open(t, [url], { transport: 'poll', discover: false, pollTimeoutMs: 1000 }), 'room')
   await watcher.sees('-ghost')
   await until('a poll that waits', () => asked.includes('c'))
   t.strictSame(watcher.events, ['+ghost', '-ghost'])
@@ -277,10 +277,10 @@ test('invalid states and leaves are explained, and valid ones count towards the 
     [{ ...ann, channel: 'room', state: {} }, /begins with presence:/],
     [{ ...ann, message: {}, state_version: 1 }, /needs state/],
     [{ ...ann, state: {}, ttl: 1 }, /neither channels nor ttl/],
-    [{ ...ann, state: {}, visit: 'a', leave: true }, /one of state, leave and message/],
-    [{ ...ann, leave: true }, /leave needs the visit/],
-    [{ ...ann, visit: 'a b', leave: true }, /visit is 1 to 64/],
-    [{ ...ann, visit: 'a', leave: false }, /leave must be true/],
+    [{ ...ann, state: {}, presence_session: 'a', leave: true }, /one of state, leave and message/],
+    [{ ...ann, leave: true }, /leave needs the presence_session/],
+    [{ ...ann, presence_session: 'a b', leave: true }, /presence_session is 1 to 64/],
+    [{ ...ann, presence_session: 'a', leave: false }, /leave must be true/],
     [
       {
         messages: [
@@ -294,7 +294,7 @@ test('invalid states and leaves are explained, and valid ones count towards the 
   for (const [body, rule] of invalid) t.match(await send(body, other.url), { status: 400, text: rule }, `${rule}`)
   const valid = [
     { ...ann, state: { text: 'ä'.repeat(250) } },
-    { ...ann, visit: 'a', leave: true },
+    { ...ann, presence_session: 'a', leave: true },
   ]
   t.equal((await send({ messages: Array(150).fill(valid).flat() })).status, 200)
   t.equal((await send({ ...ann, state: {} })).status, 429)
@@ -323,7 +323,7 @@ test('a member does not notice that its event stream is ended now and then', asy
   // Only the streams are short. The lease keeps its usual length.
   const node = await startNode(t, {
     presenceGrace: 60,
-    streamHeartbeat: 2,
+    heartbeatInterval: 2,
     limits: { http: { presenceTimeoutMs: 3000 } },
   })
   const statuses: string[] = []
@@ -338,7 +338,7 @@ test('a member does not notice that its event stream is ended now and then', asy
 })
 
 test('a large room has its count only, and its events go on when it is small again', async (t) => {
-  const { url } = await startNode(t, { presenceMembers: 2 })
+  const { url } = await startNode(t, { maxPresenceMembers: 2 })
   const bus = open(t, [url])
   const changes: number[] = []
   const watcher = watch(bus, 'room', { onChange: ({ count }) => changes.push(count) })

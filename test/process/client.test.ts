@@ -17,7 +17,7 @@ test('a rolling restart of all nodes: clients lose nothing, get nothing twice, a
     transports: ['poll', 'sse', 'ws'],
     subscribers: 15,
     // Short enough for clients to know all nodes before the first one stops.
-    options: { checkMs: 1000 },
+    options: { pingIntervalMs: 1000 },
   })
   check(t, course)
 })

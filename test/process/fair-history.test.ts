@@ -7,7 +7,7 @@ import { until } from '../support/until.js'
 
 const jwtSecret = 'k'.repeat(32)
 const access = { auth: 'jwt', jwtSecret, secret } as const
-const bob = { sub: 'bob', subscribe: '*', publish: '*', databases: '*', patterns: true }
+const bob = { sub: 'bob', subscribe: '*', publish: '*', tenants: '*', patterns: true }
 
 const post = async ({ url }: NodeRuntime, path: string, claims: TokenClaims, body: object): Promise<Batch> => {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${await signToken(claims, jwtSecret)}` }
@@ -16,8 +16,8 @@ const post = async ({ url }: NodeRuntime, path: string, claims: TokenClaims, bod
   return (await response.json()) as Batch
 }
 
-const read = (node: NodeRuntime, database: string, channels: readonly string[], cursor?: string): Promise<Batch> =>
-  post(node, `/${database}/bus/poll`, bob, { channels, cursor, timeout: 0 })
+const read = (node: NodeRuntime, tenant: string, channels: readonly string[], cursor?: string): Promise<Batch> =>
+  post(node, `/${tenant}/bus/poll`, bob, { channels, cursor, timeout: 0 })
 
 const gauge = (node: NodeRuntime, name: string): number => node.status().gauges[name] ?? Number.NaN
 
@@ -25,9 +25,9 @@ test('large messages of one user evict only her own, also at a node that joins a
   const options: TestOptions = { ...access, retentionBytes: 2 ** 23, channelRetention: ['metric:*=newest'] }
   const first = await startNode(t, { ...options, name: 'first' })
   const { cursor } = await read(first, 'main', ['chat'])
-  for (const database of ['main', 'other'])
+  for (const tenant of ['main', 'other'])
     for (const channel of ['chat', 'metric:cpu'])
-      await post(first, `/${database}/bus/publish`, bob, { channel, message: {} })
+      await post(first, `/${tenant}/bus/publish`, bob, { channel, message: {} })
   const flood = async (node: NodeRuntime): Promise<void> => {
     const body = { channel: 'typing', message: { text: 'x'.repeat(1_000_000) } }
     for (let i = 0; i < 12; i++) await post(node, '/main/bus/publish', { sub: 'eve', publish: 'typing' }, body)
@@ -39,9 +39,9 @@ test('large messages of one user evict only her own, also at a node that joins a
   await until('the observer is ready', () => observer.ready)
   await flood(observer)
   for (const node of [first, second, observer]) {
-    for (const database of ['main', 'other']) {
-      const { messages, gap } = await read(node, database, ['chat', 'metric:cpu'], cursor)
-      t.equal(messages.length, 2, `${database} at ${node.name}`)
+    for (const tenant of ['main', 'other']) {
+      const { messages, gap } = await read(node, tenant, ['chat', 'metric:cpu'], cursor)
+      t.equal(messages.length, 2, `${tenant} at ${node.name}`)
       t.equal(gap, undefined)
     }
     t.equal((await read(node, 'main', ['typing'], cursor)).gap, true)
@@ -90,7 +90,7 @@ test('a channel for each job is never refused, and a node that joins knows of th
   for (let batch = 0; batch < 25; batch++) {
     const messages = Array.from({ length: 100 }, (_, i) => ({ channel: `job:${batch}:${i}`, message: {} }))
     await post(first, '/main/bus/publish', { sub: 'worker', publish: 'job:*' }, { messages })
-    await until('there is room again', () => gauge(first, 'channels') <= 1500)
+    await until('there is capacity again', () => gauge(first, 'channels') <= 1500)
   }
   const chat = await read(first, 'main', ['chat'], cursor)
   t.equal(chat.messages.length, 1)

@@ -37,7 +37,7 @@ test('node:http parses what the fast path does not know', async (t) => {
 })
 
 test('a TLS connection counts before its handshake, and a client beyond the limit is told so', async (t) => {
-  const server = await TestServer.set(t, { connectionsMax: 2, lingerMax: 1 })
+  const server = await TestServer.set(t, { maxConnections: 2, lingerMax: 1 })
   const silent = [1, 2].map(() => connect(server.port, '127.0.0.1'))
   t.teardown(() => {
     for (const socket of silent) socket.destroy()
@@ -55,7 +55,7 @@ test('a TLS connection counts before its handshake, and a client beyond the limi
       ({ status }) => status === 200,
       () => false,
     )
-  await until('there is room again', isServed)
+  await until('there is capacity again', isServed)
 })
 
 test('requests that wait for deferred work are served after the client has closed its side', async (t) => {

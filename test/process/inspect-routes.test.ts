@@ -13,14 +13,14 @@ import { until } from '../support/until.js'
 tap.jobs = 4
 const jwtSecret = 'k'.repeat(32)
 const access = { auth: 'jwt', jwtSecret } as const
-const all = { subscribe: '*', publish: '*', databases: '*', patterns: true }
+const all = { subscribe: '*', publish: '*', tenants: '*', patterns: true }
 
 const ask = async ({ http }: NodeRuntime, path: string, claims: TokenClaims, body?: object) =>
   askAnew(http.port, path, body, await signToken(claims, jwtSecret))
 const get = async <T>(node: NodeRuntime, path: string): Promise<T> =>
   JSON.parse((await ask(node, path, { ...all, admin: true })).text)
-const clientOf = (t: { teardown(end: () => unknown): void }, { url }: NodeRuntime, sub: string, database = 'main') => {
-  const bus = connect({ servers: [url], database, discover: false, token: () => signToken({ ...all, sub }, jwtSecret) })
+const clientOf = (t: { teardown(end: () => unknown): void }, { url }: NodeRuntime, sub: string, tenant = 'main') => {
+  const bus = connect({ servers: [url], tenant, discover: false, token: () => signToken({ ...all, sub }, jwtSecret) })
   t.teardown(() => bus.close())
   return bus
 }
@@ -34,27 +34,27 @@ test('the heavy channel is found among many, with its subscribers at other nodes
   await clientOf(t, second, 'ann').subscribe(channels, () => {}).ready
   await clientOf(t, second, 'bob').subscribe({ channels: ['user:7'], patterns: ['hea*'] }, () => {}).ready
   await clientOf(t, first, 'bob', 'other').subscribe('user:7', () => {}).ready
-  const queries = ['sort=bytes&limit=1', 'sort=subscribers&limit=1', 'channel=user:299', 'database=other']
+  const queries = ['sort=bytes&limit=1', 'sort=subscribers&limit=1', 'channel=user:299', 'tenant=other']
   const [bytes, subscribers, exact, other] = await Promise.all(queries.map((each) => get<Top>(first, `/top?${each}`)))
   const figures = (rows: Top['channels'] = []) => rows.map((row) => `${row.name} ${row.messages} ${row.subscribers}`)
   t.strictSame(figures(bytes?.channels), ['heavy 1 1'])
-  t.strictSame(figures(bytes?.subjects), ['Zoë 1 0'])
-  t.strictSame(figures(bytes?.databases), [' 2 2'])
+  t.strictSame(figures(bytes?.users), ['Zoë 1 0'])
+  t.strictSame(figures(bytes?.tenants), [' 2 2'])
   t.strictSame(figures(subscribers?.channels), ['user:7 1 2'])
   t.strictSame(figures(exact?.channels), ['user:299 1 1'])
-  t.strictSame(figures(exact?.subjects), ['shop 1 0', 'ann 0 1'])
+  t.strictSame(figures(exact?.users), ['shop 1 0', 'ann 0 1'])
   t.strictSame(figures(other?.channels), ['heavy 1 0', 'user:7 0 1'])
 
   const list = (query: string): Promise<ClientList> => get(first, `/clients?${query}`)
-  const found = async (query: string) => (await list(query)).clients.map(({ node, subject }) => `${subject} ${node}`)
+  const found = async (query: string) => (await list(query)).clients.map(({ node, user }) => `${user} ${node}`)
   t.strictSame(await found('user=bob'), ['bob node-1', 'bob node-2'])
-  t.strictSame(await found('database=other'), ['bob node-1'])
+  t.strictSame(await found('tenant=other'), ['bob node-1'])
   t.strictSame(await found('channel=heavy'), ['bob node-2'])
   t.strictSame(await found('channel=user:29*'), ['ann node-2'])
   t.strictSame(await found('limit=1'), ['bob node-1'])
   t.equal((await list('limit=1')).total, 3)
   t.equal((await list('user=ann')).clients[0]?.channels.length, clientLimits.channels)
-  t.equal((await list('user=ann')).clients[0]?.channelCount, 300)
+  t.equal((await list('user=ann')).clients[0]?.channel_count, 300)
 })
 
 test('the rate counts messages that no ring keeps', async (t) => {
@@ -67,7 +67,7 @@ test('the rate counts messages that no ring keeps', async (t) => {
     get<Top>(node, '/top').then((top) => Number(top.channels[0]?.rate) > 1 && top),
   )
   t.equal(top.channels[0]?.name, 'fast')
-  t.equal(top.subjects[0]?.rate, top.channels[0]?.rate)
+  t.equal(top.users[0]?.rate, top.channels[0]?.rate)
 })
 
 test('gaps and disconnects are on record', async (t) => {
@@ -94,9 +94,9 @@ test('only an operator may ask, and only valid questions', async (t) => {
     t.equal((await ask(node, path, all)).status, 403)
     t.equal((await askAnew(adminPort, path)).status, 403)
   }
-  for (const claims of [{}, { subscribe: 'b' }, { subscribe: 'a', databases: 'other' }])
+  for (const claims of [{}, { subscribe: 'b' }, { subscribe: 'a', tenants: 'other' }])
     t.equal((await ask(node, '/history?channel=a', { admin: true, ...claims })).status, 403)
-  const ofClients = ['subject=a', 'limit=0', 'limit=1001', 'database=%01', 'channel='].map((each) => `/clients?${each}`)
+  const ofClients = ['user=a', 'limit=0', 'limit=1001', 'tenant=%01', 'channel='].map((each) => `/clients?${each}`)
   for (const path of [
     ...ofClients,
     '/revocations?channel=a',

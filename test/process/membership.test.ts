@@ -24,7 +24,7 @@ test('a restart of the first node, which has no --join, gives no gap', async (t)
   await old.close()
   await publish(b, 'a', { n: 2 })
   // A node gives the ids of nodes that have started in the last five seconds the benefit of the doubt anyway.
-  await until('b has run for a while', () => (b.status().members.find(({ self }) => self)?.uptimeSeconds ?? 0) > 5)
+  await until('b has run for a while', () => (b.status().members.find(({ self }) => self)?.uptime_seconds ?? 0) > 5)
   const a = await startNode(t, options)
   const events = new EventReader(portOf(a.url), `/main/bus/events?channel=a&cursor=${cursor}`)
   t.teardown(() => events.close())

@@ -64,7 +64,7 @@ test('observers serve clients, and go on when the member that they follow is kil
     )
 
   const first = await publish(far, 0)
-  t.match({ ...first, text: JSON.parse(first.text) }, { status: 200, text: { copies: memberCount } })
+  t.match({ ...first, text: JSON.parse(first.text) }, { status: 200, text: { replicas: memberCount } })
   t.equal((await keptAt(far)).length, 1, 'its publisher can read it there')
   for (let n = 1; n < countBefore; n++)
     t.equal((await publish([near, far, ...cluster.nodes][n % 5] ?? near, n)).status, 200)

@@ -12,10 +12,14 @@ tap.setTimeout(300_000)
 
 for (const workers of [0, 2])
   test(`a stopping node with ${workers} workers fails /readyz on each port, and then still serves`, async (t) => {
-    const node = await StartedNode.start(t, ['--workers', `${workers}`, '--max-streams', '10'])
+    const node = await StartedNode.start(t, ['--workers', `${workers}`, '--max-streaming-connections', '10'])
     await node.answers('/readyz', 200)
     await node.workers(workers)
-    t.match(await node.status(), { limits: { streams: 10 * (workers || 1) } }, 'limits count in each worker')
+    t.match(
+      await node.status(),
+      { limits: { streaming_connections: 10 * (workers || 1) } },
+      'limits count in each worker',
+    )
     node.cli.process.kill('SIGTERM')
     t.match((await node.answers('/readyz', 503)).text, 'draining')
     const replies = await Promise.all([
@@ -32,7 +36,7 @@ test('a worker is not ready as soon as its member is not, and gives its reason',
   const node = await StartedNode.start(t, [
     '--workers',
     '1',
-    '--observer-lag',
+    '--max-observer-lag',
     '600',
     '--join',
     `${host}:${proxy.port}`,
@@ -48,7 +52,7 @@ test('a worker is not ready as soon as its member is not, and gives its reason',
 })
 
 test('a member that hangs fails both probes, and a stopped worker does not outlive it', async (t) => {
-  const node = await StartedNode.start(t, ['--workers', '1', '--observer-lag', '1'])
+  const node = await StartedNode.start(t, ['--workers', '1', '--max-observer-lag', '1'])
   const [worker = 0] = await node.workers(1)
   node.cli.process.kill('SIGSTOP')
   await node.answers('/livez', 503)

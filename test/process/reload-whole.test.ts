@@ -23,12 +23,12 @@ test('a reload fails if old and new options do not fit, or a protection is gone'
   configure(secretFile, auth, revoked)
   const node = await StartedNode.start(t, ['--config', file])
   await node.answers('/readyz', 200)
-  const { secretFingerprint } = JSON.parse((await askAnew(node.adminPort, '/cluster')).text)
+  const { secret_fingerprint: fingerprint } = JSON.parse((await askAnew(node.adminPort, '/cluster')).text)
   for (const lines of [[], [secretFile], [auth, revoked], [secretFile, auth]]) {
     configure(...lines)
     t.match(await node.reload(), /restart.*reload_failed/, lines.join())
   }
-  t.match(await node.status(), { secretFingerprint })
+  t.match(await node.status(), { secret_fingerprint: fingerprint })
   t.equal((await node.publish(await mint({ ...claims, sub: 'eve' }))).status, 401)
   configure(secretFile, auth, revoked, 'jwt-audience = "bus"')
   t.match(JSON.parse(await node.reload()), { level: 40, needs_restart: ['jwtAudience'] }, 'a warning')

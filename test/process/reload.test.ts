@@ -13,11 +13,11 @@ import { until } from '../support/until.js'
 tap.setTimeout(120_000)
 
 test('reloads what can change at run time, and reports the rest', (t) => {
-  const after = { ...defaults, corsOrigin: ['*'], logLevel: 'debug', maxStreams: 7 } as const
+  const after = { ...defaults, corsOrigin: ['*'], logLevel: 'debug', maxStreamingConnections: 7 } as const
   const { options, taken, left } = planReload(defaults, after)
   t.strictSame(taken, ['logLevel', 'corsOrigin'])
-  t.strictSame(left, ['maxStreams'])
-  t.strictSame(options, { ...after, maxStreams: defaults.maxStreams })
+  t.strictSame(left, ['maxStreamingConnections'])
+  t.strictSame(options, { ...after, maxStreamingConnections: defaults.maxStreamingConnections })
   t.end()
 })
 
@@ -135,7 +135,7 @@ test('SIGHUP: secrets of peers are changed one by one, and no client is dropped'
     t.equal(unlinked(), before, 'links stay until a secret is removed')
     writeFileSync(join(folder, 'secret'), secrets)
     await reload()
-    t.match(await (await publish(2)).json(), { copies: 2 }, 'between any two as well')
+    t.match(await (await publish(2)).json(), { replicas: 2 }, 'between any two as well')
   }
   const late = start('late', '127.0.0.1:0', { CARILLON_SECRET: old })
   await late.shows(/the secrets differ/, 'stderr')

@@ -65,12 +65,12 @@ const keepers: { readonly [place: string]: () => (message: NewMessage, n: number
     const engine = new Engine({ options: coreDefaults, random: () => 0.5, now, Log: JetStreamLog })
     engine.step({ type: 'log', event: { type: 'connected' } }, now)
     engine.step(
-      { type: 'poll', subscriber: {}, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 0 },
+      { type: 'poll', subscriber: {}, tenant: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 0 },
       now,
     )
     return (message) => {
       const publisher = {}
-      const effects = engine.step({ type: 'publish', publisher, messages: [message], ack: 'all', minCopies: 1 }, now)
+      const effects = engine.step({ type: 'publish', publisher, messages: [message], ack: 'all', minReplicas: 1 }, now)
       if (effects.length > 0) throw new Error('it does not wait')
       return engine
     }
@@ -93,11 +93,11 @@ test('a channel keeps nothing of the request that made it alive', (t) => {
   const channels = new Channels(new OrderedLog(), coreDefaults)
   const before = heapUsed()
   for (let n = 0; n < count; n++) {
-    const request = `/a database of some length/${space}/a name of some length ${n}`
+    const request = `/a tenant of some length/${space}/a name of some length ${n}`
     channels.open(request.slice(1, 26), request.slice(2 + 25 + space.length + 1))
   }
   compare(t, heapUsed() - before, '<', (count * space.length) / 10)
-  t.ok(channels.find('a database of some length', 'a name of some length 7'))
+  t.ok(channels.find('a tenant of some length', 'a name of some length 7'))
   t.end()
 })
 
@@ -130,7 +130,7 @@ test('an idempotency key stays within its cost, also if three nodes publish in t
   const publish = (rounds: number): void => {
     for (let n = 0; n < rounds; n++) {
       for (const node of nodes)
-        node.publish({ ...message('c', 'x'), claim: createClaim({ subject: '' }, randomUUID(), 1) })
+        node.publish({ ...message('c', 'x'), claim: createClaim({ user: '' }, randomUUID(), 1) })
       if (n % 50 === 49) net.until(() => nodes.every(({ outcomes }) => outcomes.size === 50))
       if (n % 50 === 49) for (const { outcomes } of nodes) outcomes.clear()
     }
@@ -172,15 +172,15 @@ test('a node that joins keeps no position object for each message that it has co
 test('limits are lowered to the memory of the process, and the log says so', (t) => {
   const given = limitsFor(resolveOptions({}))
   const large = fitToMemory(given, { heapBytes: 4 * 2 ** 30, totalBytes: 2 ** 34 }).limits
-  t.equal(large.http.connectionsMax, given.http.connectionsMax)
+  t.equal(large.http.maxConnections, given.http.maxConnections)
   const {
     limits: { core, http },
     report,
   } = fitToMemory(given, { heapBytes: 192 * 2 ** 20, totalBytes: 2 ** 29 })
-  compare(t, http.connectionsMax, '<', given.http.connectionsMax)
-  compare(t, http.connectionsPerAddressMax, '<', http.connectionsMax / 2, 'one address leaves connections to others')
-  compare(t, core.memoryBytes, '>', 0)
-  compare(t, core.memoryBytes, '<', 150 * 2 ** 20)
+  compare(t, http.maxConnections, '<', given.http.maxConnections)
+  compare(t, http.maxConnectionsPerAddress, '<', http.maxConnections / 2, 'one address leaves connections to others')
+  compare(t, core.maxMemory, '>', 0)
+  compare(t, core.maxMemory, '<', 150 * 2 ** 20)
   t.equal(report?.event, 'limits_exceed_memory')
   t.end()
 })

@@ -11,7 +11,7 @@ test('more revocations than a node has places for questions all succeed', async 
   const authorization = `Bearer ${await signToken({ admin: true }, jwtSecret)}`
   const headers = { authorization, 'content-type': 'application/json' }
   const revoke = async (_: unknown, i: number): Promise<number> => {
-    const response = await fetch(`${node.url}/main/bus/revoke`, { method: 'POST', headers, body: `{"subject":"${i}"}` })
+    const response = await fetch(`${node.url}/main/bus/revoke`, { method: 'POST', headers, body: `{"user":"${i}"}` })
     await response.text()
     return response.status
   }

@@ -39,14 +39,14 @@ const start = async (t: Test, options: TestOptions = {}) => {
   return { node, open, post, socket, hoard, gauge: (name: string) => node.node.status().gauges[name] ?? 0 }
 }
 
-const smallMemory = { limits: { core: { memoryBytes: 2 ** 22 } } }
+const smallMemory = { limits: { core: { maxMemory: 2 ** 22 } } }
 const names = (prefix: string, count: number) => (i: number) => ({
   channels: range(count).map((n) => `${prefix}:${i}:${n}`),
 })
 const inboxes = (batch: number) => ({
   messages: range(50).map((i) => ({ channel: `user:${batch}:${i}`, message: {} })),
 })
-const gaveWay = { error: { code: 'too_many_requests', limit: 'budget', message: /holds most/ } }
+const gaveWay = { error: { code: 'too_many_requests', limit: 'user_quota', message: /holds most/ } }
 
 for (const sub of ['app:backend', undefined])
   test(`a reader who has filled the memory gives way to a publisher with the sub ${sub}`, async (t) => {
@@ -86,7 +86,7 @@ for (const limit of ['subscribersMax', 'subscriptionsMax'])
   })
 
 test('equal users of a full node do not evict each other', async (t) => {
-  const { hoard } = await start(t, { maxDatabaseShare: 100, limits: { core: { subscribersMax: 9 } } })
+  const { hoard } = await start(t, { maxTenantShare: 100, limits: { core: { subscribersMax: 9 } } })
   const taken: number[] = []
   for (const i of range(5)) taken.push((await hoard(await tokenOf(`user${i}`), names('a', 1), 3)).taken)
   t.strictSame(taken, [3, 3, 3, 0, 0])
@@ -94,7 +94,7 @@ test('equal users of a full node do not evict each other', async (t) => {
 
 for (const sub of ['eve', undefined])
   test(`the streams of a token with the sub ${sub} give way`, async (t) => {
-    const { socket } = await start(t, { maxStreams: 5 })
+    const { socket } = await start(t, { maxStreamingConnections: 5 })
     const eve = await tokenOf(sub)
     const oldest = socket(eve)
     await oldest.opened
@@ -105,7 +105,7 @@ for (const sub of ['eve', undefined])
   })
 
 test('unfinished bodies give way to the body of another user', async (t) => {
-  const { open, post } = await start(t, { limits: { http: { inboundBytes: 1_000_000, batchBytes: 300_000 } } })
+  const { open, post } = await start(t, { limits: { http: { inboundBytes: 1_000_000, maxBatchBytes: 300_000 } } })
   const head = ['Content-Type: application/json', 'Content-Length: 20000', bearer(await tokenOf('eve'))]
   const statuses: number[] = []
   for (const _ of range(45)) {

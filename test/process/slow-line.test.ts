@@ -1,4 +1,5 @@
-// On a slow line, a large message needs longer than `attemptMs`. The client must not take that for a silent node.
+// On a slow line, a large message needs longer than `attemptTimeoutMs`. The client must not take that for a silent
+// node.
 import { once } from 'node:events'
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -11,9 +12,9 @@ tap.jobs = 5
 
 const bytesPerMs = 200
 const packetBytes = 4000
-const attemptMs = 500
-/** The line needs four times `attemptMs` for this text. */
-const text = 'x'.repeat(4 * attemptMs * bytesPerMs)
+const attemptTimeoutMs = 500
+/** The line needs four times `attemptTimeoutMs` for this text. */
+const text = 'x'.repeat(4 * attemptTimeoutMs * bytesPerMs)
 
 /** One direction of a line that all connections of a client share. */
 const createLink = () => {
@@ -46,7 +47,7 @@ const connectBoth = async (t: Test, options: Partial<ConnectOptions> = {}): Prom
     servers.push(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`)
   }
   const direct = connect({ servers: nodes.map(({ url }) => url) })
-  const slow = connect({ servers, attemptMs, silenceMs: 2 * attemptMs, discover: false, ...options })
+  const slow = connect({ servers, attemptTimeoutMs, idleTimeoutMs: 2 * attemptTimeoutMs, discover: false, ...options })
   for (const client of [direct, slow]) t.teardown(() => client.close())
   return [direct, slow]
 }

@@ -31,7 +31,7 @@ test('the adapter and attach work at observers, also when their member is out of
 test('io.close() ends while the bus is unreachable, and accepts no client meanwhile', async (t) => {
   const node = await embed(t, { listen: `${host}:0` })
   // Without a limit of its own, `io.close()` would wait for this hour, and the test would time out.
-  const bus = connect({ servers: [node.url], publishMs: 3_600_000, onError: () => {} })
+  const bus = connect({ servers: [node.url], publishTimeoutMs: 3_600_000, onError: () => {} })
   t.teardown(() => bus.close())
   const server = await startServer(t, bus)
   server.io.of(/^\/team-\d$/)

@@ -34,7 +34,7 @@ const commands = {
     await node.close()
     return count
   },
-  members: () => node.members.length,
+  members: () => node.peers.length,
   sockets: async () => (await io.fetchSockets()).length,
 }
 

@@ -111,31 +111,35 @@ test('if all nodes differ, each serves those it knows, and the oldest stays with
   t.equal(await statusAt(older), 200)
 })
 
-test('a full node steps aside only while the others have room for its subscribers', async (t) => {
-  const small = await StreamingNode.set(t, { secret, limits, maxStreams: 10 })
+test('a full node steps aside only while the others have capacity for its subscribers', async (t) => {
+  const small = await StreamingNode.set(t, { secret, limits, maxStreamingConnections: 10 })
   await agreed([small.node])
   for (let i = 0; i < 9; i++) await small.events('channel=a').events.first(1)
   await until('it is full', () => ownInfo(small.node)?.weight === 0)
   const { stdout } = await run(['doctor', '--server', small.url])
-  t.match(stdout, /^wrong .*: it is full at its limit of streams, .* raise --max-streams\.$/m)
-  t.match(stdout, /^wrong +http\S+ is full at its limit of streams/m)
-  t.notMatch(stdout, /not ready|no room for about/)
+  t.match(
+    stdout,
+    /^wrong .*: it is full at its limit of streaming_connections, .* raise --max-streaming-connections\.$/m,
+  )
+  t.match(stdout, /^wrong +http\S+ is full at its limit of streaming_connections/m)
+  t.notMatch(stdout, /not ready|no capacity for about/)
   t.equal(await statusAt(small.node), 200, 'alone')
   t.equal((await fetch(`${small.url}/main/bus/events?channel=a`)).headers.get('connection'), 'close')
-  const other = await StreamingNode.set(t, { secret, limits, maxStreams: 11, join: [small.node.address] })
+  const other = await StreamingNode.set(t, { secret, limits, maxStreamingConnections: 11, join: [small.node.address] })
   await until('it steps aside', async () => (await statusAt(small.node)) === 503)
   other.events('channel=a')
   await until('it is needed again', async () => (await statusAt(small.node)) === 200)
   t.equal(small.node.monitor.shortfall, 0)
   for (let i = 0; i < 3; i++) other.events('channel=a')
   await until('neither may fail', () => small.node.monitor.shortfall === 3 && other.node.monitor.shortfall === 4)
-  t.match((await run(['doctor', '--server', small.url])).stdout, /^check +If \S+ fails, .* no room for about 4 of/m)
+  t.match((await run(['doctor', '--server', small.url])).stdout, /^check +If \S+ fails, .* no capacity for about 4 of/m)
   const { text } = await askAnew(small.node.http.port, '/metrics')
-  for (const line of ['limit{limit="streams"} 10', 'subscriber_room 0']) t.match(text, `\ncarillon_${line}\n`)
+  for (const line of ['limit{limit="streaming_connections"} 10', 'subscriber_capacity_remaining 0'])
+    t.match(text, `\ncarillon_${line}\n`)
 })
 
 for (const [name, options] of Object.entries({
-  memory: { limits: { ...limits, core: { memoryBytes: 100_000 } } },
+  memory: { limits: { ...limits, core: { maxMemory: 100_000 } } },
   subscribers: { limits: { ...limits, core: { subscribersMax: 20 } } },
   connections: { limits, maxConnections: 20 },
 }))
@@ -147,13 +151,23 @@ for (const [name, options] of Object.entries({
     t.match(server.node.status().warnings?.join(), `full at its limit of ${name},`)
   })
 
-test('workers add up their room, and share the standing of their node', async (t) => {
+test('workers add up their capacity, and share the standing of their node', async (t) => {
   const older = await startNode(t, shared)
   const folder = t.testdir({ secret, jwtSecret })
   const access = ['--secret-file', `${folder}/secret`, '--auth', 'jwt', '--jwt-secret-file', `${folder}/jwtSecret`]
-  const node = await StartedNode.start(t, [...access, '--workers', '2', '--max-streams', '10', '--join', older.address])
+  const node = await StartedNode.start(t, [
+    ...access,
+    '--workers',
+    '2',
+    '--max-streaming-connections',
+    '10',
+    '--join',
+    older.address,
+  ])
   await node.workers(2)
   await node.answers('/readyz', 200)
   t.match(await node.publish(token), { status: 503, text: /auth_unavailable/ })
-  await until('it has room for 18', () => older.status().members.some((it) => it.processes === 2 && it.room === 18))
+  await until('it has capacity for 18', () =>
+    older.status().members.some((it) => it.processes === 2 && it.capacity === 18),
+  )
 })

@@ -51,7 +51,7 @@ test('SIGTERM: a publish under way gets its answer, readers are told, the exit c
   })
   two.resume()
   const reply = await publishing
-  t.match({ ...reply, text: JSON.parse(reply?.text ?? '{}') }, { status: 200, text: { copies: 2 } })
+  t.match({ ...reply, text: JSON.parse(reply?.text ?? '{}') }, { status: 200, text: { replicas: 2 } })
   t.equal((await events.events.find(({ type }) => type === 'end')).type, 'end')
   t.equal((await socket.closed).code, 1001)
   t.match(await stopped, { code: 0, signal: null })

@@ -173,7 +173,7 @@ test('peers take on other certificates, of another CA at last, and the view stay
   copyFileSync(young.file, peerCa)
   await renewAll()
   const published = await ask(first, young.pem, 'POST', '/main/bus/publish', '{"channel":"a","message":{}}')
-  t.match(JSON.parse(published.text), { copies: 2 })
+  t.match(JSON.parse(published.text), { replicas: 2 })
   t.strictSame(first.status().view, view)
   const third = young.issue('third')
   const guest = await startNode(t, { name: 'third', ...optionsOf(third), peerCa, join: [second.address] })

@@ -63,7 +63,7 @@ test('one older node and two newer ones are a cluster', async (t) => {
       key: `k${n}`,
       traceparent: trace,
     })
-    t.match(JSON.parse(reply.text), { copies: 3 }, `published through node ${n + 1}`)
+    t.match(JSON.parse(reply.text), { replicas: 3 }, `published through node ${n + 1}`)
   }
   const again = await ask(cluster.urls[1] ?? '', 'POST', '/main/bus/publish', {
     channel: 'a',
@@ -100,7 +100,7 @@ test('upgraded one after the other under load: nothing lost, doubled or out of o
     servers: cluster.urls.slice(0, 1),
     transports: ['poll', 'sse', 'ws'],
     subscribers: 3,
-    options: { checkMs: 1000 },
+    options: { pingIntervalMs: 1000 },
     program: newer,
   })
   check(t, course)
@@ -143,10 +143,10 @@ test('a node whose frames have changed without a new protocol number does not se
   const [one, two, three] = cluster.nodes
   if (!one || !two || !three) return
   await three.stop()
-  three.program = buildEdited('  uptimeSeconds: count,\n', '')
+  three.program = buildEdited('  uptime_seconds: count,\n', '')
   three.start()
   // By now, a node that had found nobody would have founded a cluster.
-  const uptimeOf = async () => (await three.status())?.members.find(({ self }) => self)?.uptimeSeconds ?? 0
+  const uptimeOf = async () => (await three.status())?.members.find(({ self }) => self)?.uptime_seconds ?? 0
   await until('it has run for a while', async () => (await uptimeOf()) > 3)
   const readiness = await ask(three.url, 'GET', '/readyz')
   t.equal(readiness.status, 503)

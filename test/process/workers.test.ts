@@ -98,7 +98,7 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
     },
     patienceMs,
   )
-  t.match(status.members, [{ inView: true }])
+  t.match(status.members, [{ in_view: true }])
   t.equal(status.observers, undefined, 'workers are not listed as observers')
   const wanted = [
     `\ncarillon_messages_published_total ${messageCount}\n`,
@@ -114,7 +114,7 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
     },
     patienceMs,
   )
-  await until('the workers use fast sockets', async () => (await node.status())?.nodeInternals, patienceMs)
+  await until('the workers use fast sockets', async () => (await node.status())?.node_internals, patienceMs)
   const body = '{"channel":"b","message":{}}'
   const head = `Host: ${host}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`
   const socket = connect(port, host).end(`POST /main/bus/publish HTTP/1.1\r\n${head}\r\n\r\n${body}`)
@@ -126,7 +126,7 @@ test('a hung worker is replaced with the options of its node, and SIGHUP meanwhi
   const [port, peerPort, adminPort] = await Promise.all([freePort(), freePort(), freePort()])
   const config = join(t.testdir({ 'node.json': '{"workers":1}' }), 'node.json')
   const ports = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:${peerPort}`]
-  const args = [...ports, '--admin-listen', `${host}:${adminPort}`, '--config', config, '--observer-lag', '3']
+  const args = [...ports, '--admin-listen', `${host}:${adminPort}`, '--config', config, '--max-observer-lag', '3']
   const node = new TestProcess('node', adminPort, peerPort, args, {}, program)
   t.teardown(async () => {
     hangUp()

@@ -8,7 +8,7 @@ for (const isBuffered of [true, false])
   test(`an accepted connection is read ${isBuffered ? 'into the shared buffer' : 'by node:net'}`, async (t) => {
     const server = createServer().listen(0, '127.0.0.1')
     await once(server, 'listening')
-    if (isBuffered) t.ok(acceptBufferedSockets(server, httpDefaults.keepAliveMs))
+    if (isBuffered) t.ok(acceptBufferedSockets(server, httpDefaults.keepAliveTimeoutMs))
     const client = connect((server.address() as AddressInfo).port, '127.0.0.1').end('hello')
     const [socket] = (await once(server, 'connection')) as [Socket]
     t.teardown(() => {
@@ -24,6 +24,6 @@ for (const isBuffered of [true, false])
   })
 
 test('a server without the undocumented handle is left as it is', (t) => {
-  t.notOk(acceptBufferedSockets(createServer(), httpDefaults.keepAliveMs))
+  t.notOk(acceptBufferedSockets(createServer(), httpDefaults.keepAliveTimeoutMs))
   t.end()
 })

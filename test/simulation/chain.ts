@@ -39,11 +39,11 @@ export interface RunFacts {
   readonly lossTime: () => number
   /** The members that had died by then. */
   readonly former: ReadonlySet<NodeId>
-  /** True if other databases have messages. Their old floors count for all channels. */
+  /** True if other tenants have messages. Their old floors count for all channels. */
   readonly isShared: boolean
   readonly nowMs: () => number
   readonly retentionMs: number
-  readonly minMembers: number
+  readonly quorum: number
   /** Can it be that anything was evicted? */
   readonly evicts: () => boolean
   /** May this origin be forgotten early, since many others have said something later? */
@@ -133,7 +133,7 @@ export class Chain {
         this.#fail('C2', `${attempt} on ${delivered.channel}`)
       // After a restart of all nodes with clocks that were set back, the cursor says that its gap is about to come.
       const hasGap = this.gaps > 0 || cursor.includes('~~')
-      if (this.#facts.minMembers > 1 && !hasGap && this.#last && precedes(attempt, this.#last))
+      if (this.#facts.quorum > 1 && !hasGap && this.#last && precedes(attempt, this.#last))
         this.#fail('majority', `is given ${attempt} after ${this.#last}, without a gap`)
       this.#give(attempt, delivered.late, answer.gap !== undefined)
     }
@@ -175,16 +175,16 @@ export class Chain {
    */
   #gap(reason: string, atMs: number, kept: ReadonlySet<Attempt> = new Set()): void {
     this.gaps++
-    if (reason === 'unknown_origin') this.#unknownGaps++
+    if (reason === 'unknown_cursor') this.#unknownGaps++
     this.#gapMs = atMs
     const { truth, mayLose, splitSince, isCrowdedOut } = this.#facts
     if (!this.#based) return
     // A borrowed cursor may owe its subscriber a gap from before.
     const sinceMs = this.cursor?.includes('~~') ? 0 : this.#basedMs
-    if (reason === 'unknown_origin' && mayLose(sinceMs)) return
+    if (reason === 'unknown_cursor' && mayLose(sinceMs)) return
     // An observer served it the former cluster for a moment. The new one cannot know whether that was all.
     if (
-      reason === 'unknown_origin' &&
+      reason === 'unknown_cursor' &&
       [...this.#vector.keys()].some((id) => this.#facts.former.has(id)) &&
       this.#unknownGaps === 1
     )
@@ -258,7 +258,7 @@ export class Chain {
   /** A majority drops what a node accepted while it was cut off. Then nobody may ever get it, or be told that it is stored. */
   #isDropped(attempt: Attempt): boolean {
     const isKnown = attempt.seen || attempt.shownBy.size > 0 || attempt.states.length > 0
-    attempt.refused ||= this.#facts.minMembers > 1 && !isKnown
+    attempt.refused ||= this.#facts.quorum > 1 && !isKnown
     return attempt.refused
   }
 
@@ -374,7 +374,7 @@ export class Chain {
       if (!isMine || this.seen.has(attempt) || this.#excused(attempt)) continue
       if (attempt.states.some((members) => members.some((id) => alive.has(id))))
         this.#fail('forgotten', `was never given ${attempt}, nor told of a gap`)
-      if (this.#facts.minMembers > 1 && Number.isFinite(attempt.acknowledgedMs))
+      if (this.#facts.quorum > 1 && Number.isFinite(attempt.acknowledgedMs))
         this.#fail('majority', `was never given ${attempt}, which was acknowledged, nor told of a gap`)
       if (attempt.acknowledgedMs <= this.#facts.amnesiaMs())
         this.#fail('restart', `was never given ${attempt}, which died with all members, nor told of a gap`)

@@ -1,4 +1,4 @@
-// A load for nodes that are short of memory: one publisher floods a database, and another publishes a little beside it.
+// A load for nodes that are short of memory: one publisher floods a tenant, and another publishes a little beside it.
 import { patternName } from '../../src/core/channels/names.js'
 import type { From, Poll } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
@@ -8,7 +8,7 @@ import { Request } from './request.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'
 
-const database = 'crowded'
+const tenant = 'crowded'
 /** The light publisher stops after this many messages, so that it never holds most. */
 const lightMost = 8
 
@@ -57,14 +57,14 @@ export class Crowding {
     const isLight = number % 25 === 0 && number <= 25 * lightMost
     const channel = isLight || prng.chance(0.2) ? 'chat' : `${prng.pick(['job', 'run'])}.${number}`
     const sent = { channel, publisher: isLight ? 'light' : 'flood', tail: `"n":${number}}` }
-    const messages = [{ database, head: '', ...sent }]
+    const messages = [{ tenant, head: '', ...sent }]
     const sentMs = run.world.nowMs
     new Request(run.world, {
       host: prng.pick(run.world.hosts),
       patienceMs: 12_000,
       deadlineMs: 12_000,
       lost: 0,
-      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minCopies: 1 }),
+      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
       emitted: (_, settled) => {
         if (settled.type === 'published' && settled.outcome.ok)
           this.#sent.push({ ...sent, sentMs, id: settled.outcome.ids[0] as string })
@@ -96,12 +96,12 @@ export class Crowding {
     }
   }
 
-  /** Reads up to the present. Returns undefined if the node has no room for a pattern. */
+  /** Reads up to the present. Returns undefined if the node has no capacity for a pattern. */
   #read(life: Life, channel: string, start: From): { tails: Set<string>; hasGap: boolean; cursor: string } | undefined {
     const tails = new Set<string>()
     let hasGap = false
     for (let from = start; ; ) {
-      const poll: Poll = { type: 'poll', subscriber: {}, database, channels: [channel], from, limit: 20, waitMs: 0 }
+      const poll: Poll = { type: 'poll', subscriber: {}, tenant, channels: [channel], from, limit: 20, waitMs: 0 }
       const [effect] = life.engine.step(poll, life.now(this.run.world.nowMs))
       if (effect?.type === 'deferred') continue
       if (effect?.type !== 'answer') return undefined

@@ -7,7 +7,7 @@ import { Subscription } from './subscription.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'
 
-const database = 'features'
+const tenant = 'features'
 const names = ['a.0', 'a.1', 'a.2', 'a.3', 'a.40', 'a.41', 'b.0', 'b.1', 'ab', 'state.0']
 const patterns = ['*', 'a.*', 'a.4*', '*.0', 'b.*', 'a*1', '*.*']
 
@@ -70,13 +70,13 @@ export class Features {
     const tail = `"n":${this.#sent.size}}`
     const sent: Sent = { channels, ttlMs, sentMs: run.world.nowMs, acknowledgedMs: Number.POSITIVE_INFINITY }
     this.#sent.set(tail, sent)
-    const messages = [{ database, channel: joinNames(channels), head: '', tail, ...(ttlMs && { ttlMs }) }]
+    const messages = [{ tenant, channel: joinNames(channels), head: '', tail, ...(ttlMs && { ttlMs }) }]
     new Request(run.world, {
       host: prng.pick(run.world.hosts),
       patienceMs: 12_000,
       deadlineMs: 12_000,
       lost: 0,
-      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minCopies: 1 }),
+      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
       emitted: (_, settled) => {
         if (settled.type === 'published' && settled.outcome.ok) sent.acknowledgedMs = run.world.nowMs
       },
@@ -88,7 +88,7 @@ export class Features {
     const messages: DeliveredMessage[] = []
     let gaps = 0
     for (let from = start; ; ) {
-      const poll: Poll = { type: 'poll', subscriber: {}, database, channels, from, limit, waitMs: 0 }
+      const poll: Poll = { type: 'poll', subscriber: {}, tenant, channels, from, limit, waitMs: 0 }
       const [effect] = life.engine.step(poll, life.now(this.run.world.nowMs))
       if (effect?.type === 'deferred') continue
       if (effect?.type !== 'answer') throw new Violation('pattern', `${life.host.name} gives ${JSON.stringify(effect)}`)
@@ -150,7 +150,7 @@ export class Features {
     return isCalm && !this.run.facts.mayLose(sentMs) ? 200 : 15_000
   }
 
-  /** At the end, each stream has every lasting message since its last gap. A state may have been replaced. */
+  /** At the end, each stream has every last value since its last gap. A state may have been replaced. */
   finish(): void {
     for (const { pattern, seen, owedFromMs } of this.#streams)
       for (const [tail, { channels, ttlMs, sentMs, acknowledgedMs }] of this.#sent) {
@@ -200,7 +200,7 @@ class PatternStream {
     }
     const subscription: Subscription = new Subscription(world, prng, {
       host: prng.pick(world.hosts),
-      database,
+      tenant,
       channels: [patternName(this.pattern)],
       limit: prng.pick([1, 3, 1000]),
       from: () => (this.#cursor === undefined ? 'now' : { cursor: this.#cursor }),

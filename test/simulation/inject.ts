@@ -185,7 +185,7 @@ export class Inject {
     this.#healed = true
     const members = world.hosts.filter(({ isObserver }) => !isObserver)
     const down = members.filter(({ life }) => !life)
-    for (const host of down.slice(0, Math.min(abandon, members.length - (world.scenario.core.minMembers ?? 1))))
+    for (const host of down.slice(0, Math.min(abandon, members.length - (world.scenario.core.quorum ?? 1))))
       host.abandoned = true
     for (const undo of [...this.#undo]) undo()
     for (const host of world.hosts) {
@@ -195,7 +195,7 @@ export class Inject {
     }
     world.network.heal()
     world.trace.tell(world.nowMs, () => 'everything heals')
-    if (world.scenario.core.minMembers && members.some(({ abandoned }) => abandoned)) this.#removeAbandoned()
+    if (world.scenario.core.quorum && members.some(({ abandoned }) => abandoned)) this.#removeAbandoned()
   }
 
   /** Does what `carillon status` tells an operator: removes the nodes that will not return, if the others wait for them. */

@@ -90,7 +90,7 @@ export class Link {
     const end = this.ends[side]
     const { nowMs } = network.schedule
     end.freeMs = Math.max(end.freeMs, nowMs) + network.busyMs(from.host, this.ends[other(side)].life.host, message)
-    for (let i = 0; i < originStatus.copies; i++)
+    for (let i = 0; i < originStatus.replicas; i++)
       this.#carry(
         side,
         () => {

@@ -94,7 +94,7 @@ export class Attempt {
     const { channel, key } = payload
     const tries = `"try":${payload.attempts.length}`
     const plain = {
-      database: 'd',
+      tenant: 'd',
       channel,
       head: '',
       tail: `"p":${payload.index},${tries},"pad":"${'x'.repeat(padding)}"}`,
@@ -102,7 +102,7 @@ export class Attempt {
     // A producer repeats the same content, so its tries differ in their attributes only.
     if (claim && key?.number !== undefined)
       this.message = { ...plain, tail: `"p":${payload.index}}`, attributes: `,${tries}`, claim, number: key.number }
-    else this.message = key ? { ...plain, claim: { subject: '', key: key.name, digest: payload.digest } } : plain
+    else this.message = key ? { ...plain, claim: { user: '', key: key.name, digest: payload.digest } } : plain
     payload.attempts.push(this)
     key?.attempts.push(this)
   }
@@ -138,8 +138,8 @@ export class Attempt {
   }
 }
 
-/** False for a repeated key, and for the databases that have checks of their own. */
-export const isChecked = ({ database, tail }: NewMessage): boolean => database === 'd' && tail.length > 0
+/** False for a repeated key, and for the tenants that have checks of their own. */
+export const isChecked = ({ tenant, tail }: NewMessage): boolean => tenant === 'd' && tail.length > 0
 
 /** In canonical order? */
 export const precedes = (a: Attempt, b: Attempt): boolean =>

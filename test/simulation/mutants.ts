@@ -37,7 +37,7 @@ export const mutants = {
   },
   /** R2: a publish succeeds once all members hold the message. */
   ackAll: {
-    edits: [["ack === 'local' && this.#mesh.options.minMembers === 1", 'true']],
+    edits: [["ack === 'local' && this.#mesh.options.quorum === 1", 'true']],
     caughtBy: ['crashes', 1, 'I3'],
   },
   /** A refused batch has stored nothing, even if its conflict is found at the commit. */
@@ -47,7 +47,7 @@ export const mutants = {
   },
   /** A batch that is stored in part names the messages that are not stored. */
   partialBatch: {
-    edits: [['{ ...stored, faults: conflict.faults }', 'stored']],
+    edits: [['{ ...stored, errors: conflict.errors }', 'stored']],
     caughtBy: ['conflicts', 1, 'key'],
   },
   /** R2: only agreed views exclude members. A node does not ignore members that it cannot reach. */
@@ -158,7 +158,7 @@ export const mutants = {
   },
   /** R9: a view change waits the whole suspicion time for a silent member. */
   waitForMembers: {
-    edits: [['waitedMs > suspectMs || !isLivingMember(id)', 'true']],
+    edits: [['waitedMs > suspectTimeoutMs || !isLivingMember(id)', 'true']],
     caughtBy: 'outageMeetsViewChange',
   },
   /** R9: messages go through a neighbour before a silent link makes its peer suspect. */
@@ -229,7 +229,7 @@ export const mutants = {
   },
   /** R8: the floors of a channel outlive its early removal. */
   prefixFloors: {
-    edits: [['origin.prefixFloors.add(channel.database, channel.name, seq, origin.evictedUpTo)', '']],
+    edits: [['origin.prefixFloors.add(channel.tenant, channel.name, seq, origin.evictedUpTo)', '']],
     caughtBy: ['crowded', 5, 'silent'],
   },
   /** R8: a node that copies learns of the floors of removed channels. */
@@ -268,7 +268,7 @@ export const mutants = {
     edits: [['later !== undefined && nowMs - later.sinceMs > laterLives * this.options.retentionMs', 'true']],
     caughtBy: 'otherSideForgets',
   },
-  /** R8: there are never more dead origins than cursors have room for. */
+  /** R8: there are never more dead origins than cursors have capacity for. */
   boundedPast: {
     edits: [['named.length <= most', 'true']],
     caughtBy: 'diesOften',
@@ -291,9 +291,9 @@ export const mutants = {
 
   // A majority
 
-  /** No view has fewer members than `minMembers`. */
+  /** No view has fewer members than `quorum`. */
   majorityViews: {
-    edits: [['members.length < mesh.options.minMembers', 'false']],
+    edits: [['members.length < mesh.options.quorum', 'false']],
     caughtBy: ['majority', 11, 'majority'],
   },
   /** R11: a restarted node has no vote until a quorum has admitted it. */
@@ -368,7 +368,7 @@ export const mutants = {
   },
   /** R11: joining nodes form no view among themselves, which would count as another cluster. */
   noViewOfJoiners: {
-    edits: [['options.minMembers > 1 && !isCaughtUp', 'false && !isCaughtUp']],
+    edits: [['options.quorum > 1 && !isCaughtUp', 'false && !isCaughtUp']],
     caughtBy: 'startTogether',
   },
   /** R11: a frozen node may propose the first view of a cluster. */
@@ -376,12 +376,12 @@ export const mutants = {
     edits: [[' && !readiness.mayFound', '']],
     caughtBy: 'frozenNodeFounds',
   },
-  /** R11: `--gone-timeout` also ends for a node that is known only from the roster. */
+  /** R11: `--dead-node-timeout` also ends for a node that is known only from the roster. */
   goneFromRoster: {
-    edits: [[' || this.silentMs(id, nowMs) >= this.options.goneMs', '']],
+    edits: [[' || this.silentMs(id, nowMs) >= this.options.deadNodeTimeoutMs', '']],
     caughtBy: 'forgetAcrossRestarts',
   },
-  /** R11: a restarted node continues the count of `--gone-timeout`. */
+  /** R11: a restarted node continues the count of `--dead-node-timeout`. */
   silenceInRoster: {
     edits: [['this.#silentSinceMs.set(id, nowMs - silentMs)', 'this.#silentSinceMs.set(id, nowMs)']],
     caughtBy: 'forgetAcrossRestarts',
@@ -423,7 +423,7 @@ export const mutants = {
   },
   /** R11: in a cluster of 2 of 2 or 3 of 4, fewer votes suffice. */
   smallCluster: {
-    edits: [['votes + minMembers > known.size && keepsSize', 'false']],
+    edits: [['votes + quorum > known.size && keepsSize', 'false']],
     caughtBy: 'evenClustersRecover',
   },
   /** R11: a cursor that has visited a separately founded cluster gets a gap when it returns. */
@@ -505,7 +505,7 @@ export const mutants = {
   /** Settled numbers stay covered, for an old attempt that wakes up in a paused node. */
   settledStayCovered: {
     edits: [
-      ['(this.#entryOrNone(cells[i + 1])?.since ?? settled) <= this.#entry(cell).number', 'true'],
+      ['(this.#entryOrNone(cells[i + 1])?.since ?? ackedBelow) <= this.#entry(cell).number', 'true'],
       ['isAdjacent ? previous.since : number', 'number'],
     ],
     caughtBy: 'wakeOldAttempt',
@@ -640,23 +640,23 @@ export const mutants = {
     edits: [['entry.expiresMs > this.#nowMs && !isReplaced', '!isReplaced']],
     caughtBy: 'signalExpires',
   },
-  /** An origin is not forgotten before its lasting values are carried over. */
-  lastingKeepsOrigin: {
-    edits: [['lastingSeqs.size === 0', 'true']],
+  /** An origin is not forgotten before its last values are carried over. */
+  lastValueKeepsOrigin: {
+    edits: [['lastValueSeqs.size === 0', 'true']],
     caughtBy: 'valuesOutliveTheirOrigin',
   },
-  /** A copy of a lasting value never overwrites a later write. */
-  lastingPlace: {
+  /** A copy of a last value never overwrites a later write. */
+  lastValuePlace: {
     edits: [['as Entry).sort(byPlace)', 'as Entry)']],
     caughtBy: 'copyMeetsNewerValue',
   },
   /** A copy is no new message. */
-  lastingOnce: {
-    edits: [['return this.#isBefore(lasting.original)', 'return true']],
-    caughtBy: ['lasting', 5, 'lasting'],
+  lastValueOnce: {
+    edits: [['return this.#isBefore(lastValue.original)', 'return true']],
+    caughtBy: ['lasting', 5, 'lastValue'],
   },
   /** A cursor between two values of the same Lamport time knows which of them it has passed. */
-  lastingTie: {
+  lastValueTie: {
     edits: [['if (this.#isBefore(place)) this.lastOrigin = origin.id', '']],
     caughtBy: 'pagesAcrossCopies',
   },
@@ -671,7 +671,7 @@ export const mutants = {
     caughtBy: 'batchOverrunsRing',
   },
   /** A subscriber that reads old values gets no gap for what is forgotten ahead of it. */
-  lastingExcuse: {
+  lastValueExcuse: {
     edits: [
       ['const time = hasValues ?', 'const time = false ?'],
       ['Math.max(seq - 1, hasGap ?', 'Math.max(0, true ?'],
@@ -679,33 +679,35 @@ export const mutants = {
     caughtBy: 'pagesAcrossCopies',
   },
   /** That excuse ends for an origin that the serving node has forgotten, or another node would repeat its values. */
-  lastingExcuseEnds: {
+  lastValueExcuseEnds: {
     edits: [['if (hasValues) reading.limitExcuses()', '']],
     caughtBy: 'pagesAcrossForgottenOrigin',
   },
   /** It also ends for records that the serving node lacks, or another node would skip the values among them. */
-  lastingExcuseShrinks: {
+  lastValueExcuseShrinks: {
     edits: [['Math.min(this.#reportedOf(id), committed)', 'this.#reportedOf(id)']],
     caughtBy: 'pagesAcrossUnknownCopy',
   },
   /** A cursor that lacks a carried original gets a gap. */
-  lastingGap: {
+  lastValueGap: {
     edits: [['comparePlaces(entry, placeOf(latest)) === 0', 'false']],
     caughtBy: 'lateValueIsCarried',
   },
   /** A cursor that lacks an old value gets a gap. */
-  lastingOld: {
+  lastValueOld: {
     edits: [['channel.markOldValue(atMs - this.options.retentionMs)', '']],
     caughtBy: 'deletionIsMissed',
   },
   /** A deletion stays after its time to live. */
-  lastingTombstone: {
-    edits: [['entry.lasting ? entry.lasting.untilMs', 'entry.lasting && endMs > nowMs ? entry.lasting.untilMs']],
+  lastValueTombstone: {
+    edits: [
+      ['entry.lastValue ? entry.lastValue.untilMs', 'entry.lastValue && endMs > nowMs ? entry.lastValue.untilMs'],
+    ],
     caughtBy: 'deletionMeetsOlderValue',
   },
   /** No value ends before the one that it replaces. */
-  lastingInherits: {
-    edits: [['channel.value?.lasting?.untilMs ?? 0', '0']],
+  lastValueInherits: {
+    edits: [['channel.value?.lastValue?.untilMs ?? 0', '0']],
     caughtBy: 'nodeWithoutRule',
   },
   /** A replaced state is no gap. */
@@ -769,7 +771,7 @@ export const mutants = {
     edits: [['if (this.mayBeOutdated(nowMs))', 'if (false)']],
     caughtBy: 'oldPollWakesUp',
   },
-  /** A node stops renewing the lease of a visit that has left. */
+  /** A node stops renewing the lease of a presence session that has left. */
   leaveEndsRenewals: {
     edits: [['if (this.hasLeft(seat))', 'if (false)']],
     caughtBy: 'leaveBehindProxy',

@@ -89,11 +89,11 @@ export class Network {
   }
 
   /** What becomes of one message. */
-  originStatus(): { copies: number; delayMs: number } {
+  originStatus(): { replicas: number; delayMs: number } {
     const { drop, duplicate, reorder, jitterMs, baseMs } = this.#conditions
-    if (this.isSound) return { copies: 1, delayMs: 0 }
-    const copies = this.#prng.chance(drop) ? 0 : this.#prng.chance(duplicate) ? 2 : 1
-    return { copies, delayMs: this.#prng.chance(reorder) ? this.#prng.wait(4 * (jitterMs + baseMs)) : 0 }
+    if (this.isSound) return { replicas: 1, delayMs: 0 }
+    const replicas = this.#prng.chance(drop) ? 0 : this.#prng.chance(duplicate) ? 2 : 1
+    return { replicas, delayMs: this.#prng.chance(reorder) ? this.#prng.wait(4 * (jitterMs + baseMs)) : 0 }
   }
 
   /** No message is lost, doubled or out of order, but by cuts. */

@@ -28,7 +28,7 @@ const outage = (seed: number, away: number, forMs: number): string | undefined =
     done: (_, effect) => {
       if (effect.type !== 'published') return
       waiting.delete(effect.publisher)
-      if (!effect.outcome.ok || effect.outcome.copies !== hosts.length) refusals++
+      if (!effect.outcome.ok || effect.outcome.replicas !== hosts.length) refusals++
     },
   }
   const pass = (ms: number): void => {
@@ -37,7 +37,7 @@ const outage = (seed: number, away: number, forMs: number): string | undefined =
         const publisher = {}
         waiting.add(publisher)
         const messages = [message('a', schedule.nowMs)]
-        world.input(life, { type: 'publish', publisher, messages, ack: 'all', minCopies: 1 })
+        world.input(life, { type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 })
       }
   }
   const views = (): string => world.lives.map((life) => life.engine.status(life.now(schedule.nowMs)).view.id).join()
@@ -62,7 +62,7 @@ const outage = (seed: number, away: number, forMs: number): string | undefined =
   if (late > 0) return `${late} of ${sent.length} publishes still wait`
   pass(5000)
   if (views() !== before) return `views changed from ${before} to ${views()}`
-  return refusals > 0 ? `${refusals} publishes were refused or had too few copies` : undefined
+  return refusals > 0 ? `${refusals} publishes were refused or had too few replicas` : undefined
 }
 
 for (const forMs of [1200, 1600])

@@ -1,4 +1,4 @@
-import { joinPresenceName, leaseDatabaseOf } from '../../src/core/channels/names.js'
+import { joinPresenceName, leaseTenantOf } from '../../src/core/channels/names.js'
 import { parseCursor } from '../../src/core/log/cursor.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Answer, Membership } from '../../src/core/step.js'
@@ -10,7 +10,7 @@ import type { Views } from './views.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'
 
-const database = 'presence'
+const tenant = 'presence'
 const channel = 'presence:room'
 const never = Number.NEGATIVE_INFINITY
 const notYet = Number.POSITIVE_INFINITY
@@ -48,7 +48,9 @@ class Tab {
   /** Since when a node has served it without a break, and when one last did. */
   servedSinceMs = notYet
   servedMs = never
-  /** When each of its visits ends at the latest, as `docs/presence.md` promises. The last is the current one. */
+  /**
+   * When each of its presence sessions ends at the latest, as `docs/presence.md` promises. The last is the current one.
+   */
   readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Life }[] = []
   isOpen = true
   #life: Life | undefined
@@ -65,17 +67,17 @@ class Tab {
     this.#connect()
   }
 
-  get #visit(): string {
+  get #presenceSession(): string {
     return `${this.name}-${this.ends.length}`
   }
 
   get #memberships(): readonly Membership[] {
-    return [{ channel, id: this.id, visit: this.#visit, entry: JSON.stringify({ id: this.id }) }]
+    return [{ channel, id: this.id, presenceSession: this.#presenceSession, entry: JSON.stringify({ id: this.id }) }]
   }
 
   /** A client with polls just stops, as a phone does that loses its network. */
   close(): void {
-    this.#endVisit()
+    this.#endPresenceSession()
     this.isOpen = false
     this.subscription?.cut()
   }
@@ -83,7 +85,7 @@ class Tab {
   /** Calls `room.close()`. A proxy may hide from the node that the connection has ended. */
   leave(): void {
     const { world, prng, timeoutMs } = this.presence
-    const name = joinPresenceName(channel, this.id, this.#visit, 'left')
+    const name = joinPresenceName(channel, this.id, this.#presenceSession, 'left')
     const hiddenMs = prng.chance(0.4) ? prng.between(0, timeoutMs) : 0
     const end = { closedMs: world.nowMs + hiddenMs, isNoticed: false, leftMs: notYet }
     this.ends.push(end)
@@ -98,9 +100,9 @@ class Tab {
 
   reload(): void {
     if (!this.isOpen || !this.subscription) return
-    // A visit that ends before the node has written its first lease is never listed.
+    // A presence session that ends before the node has written its first lease is never listed.
     if (this.presence.world.nowMs - this.servedSinceMs < 2 * checkMs) this.servedMs = never
-    this.#endVisit()
+    this.#endPresenceSession()
     this.#update = undefined
     this.#again(this.subscription, this.presence.prng.between(0, 3000))
   }
@@ -135,7 +137,7 @@ class Tab {
     })
   }
 
-  #endVisit(): void {
+  #endPresenceSession(): void {
     const { isCalm, world } = this.presence
     const isNoticed = this.subscription !== undefined && this.#life !== undefined && isCalm
     this.ends.push({ closedMs: world.nowMs, isNoticed, leftMs: notYet })
@@ -149,8 +151,8 @@ class Tab {
     number = this.#published++,
   ): void {
     const { world, prng, timeoutMs } = this.presence
-    const claim = { subject: this.id, key: this.name, settled: number }
-    const message = { database: leaseDatabaseOf(database), channel: name, head: '', tail, ttlMs: 2 * timeoutMs }
+    const claim = { user: this.id, key: this.name, ackedBelow: number }
+    const message = { tenant: leaseTenantOf(tenant), channel: name, head: '', tail, ttlMs: 2 * timeoutMs }
     let accepter: Life | undefined
     this.#isPublishing = true
     new Request(world, {
@@ -163,16 +165,16 @@ class Tab {
         publisher,
         messages: [{ ...message, claim, number }],
         ack: 'all',
-        minCopies: 1,
+        minReplicas: 1,
       }),
       emitted: (life) => {
         accepter = life
       },
       got: (result) => {
         if (typeof result === 'object' && result.type === 'published' && result.outcome.ok) {
-          const { ids, copies } = result.outcome
+          const { ids, replicas } = result.outcome
           this.#isPublishing = false
-          confirmed(parseCursor(ids[0] ?? '', 1000)?.time ?? 0, copies < world.members.length ? accepter : undefined)
+          confirmed(parseCursor(ids[0] ?? '', 1000)?.time ?? 0, replicas < world.members.length ? accepter : undefined)
         } else world.schedule.after(100, () => this.#publish(name, tail, confirmed, number))
       },
     })
@@ -211,7 +213,7 @@ class Tab {
     }
     const subscription: Subscription = new Subscription(world, prng, {
       host,
-      database,
+      tenant,
       channels: [channel],
       memberships: this.#memberships,
       limit: 10,
@@ -233,7 +235,7 @@ class Tab {
     const memberships = this.#memberships
     const poll = {
       type: 'poll',
-      database,
+      tenant,
       channels: [channel],
       memberships,
       from: { last: 1 },
@@ -276,7 +278,7 @@ class Watcher {
     }
     const subscription: Subscription = new Subscription(world, prng, {
       host: prng.pick(world.hosts),
-      database,
+      tenant,
       channels: [channel],
       limit: 10,
       from: () => ({ last: 1 }),
@@ -409,7 +411,7 @@ export class Presence {
     if (!life.engine.ready || life.host.pausedUntilMs > world.nowMs || life.resumedMs > world.nowMs - checkMs)
       return false
     if (!life.host.isObserver) return views.of(life).members.length === world.members.length
-    return life.engine.status(life.now(world.nowMs)).observer?.isCaughtUp === true
+    return life.engine.status(life.now(world.nowMs)).observer?.caught_up === true
   }
 
   #check(): void {
@@ -471,12 +473,12 @@ export class Presence {
    */
   isLost(keeper: Life | undefined, confirmedMs: number): boolean {
     if (this.views.amnesiaMs > confirmedMs - checkMs) return true
-    return keeper?.alive === false && this.views.haveAllCopiesDied(keeper, confirmedMs)
+    return keeper?.alive === false && this.views.haveAllReplicasDied(keeper, confirmedMs)
   }
 
   #judgeState({ id, state }: Listed): void {
     const updates = this.#updates.get(id) ?? []
-    // An update whose only copies have died counts again as soon as a tab has repeated it.
+    // An update whose only replicas have died counts again as soon as a tab has repeated it.
     const latest = updates.findLast(
       ({ storedMs, keeper }) => storedMs < this.world.nowMs - announceMs && !this.isLost(keeper, storedMs),
     )

@@ -16,9 +16,11 @@ export interface Job {
   readonly payloads: readonly Payload[]
   readonly keyed: boolean
   readonly ack: 'all' | 'local'
-  readonly minCopies: number
-  /** For numbered messages: the producer, and what it has settled. Without `settled`, they are retried by their keys. */
-  readonly producer?: { readonly id: string; readonly settled?: number }
+  readonly minReplicas: number
+  /**
+   * For numbered messages: the producer, and what it has settled. Without `ackedBelow`, they are retried by their keys.
+   */
+  readonly producer?: { readonly id: string; readonly ackedBelow?: number }
   /** The job whose result this one has not waited for. It is tried once, and again when its turn has come. */
   readonly overlaps?: Job
   tries: number
@@ -63,7 +65,7 @@ export class Publisher {
 
   /** Publishes to this node, which must take it. */
   ask(host: Host, payloads: readonly Payload[]): Job {
-    const plain = { keyed: false, ack: 'all', minCopies: 1, tries: triesMost, after: undefined, told: [] } as const
+    const plain = { keyed: false, ack: 'all', minReplicas: 1, tries: triesMost, after: undefined, told: [] } as const
     const job = { ...plain, host, payloads }
     this.#attempt(job)
     return job
@@ -95,7 +97,7 @@ export class Publisher {
     const prng = this.#prng
     const producer = this.#producer
     producer.id ||= `producer ${this.index}.${this.#retired}`
-    const { id, next: settled } = producer
+    const { id, next: ackedBelow } = producer
     const payloads = Array.from({ length: prng.pick([1, 1, 2, 6]) }, () => {
       const channel = prng.pick(channels)
       return truth.payload(channel, new Key(id, channel, producer.next++))
@@ -105,17 +107,17 @@ export class Publisher {
       payloads,
       keyed: true,
       ack,
-      minCopies: 1,
+      minReplicas: 1,
       tries: 0,
       after: this.#last,
       told: [],
-      producer: { id, settled },
+      producer: { id, ackedBelow },
     }
   }
 
   /** The library gives a job up, and goes on as another producer. */
   #retire(job: Job): void {
-    if (job.producer?.settled === undefined) return
+    if (job.producer?.ackedBelow === undefined) return
     for (const each of [job, ...this.#ahead.splice(0)])
       this.#unknown.push({ ...each, tries: 0, after: undefined, producer: { id: job.producer.id } })
     this.#producer = { id: '', next: 0 }
@@ -129,9 +131,9 @@ export class Publisher {
     const count = load.batches && prng.chance(0.3) ? prng.whole(2, 6) : 1
     const payloads = Array.from({ length: count }, () => this.#payload(keyed && prng.chance(0.9)))
     const local = load.localAck && prng.chance(0.5)
-    const minCopies = load.twoCopies && !local && prng.chance(0.5) ? 2 : 1
+    const minReplicas = load.twoReplicas && !local && prng.chance(0.5) ? 2 : 1
     const whole = payloads.every(({ key }) => key !== undefined)
-    return { payloads, keyed: whole, ack: local ? 'local' : 'all', minCopies, tries: 0, after: this.#last, told: [] }
+    return { payloads, keyed: whole, ack: local ? 'local' : 'all', minReplicas, tries: 0, after: this.#last, told: [] }
   }
 
   /** With a key of its own or, if there are few, one that was used before: as a program that repeats itself. */
@@ -165,7 +167,7 @@ export class Publisher {
       lost: scenario.load.lostAnswers,
       input: (publisher, life) => {
         const deps = life.engine.ready ? vectorOf(this.#run.tip(life)).vector : undefined
-        const claim = job.producer && { subject: '', key: job.producer.id, settled: job.producer.settled }
+        const claim = job.producer && { user: '', key: job.producer.id, ackedBelow: job.producer.ackedBelow }
         attempts = job.payloads.map((payload) => {
           const padding = job.host ? 0 : this.#prng.below(scenario.load.paddingMost + 1)
           const attempt = truth.attempt(payload, life.id, world.nowMs, padding, claim)
@@ -175,7 +177,7 @@ export class Publisher {
         })
         if (attempts.length > 1) truth.batches.push(attempts)
         const messages = asRead(attempts.map(({ message }) => message))
-        return { type: 'publish', publisher, messages, ack: job.ack, minCopies: job.minCopies }
+        return { type: 'publish', publisher, messages, ack: job.ack, minReplicas: job.minReplicas }
       },
       emitted: (life, settled) => {
         if (settled.type === 'published') this.#judge(job, attempts, life, settled.outcome)
@@ -192,14 +194,15 @@ export class Publisher {
       if (!outcome.unknown) for (const attempt of attempts) markRefused(attempt, outcome.code)
       return
     }
-    for (const { index, code } of outcome.faults ?? []) markRefused(attempts[index] as Attempt, code)
+    for (const { index, code } of outcome.errors ?? []) markRefused(attempts[index] as Attempt, code)
     this.#run.acknowledged++
     this.#answeredMs.set(outcome, this.#run.world.nowMs)
     const { isObserver } = life.host
     const { members } = this.#run.views.of(life)
-    if (!isObserver && job.ack === 'all' && outcome.copies !== members.length)
-      throw new Violation('C1', `${outcome.copies} copies in a view of ${members.length}`)
-    if (outcome.copies < job.minCopies) throw new Violation('C1', `${outcome.copies} copies, ${job.minCopies} wanted`)
+    if (!isObserver && job.ack === 'all' && outcome.replicas !== members.length)
+      throw new Violation('C1', `${outcome.replicas} replicas in a view of ${members.length}`)
+    if (outcome.replicas < job.minReplicas)
+      throw new Violation('C1', `${outcome.replicas} replicas, ${job.minReplicas} wanted`)
     const holders = job.ack === 'all' ? members : [life.id]
     job.told = attempts.map((attempt, i) => this.#told(job, attempt, life, outcome, i))
     for (const each of job.told) {
@@ -239,9 +242,9 @@ export class Publisher {
       if (payload.key === undefined) throw new Violation('C10', `${attempt} is called a duplicate, and has no key`)
       const holder = named(payload.key.attempts)
       if (holder === attempt) throw new Violation('key', `${attempt} is called a repeat of itself`)
-      const isFault = outcome.faults?.some(({ index }) => index === i) === true
-      if (holder && (holder.payload.digest !== payload.digest) !== isFault)
-        throw new Violation('key', `${attempt} is wrongly called a ${isFault ? 'rival' : 'repeat'} of ${holder}`)
+      const isError = outcome.errors?.some(({ index }) => index === i) === true
+      if (holder && (holder.payload.digest !== payload.digest) !== isError)
+        throw new Violation('key', `${attempt} is wrongly called a ${isError ? 'rival' : 'repeat'} of ${holder}`)
       if (job.producer && !holder && this.#isKnown(attempt))
         throw new Violation('key', `${attempt} is called a repeat of ${outcome.ids[i]}, which is no try of it`)
       if (holder && !job.producer && this.#run.isExpired(holder, attempt))

@@ -36,9 +36,9 @@ export class Reach {
   /** A fault has begun or ended, or a node has come or gone. */
   changed(): void {
     const { nowMs, scenario } = this.#world
-    const { suspectMs = 3000 } = scenario.core
-    const restMs = searchMs + suspectMs
-    const briefMs = Math.min(suspectMs / 2, leastPingTimeout * scenario.conditions.pingTimeoutMs)
+    const { suspectTimeoutMs = 3000 } = scenario.core
+    const restMs = searchMs + suspectTimeoutMs
+    const briefMs = Math.min(suspectTimeoutMs / 2, leastPingTimeout * scenario.conditions.pingTimeoutMs)
     const isOutage = this.#excusedToMs === Number.POSITIVE_INFINITY
     const talk = this.#allTalk()
     if (!this.#isExcused) {
@@ -64,7 +64,7 @@ export class Reach {
   /** A life is about to be in a view of these members. */
   installs(life: Life, members: readonly string[]): void {
     const { members: lives, scenario } = this.#world
-    if ((scenario.core.suspectMs ?? leastSuspectMs) < leastSuspectMs) return
+    if ((scenario.core.suspectTimeoutMs ?? leastSuspectMs) < leastSuspectMs) return
     const left = lives.find(({ id, leaving }) => !leaving && !members.includes(id))
     if (!left || this.#isExcused || !this.isWhole) return
     throw new Violation(

@@ -9,17 +9,17 @@ const everyMs = 1000
 const noticeMs = 1500
 
 /**
- * Checks once a second that no ready node is deaf: it shows what was acknowledged more than `observerLagMs` ago, and
+ * Checks once a second that no ready node is deaf: it shows what was acknowledged more than `maxObserverLagMs` ago, and
  * the time in which a member notices a fault. Sides of a split that both commit owe each other nothing.
  */
 export const watchReadiness = (run: Run): void => {
   const { world, truth, facts, scenario } = run
-  const { observerLagMs, suspectMs, retentionMs } = { ...coreDefaults, ...scenario.core }
+  const { maxObserverLagMs, suspectTimeoutMs, retentionMs } = { ...coreDefaults, ...scenario.core }
   const check = (): void => {
     world.schedule.after(everyMs, check)
     const { nowMs, lives } = world
     const slowMs = Math.max(...world.hosts.map(({ slowestMs }) => slowestMs))
-    const dueMs = nowMs - observerLagMs - suspectMs - noticeMs - 2 * slowMs
+    const dueMs = nowMs - maxObserverLagMs - suspectTimeoutMs - noticeMs - 2 * slowMs
     const last = truth.payloads.flatMap(({ attempts }) => attempts).findLast((each) => each.acknowledgedMs < dueMs)
     if (!last?.origin || facts.mayLose(last.sentMs) || nowMs - last.sentMs > 4 * retentionMs) return
     if (facts.isCrowdedOut(last)) return

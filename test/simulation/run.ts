@@ -10,7 +10,7 @@ import { Crowding } from './crowding.js'
 import { Features } from './features.js'
 import { Follower } from './follower.js'
 import { Inject } from './inject.js'
-import { Lasting } from './lasting.js'
+import { LastValue } from './last-values.js'
 import type { Life } from './life.js'
 import { type Attempt, isChecked, Key, Truth, vectorOf } from './model.js'
 import { Presence } from './presence.js'
@@ -57,7 +57,7 @@ export class Run {
   readonly followers: readonly Follower[]
   readonly features: Features | undefined
   readonly presence: Presence | undefined
-  readonly lasting: Lasting | undefined
+  readonly lastValue: LastValue | undefined
   readonly inject: Inject
   readonly facts: RunFacts
   /** Cursors that subscribers have received. */
@@ -91,11 +91,11 @@ export class Run {
       amnesiaMs: () => this.views.amnesiaMs,
       lossTime: () => this.views.lossTime,
       former: this.views.former,
-      isShared: scenario.load.hasFeatures === true || scenario.load.hasLasting === true,
+      isShared: scenario.load.hasFeatures === true || scenario.load.hasLastValues === true,
       mustRepeat: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),
       nowMs: () => this.world.nowMs,
       retentionMs,
-      minMembers: scenario.core.minMembers ?? 1,
+      quorum: scenario.core.quorum ?? 1,
       isCrowdedOut: ({ origin, time, sentMs }) => {
         // The other side of a split knows only what this origin said before it.
         const last = this.views.splitSince(sentMs) ? time : ((origin && this.truth.lastOf(origin)?.time) ?? time)
@@ -134,7 +134,7 @@ export class Run {
     if (scenario.load.hasCrowding) new Crowding(this, this.prng.fork('crowding'))
     const { hasFeatures, hasPresence } = scenario.load
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))
-    this.lasting = scenario.load.hasLasting && new Lasting(this, this.prng.fork('lasting'))
+    this.lastValue = scenario.load.hasLastValues && new LastValue(this, this.prng.fork('lasting'))
     this.presence =
       hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), scenario.healMs + 5000)
     this.inject = new Inject(this.world, scenario.faults)
@@ -277,7 +277,7 @@ export class Run {
   ask(life: Life, from: From, limit: number): Answer {
     const subscriber = new Probe()
     const { channels, world } = this
-    const poll = { type: 'poll', subscriber, database: 'd', channels, from, limit, waitMs: 0 } as const
+    const poll = { type: 'poll', subscriber, tenant: 'd', channels, from, limit, waitMs: 0 } as const
     for (const effect of life.engine.step(poll, life.now(world.nowMs)))
       if (effect.type === 'answer') subscriber.answer = effect.answer
     if (!subscriber.answer) throw new Violation('C7', `${life.host.name} does not answer`)

@@ -28,7 +28,7 @@ export interface Load {
   /** True if publishers reuse keys for other content, and race for each new key. */
   readonly hasConflicts?: boolean
   readonly localAck: boolean
-  readonly twoCopies: boolean
+  readonly twoReplicas: boolean
   readonly batches: boolean
   readonly paddingMost: number
   /** Subscribers use patterns, and further clients use the other features. See `Features`. */
@@ -39,8 +39,8 @@ export interface Load {
   readonly hasProducers?: true
   /** Members come and go. See `Presence`. */
   readonly hasPresence?: true
-  /** Further clients write and read lasting values. See `Lasting`. */
-  readonly hasLasting?: true
+  /** Further clients write and read last values. See `LastValue`. */
+  readonly hasLastValues?: true
 }
 
 /** Everything that a run is made of; all of it follows from the seed and the profile. */
@@ -140,7 +140,7 @@ const withObservers: Tuning = {
   skewMs: (prng) => (prng.chance(0.5) ? prng.scaled(1, 10_000) : 0),
   faultyMs: (prng) => prng.between(3000, 10_000),
   core: (prng) => ({
-    observerLagMs: prng.pick([1500, 4000]),
+    maxObserverLagMs: prng.pick([1500, 4000]),
     ...(prng.chance(0.4) ? tinyRings(prng) : {}),
     ...(prng.chance(0.2) ? shortRetention(prng) : {}),
     ...(prng.chance(0.4) ? { frameBytes: prng.whole(300, 3000) } : {}),
@@ -163,7 +163,7 @@ const withFeatures: Tuning = {
 }
 
 /** Dead origins are forgotten within seconds, so values are carried over while further faults happen. */
-const withLasting: Tuning = {
+const withLastValues: Tuning = {
   ...withObservers,
   kinds: (prng) => [
     'crash',
@@ -176,13 +176,13 @@ const withLasting: Tuning = {
   faultyMs: (prng) => prng.between(25_000, 50_000),
   core: (prng) => ({
     retentionMs: prng.scaled(500, 2000),
-    observerLagMs: 1500,
+    maxObserverLagMs: 1500,
     frameBytes: prng.pick([200, 2 ** 18]),
     channelRetention: ['v.*=newest:30d'],
     patternChannelsMax: prng.pick([0, 256]),
     stepWorkMax: prng.pick([15, 10_000]),
   }),
-  load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 400, hasLasting: true }),
+  load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 400, hasLastValues: true }),
 }
 
 const withPresence: Tuning = {
@@ -195,7 +195,7 @@ const withPresence: Tuning = {
   core: (prng) => ({
     bootstrapMs: 2000,
     heartbeatMs: 250,
-    suspectMs: prng.pick([2000, 3000]),
+    suspectTimeoutMs: prng.pick([2000, 3000]),
     presenceTimeoutMs: 24_000,
     ...(prng.chance(0.3) && { retentionBytes: 2000 }),
   }),
@@ -214,7 +214,7 @@ const withWeakHost: Tuning = {
   kinds: () => [],
   hosts: (prng) => prng.pick([3, 3, 4]),
   hasWeakHost: true,
-  core: (prng) => ({ suspectMs: prng.pick([2000, 3000]), proposeMs: 1000, publishTimeoutMs: 10_000 }),
+  core: (prng) => ({ suspectTimeoutMs: prng.pick([2000, 3000]), proposeMs: 1000, publishTimeoutMs: 10_000 }),
   faultyMs: (prng) => prng.between(12_000, 25_000),
   load: heavyLoad,
 }
@@ -238,7 +238,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   cables: {
     kinds: () => ['cut'],
     hosts: (prng) => prng.whole(3, 5),
-    core: (prng) => ({ suspectMs: prng.pick([2000, 3000]) }),
+    core: (prng) => ({ suspectTimeoutMs: prng.pick([2000, 3000]) }),
     ...seldom,
   },
   /** Nodes start and find each other by a name, while some of them refuse others. */
@@ -272,7 +272,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
     hosts: (prng) => prng.whole(2, 4),
     core: (prng) => ({
       bootstrapMs: 300,
-      suspectMs: 600,
+      suspectTimeoutMs: 600,
       heartbeatMs: 100,
       ...(prng.chance(0.7) ? { cursorOriginsMax: prng.whole(30, 120) } : {}),
     }),
@@ -352,23 +352,30 @@ export const profiles: { readonly [name: string]: Tuning } = {
   },
   features: withFeatures,
   featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
-  lasting: withLasting,
-  /** Splits outlast `--gone-timeout`, so each side carries the values of the other, and forgets origins that live. */
+  lasting: withLastValues,
+  /**
+   * Splits outlast `--dead-node-timeout`, so each side carries the values of the other, and forgets origins that live.
+   */
   lastingsplits: {
-    ...withLasting,
+    ...withLastValues,
     kinds: () => ['partition', 'partition', 'pause', 'crash', 'leave'],
     longestMs: () => 30_000,
-    core: (prng) => ({ ...withLasting.core?.(prng), goneMs: 2000, retentionMs: 400, suspectMs: 600 }),
-    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 400, hasLasting: true }),
+    core: (prng) => ({
+      ...withLastValues.core?.(prng),
+      deadNodeTimeoutMs: 2000,
+      retentionMs: 400,
+      suspectTimeoutMs: 600,
+    }),
+    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 400, hasLastValues: true }),
   },
-  lastingmajority: { ...withLasting, hosts: () => 3, hasMajority: true },
+  lastingmajority: { ...withLastValues, hosts: () => 3, hasMajority: true },
   crowded: {
     ...withObservers,
     observers: (prng) => prng.pick([0, 1]),
     core: (prng) => ({
-      observerLagMs: 4000,
+      maxObserverLagMs: 4000,
       retentionBytes: prng.whole(30_000, 90_000),
-      channelsMax: prng.whole(80, 200),
+      maxChannels: prng.whole(80, 200),
       stepWorkMax: prng.pick([3, 30, 10_000]),
     }),
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, paddingMost: 0, hasCrowding: true }),
@@ -413,7 +420,7 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
   if (!tuning) throw new RangeError(`no profile ${profile}; there are: ${Object.keys(profiles).join(', ')}`)
   const prng = new Prng(`${profile}:${seed}`)
   const hosts = tuning.hosts(prng.fork('hosts'))
-  const majority = tuning.hasMajority && { minMembers: Math.floor(hosts / 2) + 1 }
+  const majority = tuning.hasMajority && { quorum: Math.floor(hosts / 2) + 1 }
   const core = { ...coreOf(tuning, prng.fork('core')), ...majority }
   const settleMs = 3000
   const healMs = settleMs + (tuning.faultyMs?.(prng.fork('length')) ?? prng.fork('length').scaled(4000, 15_000))
@@ -459,7 +466,7 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
 const coreOf = (tuning: Tuning, prng: Prng): Partial<CoreOptions> => ({
   bootstrapMs: prng.scaled(300, 2000),
   heartbeatMs: prng.pick([100, 250, 250]),
-  suspectMs: prng.pick([600, 1000, 2000, 3000]),
+  suspectTimeoutMs: prng.pick([600, 1000, 2000, 3000]),
   coalesceMs: prng.pick([0, 2, 2, 5]),
   retransmitMs: prng.pick([50, 100, 100]),
   proposeMs: prng.pick([400, 1000, 1000]),
@@ -486,7 +493,7 @@ const loadOf = (prng: Prng): Load => ({
   lostAnswers: prng.chance(0.4) ? prng.scaled(0.005, 0.1) : 0,
   keys: 0,
   localAck: prng.chance(0.1),
-  twoCopies: prng.chance(0.15),
+  twoReplicas: prng.chance(0.15),
   batches: prng.chance(0.4),
   paddingMost: prng.pick([0, 0, 60, 3000]),
 })

@@ -69,7 +69,7 @@ const unfold = (run: Run): void => {
   drain(run)
   const kept = keptByAll(run)
   run.features?.finish()
-  run.lasting?.finish()
+  run.lastValue?.finish()
   const alive = new Set(run.world.lives.map(({ id }) => id))
   for (const subscriber of [...run.subscribers, ...run.followers]) {
     subscriber.chain.finish(kept, subscriber.start === 'earliest')

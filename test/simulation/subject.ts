@@ -1,5 +1,5 @@
 // Everything that tests use of a mutant. A mutant is a bundle of this file.
-import * as lasting from '../core/channels/lasting-scenarios.js'
+import * as lastValue from '../core/channels/last-value-scenarios.js'
 import * as channels from '../core/channels/scenarios.js'
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
 import { retrySkippedNumber, useKeyAgain, wakeOldAttempt } from '../core/mesh/key-scenarios.js'
@@ -19,7 +19,7 @@ export const scenarios = {
   ...viewScenarios,
   ...observerScenarios,
   ...channels,
-  ...lasting,
+  ...lastValue,
   ...presence,
   ...quorum,
   ...orphans,

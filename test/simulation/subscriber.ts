@@ -81,7 +81,7 @@ export class Subscriber {
     const poll: Poll = {
       type: 'poll',
       subscriber,
-      database: 'd',
+      tenant: 'd',
       channels: this.#tryton ? this.#channels : this.#run.namesFor(this.#channels, this.#prng),
       from,
       limit: this.#limit,

@@ -5,7 +5,7 @@ import type { World } from './world.js'
 
 interface Wanted {
   readonly host: Host
-  readonly database?: string
+  readonly tenant?: string
   readonly channels: readonly string[]
   readonly memberships?: readonly Membership[]
   /** How much of its own the stream reads at a time. */
@@ -103,11 +103,11 @@ export class Subscription {
       if (this.#over) return
       this.#missed = false
       const from = this.#cursor === undefined ? this.#wanted.from(life) : { cursor: this.#cursor }
-      const { database = 'd', channels, memberships, limit } = this.#wanted
+      const { tenant = 'd', channels, memberships, limit } = this.#wanted
       this.#world.input(life, {
         type: 'poll',
         subscriber: this,
-        database,
+        tenant,
         channels,
         memberships,
         from,

@@ -29,7 +29,9 @@ export class Views {
   installs = 0
   /** The Lamport time before which every cursor gets a gap, because a majority or the whole cluster has died. */
   lossTime = 0
-  /** With `minMembers`, the only excuse for a second order: since the cluster was last whole, a majority lost its memory. */
+  /**
+   * With `quorum`, the only excuse for a second order: since the cluster was last whole, a majority lost its memory.
+   */
   #hasLostMajority = false
   readonly #world: World
   readonly #views = new Map<Life, View>()
@@ -84,7 +86,7 @@ export class Views {
   /** This node has died, or has said goodbye, after which it takes part in no view. */
   #checkMajority({ host }: Life): void {
     const remembering = [...this.#views.keys()].filter((life) => this.#hasVote(life) && !life.leaving).length
-    if (this.#minMembers === 1 || this.#world.scenario.hosts - remembering < this.#minMembers) return
+    if (this.#quorum === 1 || this.#world.scenario.hosts - remembering < this.#quorum) return
     this.#hasLostMajority = true
     this.#splits(`with ${host.name}, a majority has lost its memory`)
   }
@@ -98,16 +100,16 @@ export class Views {
    * True if no running node can have a record that `keeper` confirmed at `confirmedMs`. The record reaches the members
    * of the keeper's view, and then everyone who installs a view together with one of them.
    */
-  haveAllCopiesDied(keeper: Life, confirmedMs: number): boolean {
+  haveAllReplicasDied(keeper: Life, confirmedMs: number): boolean {
     const view = this.#history.findLast(({ atMs, life }) => life === keeper && atMs <= confirmedMs)
-    const copies = new Set(view?.members ?? [keeper.id])
+    const replicas = new Set(view?.members ?? [keeper.id])
     for (const { atMs, life, members } of this.#history)
-      if (atMs > confirmedMs && members.some((id) => copies.has(id))) copies.add(life.id)
-    return !this.#world.members.some(({ id }) => copies.has(id))
+      if (atMs > confirmedMs && members.some((id) => replicas.has(id))) replicas.add(life.id)
+    return !this.#world.members.some(({ id }) => replicas.has(id))
   }
 
-  get #minMembers(): number {
-    return this.#world.scenario.core.minMembers ?? 1
+  get #quorum(): number {
+    return this.#world.scenario.core.quorum ?? 1
   }
 
   get #isApart(): boolean {
@@ -169,7 +171,7 @@ export class Views {
     const { view } = life.engine.status(life.now(this.#world.nowMs))
     const ids = this.#proposed.get(view.id) ?? [life.id]
     if (ids.length !== view.members.length) throw new Violation('C7', `${view.id} of ${ids}: ${view.members}`)
-    if (ids.length < this.#minMembers) throw new Violation('majority', `${life.host.name} installs a view of ${ids}`)
+    if (ids.length < this.#quorum) throw new Violation('majority', `${life.host.name} installs a view of ${ids}`)
     this.reach.installs(life, ids)
     this.#views.set(life, { text: view.id, members: ids })
     this.#history.push({ atMs: this.#world.nowMs, life, members: ids })
@@ -211,7 +213,7 @@ export class Views {
   }
 
   #splits(why: string): void {
-    if (this.#minMembers > 1 && !this.#hasLostMajority) return
+    if (this.#quorum > 1 && !this.#hasLostMajority) return
     this.split = true
     this.#splitEndMs = Number.POSITIVE_INFINITY
     this.#world.trace.tell(this.#world.nowMs, () => `split: ${why}`)

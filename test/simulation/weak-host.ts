@@ -17,7 +17,7 @@ const noticeMs = 4000
 export class WeakHostRules {
   readonly #run: Run
   readonly #weakIndex: number
-  readonly #suspectMs: number
+  readonly #suspectTimeoutMs: number
   /** For each healthy member, the recent checks at which it was frozen for the weak host. */
   readonly #frozenAt = new Map<Life, number[]>()
   /** When each unanswered publish reached a healthy member. */
@@ -27,7 +27,7 @@ export class WeakHostRules {
   constructor(run: Run, weakIndex: number) {
     this.#run = run
     this.#weakIndex = weakIndex
-    this.#suspectMs = run.scenario.core.suspectMs ?? coreDefaults.suspectMs
+    this.#suspectTimeoutMs = run.scenario.core.suspectTimeoutMs ?? coreDefaults.suspectTimeoutMs
     this.#check()
   }
 
@@ -43,7 +43,7 @@ export class WeakHostRules {
     const weak = world.hosts[this.#weakIndex]?.life
     for (const life of world.members) if (life !== weak) this.#checkFrozen(life, weak)
     const [sentMs = world.nowMs] = this.#publishes.values()
-    if (world.nowMs - sentMs > this.#suspectMs + noticeMs)
+    if (world.nowMs - sentMs > this.#suspectTimeoutMs + noticeMs)
       throw new Violation('held up', `a publish at a healthy member has waited since ${Math.round(sentMs)} ms`)
     if (weak && ++this.#checks % 10 === 0) this.#checkCurrent(weak)
   }
@@ -61,7 +61,7 @@ export class WeakHostRules {
   /** Unlike the rule `deaf`, this one also holds while the weak host is in a view of its own. */
   #checkCurrent(weak: Life): void {
     const { world, truth } = this.#run
-    const dueMs = world.nowMs - this.#suspectMs - noticeMs
+    const dueMs = world.nowMs - this.#suspectTimeoutMs - noticeMs
     if (!weak.engine.ready || weak.host.pausedUntilMs > world.nowMs || weak.resumedMs > world.nowMs - noticeMs) return
     const healthy = world.members.filter((life) => life !== weak).map(({ id }) => id)
     const last = truth.payloads

@@ -172,8 +172,8 @@ const commonDeadlines = ({ port }: Target, counts: Counts): Assault =>
     })
   })
 
-/** Publishes to new channels, beyond the quota of its database. */
-const greedyDatabase = ({ port }: Target): Assault =>
+/** Publishes to new channels, beyond the quota of its tenant. */
+const greedyTenant = ({ port }: Target): Assault =>
   new Crowd(port, '127.0.0.13', 1, (socket) => {
     const messages = Array.from({ length: 200 }, (_, i) => ({ channel: `${socket.localPort} ${i}`, message: {} }))
     socket.resume().write(post('/greedy/bus/publish', JSON.stringify({ messages })))
@@ -271,7 +271,7 @@ const costlyRequests = (target: Target, counts: Counts): readonly Assault[] => [
   feeder(target, 'shared', '', 500),
   requestsBehindStreams(target, counts),
   commonDeadlines(target, counts),
-  greedyDatabase(target),
+  greedyTenant(target),
 ]
 
 /** Runs all attacks at once. */

@@ -20,7 +20,7 @@ const searchRounds = 15
 const stretchMs = 5000
 
 /** Requests that have stalled a node, or filled its memory, before it had budgets. */
-const usual = { channels: 1, patterns: 0, subscriptions: 1000, from: 'earliest', hasNewDatabase: false } as const
+const usual = { channels: 1, patterns: 0, subscriptions: 1000, from: 'earliest', hasNewTenant: false } as const
 const known: readonly Genes[] = [
   { ...usual, route: 'subscriptions', names: 'long', patterns: 31, subscriptions: 300 },
   { ...usual, route: 'subscriptions', names: 'long' },
@@ -30,7 +30,7 @@ const known: readonly Genes[] = [
 ]
 
 for (const heapMib of [2048, 192])
-  test(`one subject cannot spoil a cluster with heaps of ${heapMib} MiB`, { timeout: 590_000 }, async (t) => {
+  test(`one user cannot spoil a cluster with heaps of ${heapMib} MiB`, { timeout: 590_000 }, async (t) => {
     process.env['NODE_OPTIONS'] = `--max-old-space-size=${heapMib}`
     const cluster = await TestProcesses.launch(3, ['--auth', 'jwt'], [], { CARILLON_JWT_SECRET: secret })
     t.teardown(() => cluster.stop())

@@ -15,7 +15,7 @@ const alleles = {
   patterns: [0, 1, 31],
   subscriptions: [1, 300, 1000],
   from: ['now', 'earliest', 'last', 'last:1000'],
-  hasNewDatabase: [false, false, false, true],
+  hasNewTenant: [false, false, false, true],
 } as const
 
 export type Genes = { readonly [Gene in keyof typeof alleles]: (typeof alleles)[Gene][number] }
@@ -64,7 +64,7 @@ const streamMs = 400
 
 const send = async (genes: Genes): Promise<void> => {
   const { route, from } = genes
-  const path = `/${genes.hasNewDatabase ? `db${serial++}` : 'main'}/bus`
+  const path = `/${genes.hasNewTenant ? `db${serial++}` : 'main'}/bus`
   const interest = createInterest(genes, 1000)
   const { channels } = interest
   if (route === 'poll') await post(`${path}/poll`, { ...interest, cursor: from, limit: 1000, timeout: 0 })

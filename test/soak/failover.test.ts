@@ -42,7 +42,7 @@ for (const { users, workers, rate } of [
   { users: 100_000, workers: 3, rate: 100 },
 ])
   test(`${users} users fail over between nodes with ${workers} workers`, { timeout: 2 * patienceMs }, async (t) => {
-    const flags = ['--auth', 'jwt', '--workers', `${workers}`, '--max-streams', '60000']
+    const flags = ['--auth', 'jwt', '--workers', `${workers}`, '--max-streaming-connections', '60000']
     const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey })
     t.teardown(() => cluster.stop())
     const ports = cluster.nodes.map(({ port }) => port)

@@ -1,6 +1,7 @@
 // The application of the tutorial with 300 users, beside one hostile user for each right that its tokens grant. The test
 // fails if an ordinary user or the backend is refused, or if history is lost. It prints the longest step of each node.
-// The nodes have no publish rate, and the backend has only a token, so nothing but the sharing of room protects them.
+// The nodes have no publish rate, and the backend has only a token, so nothing but the sharing of capacity protects
+// them.
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -25,7 +26,7 @@ const tokenFor = (id: string): Promise<string> => {
 
 const startNode = async (t: Test, join: readonly string[]) => {
   const access = { auth: 'jwt', jwtSecret: secret, secret, listen: '127.0.0.1:0', peerListen: '127.0.0.1:0' }
-  const limits = { retentionSeconds: 3600, channelRetention: ['metric:*=newest'], maxStreams: 1000 }
+  const limits = { retentionSeconds: 3600, channelRetention: ['metric:*=newest'], maxStreamingConnections: 1000 }
   const options = JSON.stringify({ ...access, ...limits, join, name: `node-${join.length}`, logLevel: 'error' })
   const child = fork(fromRoot('dist/test/soak/timed-node.js'), [options], { execArgv: ['--max-old-space-size=512'] })
   t.teardown(() => void child.kill())
@@ -45,8 +46,14 @@ const attacks: { readonly [user: string]: readonly [number, (n: number) => reado
   reader: [220, (n) => ['poll', { channels: range(1000).map((i) => `metric:${n}:${i}`) }]],
   matcher: [40, (n) => ['poll', { patterns: range(32).map((i) => `metric:${n}:${i}:*`) }]],
   typist: [1, () => ['publish', { channel: 'typing', message: { text: 'x'.repeat(1_000_000) } }]],
-  joiner: [4, (n) => ['poll', { channels: ['presence:chat'], member: 'joiner', visit: `s${n}`, timeout: 0 }]],
-  leaver: [4, (n) => ['publish', { channel: 'presence:chat', member: 'leaver', visit: `s${n}`, leave: true }]],
+  joiner: [
+    4,
+    (n) => ['poll', { channels: ['presence:chat'], member: 'joiner', presence_session: `s${n}`, timeout: 0 }],
+  ],
+  leaver: [
+    4,
+    (n) => ['publish', { channel: 'presence:chat', member: 'leaver', presence_session: `s${n}`, leave: true }],
+  ],
 }
 
 test('hostile users get nobody refused, and cost nobody their history', { timeout: 590_000 }, async (t) => {

@@ -1,19 +1,19 @@
-// Measures what a node saves when nginx routes 200 databases over four nodes. A fifth node, with streams of its own,
+// Measures what a node saves when nginx routes 200 tenants over four nodes. A fifth node, with streams of its own,
 // serves the same load alone at the same time. docs/jetstream.md quotes the results.
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import tap, { test } from 'tap'
 import { WebSocket } from 'ws'
 import { startNats } from '../interop/jetstream/nats.js'
-import { routeByDatabase } from '../interop/jetstream/routing.js'
+import { routeByTenant } from '../interop/jetstream/routing.js'
 import { StartedNode } from '../support/started-node.js'
 import { until } from '../support/until.js'
 
 tap.setTimeout(900_000)
 
-const databases = Array.from({ length: 200 }, (_, i) => `tenant-${i}`)
+const tenants = Array.from({ length: 200 }, (_, i) => `tenant-${i}`)
 /**
- * In each round, every database gets `messages` single publishes, and the round ends when all have arrived. So both
+ * In each round, every tenant gets `messages` single publishes, and the round ends when all have arrived. So both
  * sides do the same work, however busy the machine is. V8 compiles the code of the nodes during the first rounds.
  */
 const rounds = { warmUp: 30, measured: 20, messages: 5 }
@@ -24,7 +24,7 @@ const cpuOf = ({ cli }: StartedNode): number => {
   return Number(fields[11]) + Number(fields[12])
 }
 
-test('each of four nodes needs a third of the CPU time and memory of one that serves all databases', async (t) => {
+test('each of four nodes needs a third of the CPU time and memory of one that serves all tenants', async (t) => {
   const jetstream = (await startNats(t))[0]?.url ?? ''
   const start = async (name: string, prefix: string): Promise<StartedNode> => {
     const node = await StartedNode.start(t, ['--jetstream', jetstream, '--name', name, '--jetstream-prefix', prefix])
@@ -34,12 +34,12 @@ test('each of four nodes needs a third of the CPU time and memory of one that se
   const routed = await Promise.all(['a', 'b', 'c', 'd'].map((name) => start(name, 'routed')))
   const alone = await start('alone', 'alone')
   const urlOf = ({ port }: StartedNode): string => `http://127.0.0.1:${port}`
-  const proxies = [await routeByDatabase(t, routed.map(urlOf)), await routeByDatabase(t, Array(4).fill(urlOf(alone)))]
+  const proxies = [await routeByTenant(t, routed.map(urlOf)), await routeByTenant(t, Array(4).fill(urlOf(alone)))]
   let [published, received] = [0, 0]
   const errors: string[] = []
-  // One plain WebSocket publishes and subscribes for each database. The library would take more CPU time than the nodes.
-  const open = async (proxy: string, database: string): Promise<WebSocket> => {
-    const socket = new WebSocket(`${proxy.replace('http', 'ws')}/${database}/bus/socket?channel=news`, 'carillon.v1')
+  // One plain WebSocket publishes and subscribes for each tenant. The library would take more CPU time than the nodes.
+  const open = async (proxy: string, tenant: string): Promise<WebSocket> => {
+    const socket = new WebSocket(`${proxy.replace('http', 'ws')}/${tenant}/bus/socket?channel=news`, 'carillon.v1')
     t.teardown(() => socket.terminate())
     await once(socket, 'message')
     return socket.on('message', (frame) => {
@@ -53,12 +53,12 @@ test('each of four nodes needs a third of the CPU time and memory of one that se
       JSON.stringify({ type: 'publish', id: ++published, channel: 'news', message: { text: 'x'.repeat(200) } }),
     )
   const pairs: (readonly WebSocket[])[] = []
-  for (const database of databases) {
-    const pair = await Promise.all(proxies.map((proxy) => open(proxy, database)))
+  for (const tenant of tenants) {
+    const pair = await Promise.all(proxies.map((proxy) => open(proxy, tenant)))
     pairs.push(pair)
     for (const socket of pair) publish(socket)
   }
-  await until('all databases have a stream', () => received === published, 60_000)
+  await until('all tenants have a stream', () => received === published, 60_000)
   const run = async (count: number): Promise<void> => {
     for (let round = 0; round < count; round++) {
       for (const socket of pairs.flat()) for (let i = 0; i < rounds.messages; i++) publish(socket)
@@ -78,9 +78,9 @@ test('each of four nodes needs a third of the CPU time and memory of one that se
     const { log, skew, gauges } = statuses[i] ?? {}
     const shares = [cpu, memory].map((all) => (all[i] ?? 0) / (all[0] ?? 0))
     const open = log?.kind === 'jetstream' ? log.streams.length : 0
-    t.comment(`${open} databases: CPU time and message memory ${shares.map((share) => share.toFixed(2)).join(' and ')}`)
-    // The hash of nginx depends on the ports. With an even quarter of the databases, this limit is 0.35.
-    t.ok(shares.every((share) => share <= open / databases.length + 0.1))
+    t.comment(`${open} tenants: CPU time and message memory ${shares.map((share) => share.toFixed(2)).join(' and ')}`)
+    // The hash of nginx depends on the ports. With an even quarter of the tenants, this limit is 0.35.
+    t.ok(shares.every((share) => share <= open / tenants.length + 0.1))
     t.equal(skew, undefined)
     t.equal(gauges?.['skew'], 0)
   }

@@ -21,7 +21,7 @@ const coldMs = 7000
  */
 const fill = async (url: string, batchSize: number): Promise<void> => {
   const nats = await connectNats({ servers: url })
-  const claim = { subject: '', key: 'producer' }
+  const claim = { user: '', key: 'producer' }
   let seq = 1
   let number = 0
   const store = async (channels: readonly string[], text: unknown): Promise<void> => {
@@ -37,7 +37,7 @@ const fill = async (url: string, batchSize: number): Promise<void> => {
     const channels = Array.from({ length: batchSize }, (_, i) => `busy:${(n + i) % 1000}`)
     await store(channels, 'x'.repeat(50))
   }
-  // A node that opens the database reads the minute before the last message. It shall find nothing else there.
+  // A node that opens the tenant reads the minute before the last message. It shall find nothing else there.
   await nats.flush()
   await sleep(65_000)
   await store(['end'], 0)

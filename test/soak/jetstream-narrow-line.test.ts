@@ -70,7 +70,7 @@ test('a node on a narrow line from NATS is not ready while it is behind', async 
   t.comment(
     `ready in ${whileReady.length} of ${checks.length} checks, at most ${Math.max(...whileReady) | 0} ms behind`,
   )
-  t.equal(whileReady.filter((ms) => ms > coreDefaults.observerLagMs + 1000).length, 0)
+  t.equal(whileReady.filter((ms) => ms > coreDefaults.maxObserverLagMs + 1000).length, 0)
   t.equal((await askAnew(slow.node.port, '/readyz')).status, 503)
   line.isNarrow = false
   await until('the subscriber has all messages', () => received.length >= storedMs.length, 60_000)

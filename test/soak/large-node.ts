@@ -11,8 +11,13 @@ import { until } from '../support/until.js'
 
 const [users, channels, batchSize] = [50_000, 1_000_000, 1000]
 const jwtSecret = 'k'.repeat(32)
-const room = { maxStreams: 2 * users, maxConnections: 2 * users, maxChannels: 2 * channels, retentionSeconds: 3600 }
-const node = await startNode({ teardown: () => {} }, { auth: 'jwt', jwtSecret, ...room })
+const capacity = {
+  maxStreamingConnections: 2 * users,
+  maxConnections: 2 * users,
+  maxChannels: 2 * channels,
+  retentionSeconds: 3600,
+}
+const node = await startNode({ teardown: () => {} }, { auth: 'jwt', jwtSecret, ...capacity })
 const admin = await signToken({ sub: 'ops', admin: true, publish: '*' }, jwtSecret)
 
 for (let first = 0; first < channels; first += batchSize) {

@@ -23,7 +23,7 @@ export interface Tally {
   delays: number[]
 }
 
-const [attemptMs, silenceMs, handshakesMax] = [5000, 13_000, 50]
+const [attemptTimeoutMs, silenceMs, handshakesMax] = [5000, 13_000, 50]
 const tally: Tally = { online: 0, received: 0, faults: 0, missedPings: 0, delays: [] }
 const buffer = Buffer.allocUnsafe(2 ** 16)
 
@@ -61,7 +61,7 @@ class LeanUser {
     this.#socket = socket.on('error', fail).on('end', fail)
     this.#input = ''
     this.#isOpen = false
-    this.dueMs = Date.now() + attemptMs
+    this.dueMs = Date.now() + attemptTimeoutMs
     const head = [
       `GET /main/bus/socket?resumes=1&ping=10000&known=${plan.ports.length} HTTP/1.1`,
       `Host: ${host}`,
@@ -85,7 +85,7 @@ class LeanUser {
       this.#input = input.slice(end)
       this.#take(input.charCodeAt(0) & 15, input.slice(start, end))
     }
-    if (this.#socket) this.dueMs = Date.now() + (this.#onlineSinceMs ? silenceMs : attemptMs)
+    if (this.#socket) this.dueMs = Date.now() + (this.#onlineSinceMs ? silenceMs : attemptTimeoutMs)
   }
 
   #readHead(): void {

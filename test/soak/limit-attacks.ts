@@ -63,7 +63,7 @@ const pollTogether = (socket: Socket, header: string): void => {
 const requests = Buffer.from('GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'.repeat(4000))
 const fragments = Buffer.concat(Array.from({ length: 4000 }, (_, i) => frame(i === 0 ? 1 : 0, ' ', { fin: false })))
 
-/** Subscribers use the database of the normal client, so only the quota of their subject protects it. */
+/** Subscribers use the tenant of the normal client, so only the quota of their user protects it. */
 export const limitAttacks = {
   'silent TLS connections': { counters: ['limit_connections_per_address'], connections: 2400 },
   'requests behind streams': {
@@ -75,7 +75,7 @@ export const limitAttacks = {
     },
   },
   'WebSockets on many channels': {
-    counters: ['limit_subscriptions', 'limit_budget'],
+    counters: ['limit_subscriptions', 'limit_user_quota'],
     connections: 150,
     begin: (socket, header) => {
       socket.write(socketUpgrade('').replace('\r\n', `\r\n${header}`))

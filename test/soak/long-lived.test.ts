@@ -1,4 +1,4 @@
-// One long-lived message in every batch of 1,000 must not keep the memory of its batch. Such messages are lasting values
+// One long-lived message in every batch of 1,000 must not keep the memory of its batch. Such messages are last values
 // and messages of quiet channels in turn, and all stay until the end. `CARILLON_SOAK_MINUTES=20` runs the long form.
 //
 // The memory that a node *holds* is its heap and its buffers after a full garbage collection, less those of the empty

@@ -1,4 +1,4 @@
-// A large site with default options: the budgets that restrain a hostile subject must refuse none of its ordinary users.
+// A large site with default options: the budgets that restrain a hostile user must refuse none of its ordinary users.
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
 import { signToken } from '../../src/auth/sign-token.js'

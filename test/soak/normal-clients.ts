@@ -39,7 +39,7 @@ export class NormalClients {
     this.#subscribers = upTo(normalClientPairs).map((i) => {
       const transport = transports[i % transports.length] ?? 'poll'
       return new MinimalSubscriber(
-        { open, servers: [this.#url], database: 'main', transport, token: undefined, from: 'now' },
+        { open, servers: [this.#url], tenant: 'main', transport, token: undefined, from: 'now' },
         {
           channels: [`normal-${i}`],
           check: new SequenceCheck([i], this.#faults),

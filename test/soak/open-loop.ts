@@ -2,7 +2,7 @@
 import { Agent, request } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-const attemptMs = 5000
+const attemptTimeoutMs = 5000
 
 const messages = Array.from({ length: 100 }, (_, i) => ({ channel: `c${i}`, message: { text: 'x'.repeat(180) } }))
 const body = Buffer.from(JSON.stringify({ messages }))
@@ -72,7 +72,7 @@ export class Publishers {
       const sent = request(url, options, (response) =>
         response.resume().on('end', () => resolve(response.statusCode ?? 0)),
       )
-      const timer = setTimeout(() => sent.destroy(), attemptMs)
+      const timer = setTimeout(() => sent.destroy(), attemptTimeoutMs)
       const closed = (): void => {
         clearTimeout(timer)
         resolve(0)

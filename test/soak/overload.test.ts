@@ -101,7 +101,7 @@ test('a library client that offers too much keeps its goodput, and knows what wa
   timeout,
 }, async (t) => {
   const { urls, pids } = await launch(t, 1)
-  const bus = connect({ servers: urls, publishMs: 6000 })
+  const bus = connect({ servers: urls, publishTimeoutMs: 6000 })
   t.teardown(() => bus.close())
   const counts = { confirmed: 0, unknown: 0, rejected: 0 }
   const publish = (i: number): Promise<number> =>

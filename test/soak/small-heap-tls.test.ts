@@ -32,7 +32,7 @@ const cli = Cli.start(
     key,
     '--auth',
     'jwt',
-    '--max-streams',
+    '--max-streaming-connections',
     '20',
     '--max-connections-per-address',
     '120',
@@ -57,7 +57,7 @@ const count = async (name: string): Promise<number> => {
   return counters[name] ?? gauges[name] ?? 0
 }
 
-/** Another subject may wait in the same database. */
+/** Another user may wait in the same tenant. */
 const serves = async (t: Test): Promise<void> => {
   t.equal((await ask('/main/bus/poll', { channels: ['b'], timeout: 0.01 })).status, 200, 'others are served')
 }
@@ -82,22 +82,22 @@ test('connections count before their handshake', async (t) => {
   t.equal(await count('limit_connections_per_address'), 1)
   await serves(t)
   for (const socket of silent) socket.destroy()
-  await eventually('there is room again', async () => (await ask('/livez', undefined, localAddress)).status === 200)
+  await eventually('there is capacity again', async () => (await ask('/livez', undefined, localAddress)).status === 200)
 })
 
-test('one subject leaves polls to others in its database', async (t) => {
+test('one user leaves polls to others in its tenant', async (t) => {
   const wires = await open(100)
   for (const connection of wires) connection.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
   await eventually(
     'all are taken or refused',
-    async () => (await count('subscribers')) + (await count('limit_budget')) === 100,
+    async () => (await count('subscribers')) + (await count('limit_user_quota')) === 100,
   )
   t.equal(await count('subscribers'), 81)
   await serves(t)
   await leave(wires)
 })
 
-test('one subject leaves streams to others in its database, and gets its share back', async (t) => {
+test('one user leaves streams to others in its tenant, and gets its share back', async (t) => {
   for (let round = 0; round < 2; round++) {
     const wires = await open(20)
     const replies = await Promise.all(
@@ -107,7 +107,7 @@ test('one subject leaves streams to others in its database, and gets its share b
     t.equal((await ask('/main/bus/events?channel=a')).status, 200)
     await leave(wires)
   }
-  t.equal(await count('limit_streams'), 6)
+  t.equal(await count('limit_streaming_connections'), 6)
 })
 
 test('what comes behind a stream or behind the last response is not kept', async (t) => {

@@ -120,7 +120,7 @@ test('polls that end in the same moment are taken up to a limit, and all are ans
   await eventually('the memory returns', async () => (await gauge('memory_bytes')) < bytes + 65_536)
 })
 
-test('channels: a database that creates ever new ones loses its own, and leaves room for others', async (t) => {
+test('channels: a tenant that creates ever new ones loses its own, and leaves capacity for others', async (t) => {
   t.equal((await send('/modest/bus/publish', { channel: 'old', message: { is: 'kept' } })).status, 200)
   for (let batch = 0; batch < 100; batch++) {
     const messages = names(500, `${batch}`).map((channel) => ({ channel, message: {} }))
@@ -139,7 +139,7 @@ test('memory: subscribers and channels are refused before the heap is full, and 
   for (const connection of wires) connection.send('POST', '/main/bus/poll', pollOf(['a']), [cookie])
   await eventually('refused', async () => (await refusals('memory')) > 0)
   await serves(t)
-  t.equal((await send('/modest/bus/publish', { channel: 'newer', message: {} })).status, 200, 'others have room')
+  t.equal((await send('/modest/bus/publish', { channel: 'newer', message: {} })).status, 200, 'others have capacity')
   // The room that is left may hold a few channels, but not a subscriber.
   const refused = await send('/main/bus/publish', { message: {}, channels: names(10, 'new') })
   t.match(refused, { status: 503, text: /memory/ })
@@ -148,7 +148,7 @@ test('memory: subscribers and channels are refused before the heap is full, and 
   for (const connection of wires) connection.close()
   const isTaken = async (): Promise<boolean> =>
     (await send('/main/bus/publish', { channel: 'new', message: {}, key: 'new' })).status === 200
-  await eventually('there is room again', isTaken)
+  await eventually('there is capacity again', isTaken)
 })
 
 test('the node has not ended, and said at the start that its limits exceed the memory', async (t) => {

@@ -32,7 +32,7 @@ const patienceMs = 120_000
 const keptBytesMax = 24 * 2 ** 20
 
 const tokenOf = (sub: string): Promise<string> =>
-  new SignJWT({ sub, databases: '*', publish: '*', subscribe: '*' })
+  new SignJWT({ sub, tenants: '*', publish: '*', subscribe: '*' })
     .setProtectedHeader({ alg: 'HS256' })
     .setExpirationTime('1d')
     .sign(Buffer.from(secret))

@@ -75,7 +75,7 @@ test('a steady load neither fills the memory nor loses a message', { timeout }, 
   for (const node of hasEnded ? [] : cluster.nodes) await restart(node, 'stop')
   // Kill the node that takes the publishes, because its death leaves their outcome unknown.
   const statuses = await Promise.all(cluster.nodes.map((node) => node.status()))
-  const published = statuses.map((status) => status?.members.find(({ self }) => self)?.publishedPerSecond ?? 0)
+  const published = statuses.map((status) => status?.members.find(({ self }) => self)?.published_per_second ?? 0)
   const busiest = cluster.nodes[published.indexOf(Math.max(...published))]
   if (busiest && !hasEnded) await restart(busiest, 'kill')
   clients.postMessage('stop')

@@ -81,16 +81,16 @@ const refuse = async (t: Test, ofCluster: string, ofStranger: string): Promise<v
   stranger.start()
   await until('the stranger runs', () => stranger.status(), 60_000)
   const statuses = new Set<number>()
-  const copies = new Set<number>()
+  const replicas = new Set<number>()
   const publishAtBoth = async (): Promise<boolean> => {
     statuses.add((await publishAt(stranger)).status)
-    copies.add(JSON.parse((await publishAt(member)).text).copies)
+    replicas.add(JSON.parse((await publishAt(member)).text).replicas)
     const self = (await stranger.status())?.members.find(({ self }) => self)
-    return (self?.uptimeSeconds ?? 0) > refusedSeconds
+    return (self?.uptime_seconds ?? 0) > refusedSeconds
   }
   await until('the stranger has run for a while', publishAtBoth, 120_000)
   t.strictSame([...statuses], [503], 'the stranger accepts no publish')
-  t.strictSame([...copies], [2], 'the other two accept every publish together')
+  t.strictSame([...replicas], [2], 'the other two accept every publish together')
   const { status, text } = await ask(stranger.url, 'GET', '/readyz')
   const reason = /it speaks protocols? \d+.*, and this node protocols? \d+/
   t.comment(text)

@@ -22,7 +22,7 @@ export const embedCluster = async (t: Teardown, count: number, options: NodeOpti
     const join = nodes.map(({ address }) => address)
     nodes.push(await embed(t, { name: `node-${i}`, peerListen: '127.0.0.1:0', join, ...options }))
   }
-  await until('one view', () => nodes.every(({ ready, members }) => ready && members.length === count))
+  await until('one view', () => nodes.every(({ ready, peers }) => ready && peers.length === count))
   return nodes
 }
 

@@ -41,7 +41,7 @@ export class FakeBus implements NodeHandle {
   outcome: (publish: Publish) => Outcome | undefined = ({ messages }) => ({
     ok: true,
     ids: messages.map((_, i) => `id-${i}`),
-    copies: 3,
+    replicas: 3,
     duplicates: messages.map(() => false),
   })
   onStep: (input: Input) => void = () => {}

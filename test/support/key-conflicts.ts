@@ -72,8 +72,8 @@ export const checkKeyConflicts = async (t: Test, [first = '', second = '']: read
       body: JSON.stringify({ messages, ...more }),
     })
     const { error, outcome, message_ids: ids } = JSON.parse(await response.text())
-    const faults = error?.faults?.map(({ index }: { index: number }) => index)
-    return { url, ids, verdict: { status: response.status, outcome, faults } }
+    const errors = error?.errors?.map(({ index }: { index: number }) => index)
+    return { url, ids, verdict: { status: response.status, outcome, errors } }
   }
 
   const producer = 'p'.repeat(16)
@@ -85,7 +85,7 @@ export const checkKeyConflicts = async (t: Test, [first = '', second = '']: read
     ['a number and its reserved key', [undefined, reserved], { producer, sequence: 0 }],
   ] as const) {
     const { verdict } = await post(first, 'refused', [undefined, ...keys, undefined], more)
-    t.strictSame(verdict, { status: 409, outcome: undefined, faults: [2] }, title)
+    t.strictSame(verdict, { status: 409, outcome: undefined, errors: [2] }, title)
   }
   t.equal((await readIds(a, 'refused')).size, 0, 'the refused batches have stored nothing')
 
@@ -99,7 +99,7 @@ export const checkKeyConflicts = async (t: Test, [first = '', second = '']: read
     return partial && { ...partial, texts }
   }
   const { url, ids, verdict, texts } = await until('a conflict is found at the commit', race, 30_000)
-  t.strictSame(verdict, { status: 409, outcome: 'partial', faults: [1] })
+  t.strictSame(verdict, { status: 409, outcome: 'partial', errors: [1] })
   t.strictSame(texts.get(ids[0]), `${url} 0`, 'the stored messages have their ids')
   t.strictSame(texts.get(ids[2]), `${url} 2`, 'the stored messages have their ids')
   await checkLibraryConflicts(t, a, b)

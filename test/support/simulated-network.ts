@@ -93,13 +93,13 @@ export class SimulatedNode {
   publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
     const publisher = {}
     const list = Array.isArray(messages) ? messages : [messages]
-    this.net.step(this, { type: 'publish', publisher, messages: list, ack: 'all', minCopies: 1, ...more })
+    this.net.step(this, { type: 'publish', publisher, messages: list, ack: 'all', minReplicas: 1, ...more })
     return publisher
   }
 
   poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): Subscriber {
     const subscriber: Subscriber = {}
-    const asked = { subscriber, database: 'main', channels, from, limit: 1000, waitMs: 0, ...more }
+    const asked = { subscriber, tenant: 'main', channels, from, limit: 1000, waitMs: 0, ...more }
     this.net.step(this, { type: 'poll', ...asked })
     return subscriber
   }

@@ -23,11 +23,11 @@ const toDigest = (text: string): number =>
 
 /** For ASCII texts. */
 export const message = (channel: string, text: unknown, { key, digest = '', ...more }: MessageFields = {}): Owned => ({
-  database: 'main',
+  tenant: 'main',
   channel,
   head: '',
   tail: `"text":${JSON.stringify(text)}}`,
-  ...(key !== undefined && { claim: { subject: '', key, digest: toDigest(digest) } }),
+  ...(key !== undefined && { claim: { user: '', key, digest: toDigest(digest) } }),
   ...more,
 })
 
@@ -100,7 +100,7 @@ export class SingleNode {
   publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): Outcome | undefined {
     const publisher = {}
     const list = Array.isArray(messages) ? messages : [messages]
-    this.step({ type: 'publish', publisher, messages: list, ack: 'all', minCopies: 1, ...more })
+    this.step({ type: 'publish', publisher, messages: list, ack: 'all', minReplicas: 1, ...more })
     return this.outcomeOf(publisher)
   }
 
@@ -111,7 +111,7 @@ export class SingleNode {
 
   poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): PollResult {
     const subscriber: Subscriber = {}
-    this.step({ type: 'poll', subscriber, database: 'main', channels, from, limit: 100, waitMs: 60_000, ...more })
+    this.step({ type: 'poll', subscriber, tenant: 'main', channels, from, limit: 100, waitMs: 60_000, ...more })
     this.resume()
     return new PollResult(this, more.subscriber ?? subscriber)
   }

@@ -2,4 +2,4 @@
 // silent node: the client repeats its requests, reports `waiting`, and falls back to another transport.
 const never = Number.POSITIVE_INFINITY
 
-export const unhurried = { attemptMs: never, publishMs: never, silenceMs: never } as const
+export const unhurried = { attemptTimeoutMs: never, publishTimeoutMs: never, idleTimeoutMs: never } as const

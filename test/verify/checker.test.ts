@@ -37,7 +37,7 @@ test('lost: acknowledged and never delivered', (t) => {
   const [example] = story.judge().rows[0]?.examples ?? []
   t.match(
     example?.what,
-    /^r never received m, acknowledged by node-1 at 0\.\d+ s \(3 copies\), and was not told of a gap$/,
+    /^r never received m, acknowledged by node-1 at 0\.\d+ s \(3 replicas\), and was not told of a gap$/,
   )
   t.match(example?.evidence, [/p publishes m to a at node-1 by http: acknowledged .* id of m/])
   t.end()
@@ -87,10 +87,10 @@ test('a reported gap excuses exactly the messages in it', (t) => {
 })
 
 test('lost with all that had it is not promised', (t) => {
-  const died = (copies: number): Story =>
+  const died = (replicas: number): Story =>
     two()
       .view('alone', 'node-1')
-      .publish('m', { copies })
+      .publish('m', { replicas })
       .fault('kill', 'node-1', 'begin')
       .fault('kill', 'node-1', 'end')
       .whole()
@@ -98,7 +98,7 @@ test('lost with all that had it is not promised', (t) => {
   t.strictSame(died(1).found, {})
   t.match(died(1).judge().excused, { 'lost with all nodes that held it': 1 })
   t.strictSame(died(2).found, { lost: 2 }, 'another node had it, too')
-  const later = two().publish('m', { copies: 1 }).fault('kill', 'node-1', 'begin').whole().end('r', 's')
+  const later = two().publish('m', { replicas: 1 }).fault('kill', 'node-1', 'begin').whole().end('r', 's')
   t.strictSame(later.found, { lost: 2 }, 'all were one before it died')
   t.end()
 })
@@ -135,7 +135,7 @@ test('a node that answers a poll without a message must not lack an old one', (t
 })
 
 test('with a majority, a split excuses no late message and no loss', (t) => {
-  const split = (): Story => two().fault('cut', 'node-1', 'begin').view('less', 'node-1').publish('m', { copies: 1 })
+  const split = (): Story => two().fault('cut', 'node-1', 'begin').view('less', 'node-1').publish('m', { replicas: 1 })
   const late = split().give('r', 'm').give('s', 'm', { late: true }).end('r', 's')
   const lost = split().fault('kill', 'node-1', 'begin').whole().end('r', 's')
   t.strictSame(late.found, {})
@@ -149,7 +149,7 @@ test('with a majority, a split excuses no late message and no loss', (t) => {
 test('doubled', (t) => {
   t.strictSame(two().publish('m').give('r', 'm').give('s', 'm').give('r', 'm').end('r', 's').found, { doubled: 1 })
   const split = (): Story => two().fault('cut', 'node-1', 'begin').publish('m', { outcome: 'unknown' })
-  const other = { id: 'other', node: 'node-2', copies: 2, try: 1 } as const
+  const other = { id: 'other', node: 'node-2', replicas: 2, try: 1 } as const
   const twice = split().publish('m', other).fault('cut', 'node-1', 'end').whole()
   for (const subscriber of ['r', 's'])
     twice.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm', { late: true })
@@ -288,7 +288,11 @@ test('wrong outcome: the results of repeated keys', (t) => {
   t.strictSame(read(two().publish('m', { duplicate: true })).found, { 'wrong outcome': 1 }, 'it was not there before')
   const unknown = two().publish('m', { outcome: 'unknown' }).publish('m', { try: 1, duplicate: true })
   t.strictSame(read(unknown).found, {}, 'an unknown originStatus is decided')
-  t.strictSame(read(two().publish('m', { copies: 1, minCopies: 2 })).found, { 'wrong outcome': 1 }, 'too few copies')
+  t.strictSame(
+    read(two().publish('m', { replicas: 1, minReplicas: 2 })).found,
+    { 'wrong outcome': 1 },
+    'too few replicas',
+  )
   t.end()
 })
 

@@ -91,7 +91,7 @@ test('a message may be late only while the cluster can be split', (t) => {
 
 test('a loss is excused only by the later death of the node that held the message', (t) => {
   const apart = (): Story => one().view('x', 'node-1')
-  const alone = (story = apart()): Story => story.publish('m', { copies: 1 })
+  const alone = (story = apart()): Story => story.publish('m', { replicas: 1 })
   for (const fault of ['kill', 'crash'] as const)
     t.equal(alone().fault(fault, 'node-1', 'begin').end('r').found.lost, undefined)
   t.equal(alone().fault('kill', 'node-2', 'begin').end('r').found.lost, 1)

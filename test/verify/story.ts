@@ -12,9 +12,9 @@ interface Publishing {
   readonly node?: Node
   readonly outcome?: ResultEvent['outcome']
   readonly id?: string
-  readonly copies?: number
+  readonly replicas?: number
   readonly duplicate?: true
-  readonly minCopies?: number
+  readonly minReplicas?: number
   /** Until its result is known. */
   readonly takesMs?: number
   readonly try?: number
@@ -60,7 +60,14 @@ export class Story {
   }
 
   publish(message: string, given: Publishing = {}): this {
-    const { channel = 'a', publisher = 'p', node = 'node-1', outcome = 'acknowledged', takesMs = 0, minCopies } = given
+    const {
+      channel = 'a',
+      publisher = 'p',
+      node = 'node-1',
+      outcome = 'acknowledged',
+      takesMs = 0,
+      minReplicas,
+    } = given
     const place = given.try ?? 0
     const sent = {
       message,
@@ -76,10 +83,10 @@ export class Story {
       type: 'publish',
       ...sent,
       ...(given.also && { also: given.also }),
-      ...(minCopies ? { minCopies } : {}),
+      ...(minReplicas ? { minReplicas } : {}),
     }).wait(takesMs)
-    const { id = `id of ${message}`, copies = 3, duplicate } = given
-    const result = outcome === 'acknowledged' ? { id, copies, ...(duplicate ? { duplicate } : {}) } : { why: 'so' }
+    const { id = `id of ${message}`, replicas = 3, duplicate } = given
+    const result = outcome === 'acknowledged' ? { id, replicas, ...(duplicate ? { duplicate } : {}) } : { why: 'so' }
     return this.add({ type: 'result', message, try: place, outcome, ...result })
   }
 

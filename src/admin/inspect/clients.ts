@@ -14,7 +14,7 @@ export const clientLimits = { channels: 20, events: 50, bytes: 800_000 }
 /** Narrows a question. In `channel`, each `*` matches any characters. */
 export interface Filter {
   readonly user?: string | undefined
-  readonly database?: string | undefined
+  readonly tenant?: string | undefined
   readonly channel?: string | undefined
   readonly limit: number
 }
@@ -39,14 +39,14 @@ function* listAll({ streams, connections }: HttpServer): Generator<OpenClient | 
 
 /** Calls `take` for each matching client of this process. It yields wherever the caller may pause. */
 export function* visitClients(server: HttpServer, filter: Filter, take: (client: OpenClient) => void): Generator<void> {
-  const { user, database, channel = '' } = filter
+  const { user, tenant, channel = '' } = filter
   const glob = new Glob(channel)
   const matches = (name: string): boolean =>
     glob.matches(plainName(name)) || (isPatternName(name) && new Glob(plainName(name)).matches(channel))
   for (const client of listAll(server)) {
     yield
     if (!client || (user !== undefined && client.request.identity.publisher !== user)) continue
-    if (database !== undefined && client.request.database !== database) continue
+    if (tenant !== undefined && client.request.tenant !== tenant) continue
     if (channel === '' || client.subscriptions.some(({ channels }) => channels.some(matches))) take(client)
   }
 }
@@ -59,21 +59,21 @@ const toTime = (monotonicMs: number): string =>
 
 const describe = ({ streams }: HttpServer, node: string, client: OpenClient): ConnectedClient => {
   const { request, stream, subscriptions, openedMs } = client
-  const { publisher: subject, untilMs = Number.POSITIVE_INFINITY } = request.identity
+  const { publisher: user, untilMs = Number.POSITIVE_INFINITY } = request.identity
   const family = stream?.family ?? []
   const [transport = 'embedded'] = [...streams.counts].find(([, counts]) => counts === stream?.transport.counts) ?? []
   const first = subscriptions.flatMap(({ channels }) => channels.slice(0, clientLimits.channels))
   return {
     node,
-    subject,
+    user,
     address: request.clientAddress,
-    database: request.database,
+    tenant: request.tenant,
     transport: stream ? transport : 'poll',
     channels: first.slice(0, clientLimits.channels).map(plainName),
-    channelCount: subscriptions.reduce((sum, { channels }) => sum + channels.length, 0),
+    channel_count: subscriptions.reduce((sum, { channels }) => sum + channels.length, 0),
     since: toTime(openedMs),
-    behindBytes: family.reduce((sum, { skippedBytes }) => sum + skippedBytes, stream?.socket.writableLength ?? 0),
-    isBehind: family.some(({ channels, isCurrent }) => channels.length > 0 && !isCurrent),
+    behind_bytes: family.reduce((sum, { skippedBytes }) => sum + skippedBytes, stream?.socket.writableLength ?? 0),
+    behind: family.some(({ channels, isCurrent }) => channels.length > 0 && !isCurrent),
     expires: Number.isFinite(untilMs) ? toTime(untilMs) : undefined,
   }
 }
@@ -92,7 +92,7 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
       clients.push(described)
     }
     await workQueue.complete(visitClients(server, filter, take))
-    const events = filter.user === undefined ? [] : counters.events.of(filter.user, filter.database)
+    const events = filter.user === undefined ? [] : counters.events.of(filter.user, filter.tenant)
     return { total, clients, events: events.map((event) => ({ node, ...event })) }
   })
   return async (filter) => {
@@ -101,7 +101,7 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
     const clients = values.flatMap((value) => value.clients).slice(0, filter.limit)
     const all = values.flatMap((value) => value.events).sort((a, b) => a.time.localeCompare(b.time))
     // Keep the user's own events in preference to those of unknown clients, which anybody can cause.
-    const kept = all.toSorted((a, b) => Number('subject' in a) - Number('subject' in b)).slice(-clientLimits.events)
+    const kept = all.toSorted((a, b) => Number('user' in a) - Number('user' in b)).slice(-clientLimits.events)
     return { ...coverage, total, clients, events: all.filter((event) => kept.includes(event)) }
   }
 }

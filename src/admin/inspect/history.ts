@@ -5,7 +5,7 @@ import type { Answer, Poll } from '../../core/step.js'
 import type { ResultHandler } from '../../http/bus.js'
 import type { BusContext } from '../../http/bus-request.js'
 
-type HistoryQuery = Pick<Poll, 'database' | 'channels' | 'from' | 'limit'>
+type HistoryQuery = Pick<Poll, 'tenant' | 'channels' | 'from' | 'limit'>
 
 const read = ({ bus, workQueue }: BusContext, wanted: HistoryQuery): Promise<Answer> =>
   new Promise((resolve, reject) => {

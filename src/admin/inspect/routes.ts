@@ -2,7 +2,7 @@
 import type { Channels } from '../../core/channels/channels.js'
 import { rowLimits, topOrders } from '../../core/inspection.js'
 import { checkReady } from '../../http/errors.js'
-import { checkChannel, checkDatabase } from '../../http/names.js'
+import { checkChannel, checkTenant } from '../../http/names.js'
 import type { HttpRequest } from '../../http/request.js'
 import type { HttpServer } from '../../http/server.js'
 import { parseFrom } from '../../http/stream.js'
@@ -25,12 +25,12 @@ export interface Inspected {
  */
 const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimits, extra: string) => {
   const [usual, most] = rowLimits[route]
-  const { database, channel, limit = usual, [extra]: own, ...rest } = Object.fromEntries(new URLSearchParams(query))
-  if (Object.keys(rest).length > 0) refuse(`the parameters are database, channel, limit and ${extra}`)
+  const { tenant, channel, limit = usual, [extra]: own, ...rest } = Object.fromEntries(new URLSearchParams(query))
+  if (Object.keys(rest).length > 0) refuse(`the parameters are tenant, channel, limit and ${extra}`)
   if (!/^[1-9]\d*$/.test(`${limit}`) || Number(limit) > most) refuse(`limit must be a whole number from 1 to ${most}`)
-  if (database !== undefined) checkDatabase(database, context.options)
+  if (tenant !== undefined) checkTenant(tenant, context.options)
   if (channel !== undefined) checkChannel(channel, context.options)
-  return [{ database, channel, limit: Number(limit) } satisfies Filter, own] as const
+  return [{ tenant, channel, limit: Number(limit) } satisfies Filter, own] as const
 }
 
 /** The handler of each path. It resolves with the JSON of the response, or fails with BusError. */
@@ -51,19 +51,19 @@ export const createInspection = (server: HttpServer, { surveys, stores }: Inspec
     },
     '/revocations': (request) => {
       const [filter, user] = parseQuery(request, 'revocations', 'user')
-      if (filter.channel !== undefined) refuse('a revocation has no channel: filter by user or database')
+      if (filter.channel !== undefined) refuse('a revocation has no channel: filter by user or tenant')
       const { bus, workQueue } = server.context
       checkReady(bus)
       return workQueue.complete(listRevocations(bus, surveys.ownName, { ...filter, user }))
     },
     '/history': async (request) => {
-      const [{ database = 'main', channel, limit }, from = 'earliest'] = parseQuery(request, 'history', 'from')
+      const [{ tenant = 'main', channel, limit }, from = 'earliest'] = parseQuery(request, 'history', 'from')
       const channels = [channel ?? refuse('name a channel: /history?channel=…')]
       // A key that may only watch the nodes, such as that of Prometheus, must not read messages.
-      request.database = database
+      request.tenant = tenant
       await request.authenticate('subscribe')
       request.authorizeChannels(channels)
-      return readHistory(server.context, surveys.ownName, { database, channels, limit, from: parseFrom(from) })
+      return readHistory(server.context, surveys.ownName, { tenant, channels, limit, from: parseFrom(from) })
     },
   }
 }

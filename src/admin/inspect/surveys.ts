@@ -146,7 +146,7 @@ export class Surveys {
     const present = members.filter(({ state }) => state !== 'left')
     const known = [
       { id, name, isRunning: true },
-      ...present.map(({ id, name, state }) => ({ id, name, isRunning: state === 'alive' || state === 'apart' })),
+      ...present.map(({ id, name, state }) => ({ id, name, isRunning: state === 'alive' || state === 'partitioned' })),
       ...observers.map(({ id, name }) => ({ id, name, isRunning: true })),
       ...workers.map(({ id, name }) => ({ id, name: `${node} ${name}`, isRunning: true })),
     ]

@@ -1,4 +1,4 @@
-// Answers "who is heavy?": ranks channels, databases and subjects by rate, retained bytes or subscribers.
+// Answers "who is heavy?": ranks channels, tenants and users by rate, retained bytes or subscribers.
 //
 // Nothing is counted while nobody asks. A question watches the commits for one second, and walks through the channels
 // and clients in short slices. Each process reports only its largest rows, so a later round asks all of them for the
@@ -7,8 +7,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Channel, SharedChannels } from '../../core/channels/channel.js'
 import type { Channels } from '../../core/channels/channels.js'
 import { Glob } from '../../core/channels/glob.js'
-import { isLeaseDatabase, isPatternName, namesIn } from '../../core/channels/names.js'
-import { revocationDatabase } from '../../core/channels/revocations.js'
+import { isLeaseTenant, isPatternName, namesIn } from '../../core/channels/names.js'
+import { revocationTenant } from '../../core/channels/revocations.js'
 import { type Top, type TopRow, type TopRows, topKinds, type topOrders } from '../../core/inspection.js'
 import type { Entry } from '../../core/log/record-store.js'
 import type { HttpServer } from '../../http/server.js'
@@ -26,7 +26,7 @@ export interface TopQuestion extends Filter {
 const forEachKind = <T>(make: (kind: keyof TopRows) => T): Record<keyof TopRows, T> =>
   Object.fromEntries(topKinds.map((kind) => [kind, make(kind)])) as Record<keyof TopRows, T>
 
-const keyOf = (database: string, name: string): string => `${database}\0${name}`
+const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
 
 /** Adds up the figures of rows. Of the finished rows it keeps only the largest, and those that are wanted. */
 class Ranking {
@@ -38,19 +38,19 @@ class Ranking {
     private readonly question: TopQuestion,
     wanted: readonly TopRow[] = [],
   ) {
-    this.#wanted = new Map(wanted.map(({ database, name }) => [keyOf(database, name), undefined]))
+    this.#wanted = new Map(wanted.map(({ tenant, name }) => [keyOf(tenant, name), undefined]))
   }
 
-  row(database: string, name = ''): TopRow {
-    const key = keyOf(database, name)
-    const row = this.open.get(key) ?? { database, name, rate: 0, messages: 0, bytes: 0, subscribers: 0 }
+  row(tenant: string, name = ''): TopRow {
+    const key = keyOf(tenant, name)
+    const row = this.open.get(key) ?? { tenant, name, rate: 0, messages: 0, bytes: 0, subscribers: 0 }
     this.open.set(key, row)
     return row
   }
 
   finish(row: TopRow): void {
     const { sort, limit } = this.question
-    const key = keyOf(row.database, row.name)
+    const key = keyOf(row.tenant, row.name)
     this.open.delete(key)
     if (this.#wanted.has(key)) this.#wanted.set(key, row)
     const staysAhead = (other: TopRow): boolean =>
@@ -78,21 +78,21 @@ class Census {
     this.#glob = new Glob(question.channel ?? '*')
   }
 
-  #matches(database: string, name: string): boolean {
-    if (isLeaseDatabase(database) || database === revocationDatabase || isPatternName(name)) return false
-    return (this.question.database ?? database) === database && this.#glob.matches(name)
+  #matches(tenant: string, name: string): boolean {
+    if (isLeaseTenant(tenant) || tenant === revocationTenant || isPatternName(name)) return false
+    return (this.question.tenant ?? tenant) === tenant && this.#glob.matches(name)
   }
 
-  /** Returns the rows of a database and of one of its subjects. */
-  #owners(database: string, subject: string | undefined): readonly TopRow[] {
-    return [this.#rankings.databases.row(database), this.#rankings.subjects.row(database, subject)]
+  /** Returns the rows of a tenant and of one of its users. */
+  #owners(tenant: string, user: string | undefined): readonly TopRow[] {
+    return [this.#rankings.tenants.row(tenant), this.#rankings.users.row(tenant, user)]
   }
 
   async sampleRates(): Promise<void> {
-    const tap = ({ database, channel, publisher }: Entry): void => {
-      const names = namesIn(channel).filter((name) => this.#matches(database, name))
-      for (const name of names) this.#rankings.channels.row(database, name).rate++
-      if (names.length > 0) for (const row of this.#owners(database, publisher)) row.rate++
+    const tap = ({ tenant, channel, publisher }: Entry): void => {
+      const names = namesIn(channel).filter((name) => this.#matches(tenant, name))
+      for (const name of names) this.#rankings.channels.row(tenant, name).rate++
+      if (names.length > 0) for (const row of this.#owners(tenant, publisher)) row.rate++
     }
     for (const store of this.stores) store.taps.push(tap)
     await sleep(sampleMs)
@@ -100,16 +100,16 @@ class Census {
   }
 
   *countMessages(): Generator<void, TopRows> {
-    // A message on several channels counts for each of them, but only once for its database and its publisher.
+    // A message on several channels counts for each of them, but only once for its tenant and its publisher.
     const shared = new Set<unknown>()
     for (const store of this.stores)
-      for (const { database, name, ring } of store.all()) {
+      for (const { tenant, name, ring } of store.all()) {
         yield
-        if (ring.length === 0 || !this.#matches(database, name)) continue
-        const own = this.#rankings.channels.row(database, name)
+        if (ring.length === 0 || !this.#matches(tenant, name)) continue
+        const own = this.#rankings.channels.row(tenant, name)
         for (let i = 0; i < ring.length; i++) {
           const { size, publisher, channelRef } = ring.at(i) as Entry
-          for (const row of shared.has(channelRef) ? [own] : [own, ...this.#owners(database, publisher)]) {
+          for (const row of shared.has(channelRef) ? [own] : [own, ...this.#owners(tenant, publisher)]) {
             row.messages++
             row.bytes += size
           }
@@ -126,12 +126,12 @@ class Census {
     for (const store of this.stores)
       for (const channel of store.all()) {
         const subscribers = subscribersOf(channel)
-        if (subscribers > 0 && this.#matches(channel.database, channel.name))
-          channels.finish(Object.assign(channels.row(channel.database, channel.name), { subscribers }))
+        if (subscribers > 0 && this.#matches(channel.tenant, channel.name))
+          channels.finish(Object.assign(channels.row(channel.tenant, channel.name), { subscribers }))
         yield
       }
     yield* visitClients(server, this.question, ({ request }) => {
-      for (const row of this.#owners(request.database, request.identity.publisher)) row.subscribers++
+      for (const row of this.#owners(request.tenant, request.identity.publisher)) row.subscribers++
     })
     return yield* this.#finish()
   }
@@ -151,7 +151,7 @@ const combine = (question: TopQuestion, parts: readonly TopRows[]): TopRows =>
   forEachKind((kind) => {
     const ranking = new Ranking(question)
     for (const part of parts.flatMap((each) => each[kind])) {
-      const row = ranking.row(part.database, part.name)
+      const row = ranking.row(part.tenant, part.name)
       row.subscribers += part.subscribers
       for (const figure of ['rate', 'messages', 'bytes'] as const) row[figure] = Math.max(row[figure], part[figure])
     }
@@ -177,7 +177,7 @@ export const defineTop = (
   })
   return async (question) => {
     const first = await askSubscribers(question)
-    // In the mesh, each ready node has all messages. On JetStream, it has only the databases that it has opened.
+    // In the mesh, each ready node has all messages. On JetStream, it has only the tenants that it has opened.
     const only = bus.ready && bus.status().log.kind === 'mesh' ? surveys.ownName : ''
     const messages = await askMessages({ ...question, only, wanted: combine(question, first.values) }, first)
     const wanted = combine(question, [...first.values, ...messages.values])

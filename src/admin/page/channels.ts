@@ -1,4 +1,4 @@
-// The top lists of the status page: channels, subjects and databases.
+// The top lists of the status page: channels, users and tenants.
 import type { Top, TopRow } from '../../core/inspection.js'
 import { drawTable, el, elementById, setMessage, showChildren } from './dom.js'
 import { visible } from './format.js'
@@ -31,7 +31,7 @@ export class ChannelTable {
     elementById('follow-form').addEventListener('submit', (event) => {
       event.preventDefault()
       const name = this.#field.value
-      follow({ database: elementById<HTMLInputElement>('database').value, name, isPattern: name.includes('*') })
+      follow({ tenant: elementById<HTMLInputElement>('tenant').value, name, isPattern: name.includes('*') })
     })
   }
 
@@ -49,17 +49,16 @@ export class ChannelTable {
     const rows = channels.map((row) => this.#drawRow(row))
     showChildren(elementById('channel-rows'), rows)
     const scope = channel === '*' ? '' : ` on ${visible(channel)}`
-    const draw = (kind: 'subjects' | 'databases') =>
-      isFailure ? '' : drawTable(`Top ${kind}${scope}`, topTable(top, kind))
-    elementById('top-tables').replaceChildren(draw('subjects'), draw('databases'))
+    const draw = (kind: 'users' | 'tenants') => (isFailure ? '' : drawTable(`Top ${kind}${scope}`, topTable(top, kind)))
+    elementById('top-tables').replaceChildren(draw('users'), draw('tenants'))
   }
 
   #drawRow(row: TopRow): Element {
-    const { database, name: channel } = row
+    const { tenant, name: channel } = row
     const button = el('button', { type: 'button', title: 'Follow this channel' }, el('bdi', {}, visible(channel)))
-    if (database !== 'main') button.append(el('span', { class: 'hint' }, ' in ', el('bdi', {}, visible(database))))
-    button.addEventListener('click', () => this.follow({ database, name: channel, isPattern: false }))
+    if (tenant !== 'main') button.append(el('span', { class: 'hint' }, ' in ', el('bdi', {}, visible(tenant))))
+    button.addEventListener('click', () => this.follow({ tenant, name: channel, isPattern: false }))
     const cells = figuresOf(row).map((text, i) => el('td', { 'data-title': figureTitles[i] }, text))
-    return el('tr', { 'data-key': JSON.stringify([database, channel]) }, el('th', { scope: 'row' }, button), ...cells)
+    return el('tr', { 'data-key': JSON.stringify([tenant, channel]) }, el('th', { scope: 'row' }, button), ...cells)
   }
 }

@@ -13,7 +13,7 @@ const glyphs: { readonly [S in NodePhase]: string } = {
   joining: 'M-5 0H4M0.5-3.800L4.3 0L0.5 3.8',
   draining: 'M0-5V4M-3.8 0.500L0 4.300L3.8 0.5',
   suspect: 'M-2.8-2.500A2.9 2.9 0 1 1 1.2 0.200Q0 0.8 0 2M0 4.900V5',
-  apart: 'M-2-5V5M2-5V5',
+  partitioned: 'M-2-5V5M2-5V5',
   down: 'M-3.8-3.800L3.8 3.800M3.8-3.800L-3.8 3.8',
   left: 'M-4.5 0H4.5',
 }

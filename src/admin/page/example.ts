@@ -11,7 +11,7 @@ import { storedToken } from './token.js'
 /** Base URL of the node that served this page. A proxy may add a path. */
 const home = new URL('.', location.href).href.replace(/\/+$/, '')
 const query = new URLSearchParams(location.search)
-const database = query.get('database') ?? 'main'
+const tenant = query.get('tenant') ?? 'main'
 const channel = query.get('channel') ?? 'chat'
 const token = storedToken()
 
@@ -124,7 +124,7 @@ class Person {
     const avatar = el('span', { class: 'avatar', 'aria-hidden': 'true' }, name.charAt(0))
     const title = el('div', { class: 'grow' }, el('h3', {}, name), this.#state)
     const head = el('div', { class: 'person-head' }, avatar, title, this.#stop)
-    this.#client = connect({ servers: [server], database, ...(token && { token }) })
+    this.#client = connect({ servers: [server], tenant, ...(token && { token }) })
     this.#company = new Company(this.#client, name)
     text.addEventListener('input', () => this.#company.signal())
     const parts = [head, this.#messages, this.#company.root, form]
@@ -277,7 +277,7 @@ auto.addEventListener('click', () => {
 const escaped = (text: string): string =>
   JSON.stringify(text).slice(1, -1).replaceAll("'", "\\'").replaceAll('<', '\\u003c')
 
-const inDatabase = database === 'main' ? '' : `, database: '${escaped(database)}'`
+const inTenant = tenant === 'main' ? '' : `, tenant: '${escaped(tenant)}'`
 const source = `<!doctype html>
 <title>Chat</title>
 <ol></ol>
@@ -285,7 +285,7 @@ const source = `<!doctype html>
 <script type="module">
   import { connect } from '${home}/carillon.js'
 
-  const bus = connect({ servers: ['${home}']${inDatabase} })
+  const bus = connect({ servers: ['${home}']${inTenant} })
   const [list, form, input] = document.querySelectorAll('ol, form, input')
 
   bus.subscribe('${escaped(channel)}', (event) => {

@@ -58,15 +58,15 @@ export type Tone = 'good' | 'warn' | 'bad' | ''
  * The state that the page shows for a node. It combines the node's own report with what the currently polled node says
  * about it.
  */
-export type NodePhase = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'apart' | 'down' | 'left'
+export type NodePhase = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'partitioned' | 'down' | 'left'
 
 export const describePhase = (
-  { state, ready, inView }: Pick<MemberStatus, 'state' | 'ready' | 'inView'>,
+  { state, ready, in_view: inView }: Pick<MemberStatus, 'state' | 'ready' | 'in_view'>,
   own: Status['state'] | undefined,
 ): NodePhase => {
   // Show a node that is separate from the cluster and not yet ready as joining rather than as split off, because every
   // new node starts out on its own.
-  if (state === 'apart' && !ready) return 'joining'
+  if (state === 'partitioned' && !ready) return 'joining'
   if (state !== 'alive') return state
   if (own === 'draining') return 'draining'
   if (!ready || !inView) return 'joining'
@@ -79,7 +79,7 @@ export const phases: { readonly [S in NodePhase]: { readonly is: string; readonl
   joining: { is: 'joining', tone: 'warn' },
   draining: { is: 'stopping', tone: 'warn' },
   suspect: { is: 'suspect: no recent heartbeat', tone: 'bad' },
-  apart: { is: 'separated from the others', tone: 'bad' },
+  partitioned: { is: 'separated from the others', tone: 'bad' },
   down: { is: 'down', tone: 'bad' },
   left: { is: 'left', tone: '' },
 }

@@ -90,7 +90,7 @@ const listLinks = (members: readonly MemberStatus[], publishes: readonly boolean
       const state = linkState(a, b)
       const to = from + 1 + i
       if (state !== 'broken' && members.length > meshMax) return []
-      const isFlowing = state === 'up' && a.inView && b.inView
+      const isFlowing = state === 'up' && a.in_view && b.in_view
       return [{ from, to, state, forth: isFlowing && !!publishes[from], back: isFlowing && !!publishes[to] }]
     }),
   )
@@ -106,12 +106,12 @@ export const createModel = (poller: Poller): Model => {
   const status = poller.listening.report?.status
   const members = byName(status?.members ?? [])
   const observers = byName(status?.observers ?? []).map(
-    (each) => ({ ...each, state: 'alive', inView: true, heardMs: 0 }) as const,
+    (each) => ({ ...each, state: 'alive', in_view: true, heard_ms: 0 }) as const,
   )
   const all = [...members, ...observers]
   const labels = shortenLabels(all.map(({ name }) => name))
   const nodes = all.map((node, i): NodeModel => {
-    const { name, url, subscribers, heardMs } = node
+    const { name, url, subscribers, heard_ms: heardMs } = node
     const { status: own, point } = (hasEnded(node) ? undefined : poller.own(name)) ?? {}
     return {
       name,

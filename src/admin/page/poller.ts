@@ -10,7 +10,7 @@ import { computePoint, type Point } from './rates.js'
  */
 interface NodeDirectory {
   readonly ready: boolean
-  readonly members: readonly Pick<MemberStatus, 'url' | 'state' | 'ready' | 'inView' | 'subscribers'>[]
+  readonly members: readonly Pick<MemberStatus, 'url' | 'state' | 'ready' | 'in_view' | 'subscribers'>[]
   readonly observers?: readonly Pick<MemberStatus, 'url' | 'ready' | 'subscribers'>[]
 }
 
@@ -266,10 +266,10 @@ const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: str
     address: '',
     self: hostOf(member.url) === host,
     lag: 0,
-    heardMs: 0,
+    heard_ms: 0,
     unheard: [],
   }))
-  const inView = named.filter((member) => member.inView).map(({ name }) => name)
+  const inView = named.filter((member) => member.in_view).map(({ name }) => name)
   const state = ready ? 'ready' : 'joining'
   const times = { publish: emptyHistogram, delivery: emptyHistogram }
   return {

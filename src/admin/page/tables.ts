@@ -19,21 +19,23 @@ const noChannels = '(none: unsubscribed, or paused by a slow handler)'
 
 export const clientTable = ({ clients }: ClientList): PageTable =>
   createTable(
-    ['Node', 'Subject', 'Address', 'Database', 'Transport', 'Since', 'Behind', 'Token ends', 'Channels'],
-    clients.map(({ node, subject = '-', address, database, transport, channels, channelCount, ...client }) => {
-      const behind = client.behindBytes > 0 ? bytes(client.behindBytes) : client.isBehind ? 'catching up' : 'no'
-      const more = channelCount > channels.length ? ` and ${whole(channelCount - channels.length)} more` : ''
-      const [since, expires] = [toSecond(client.since), toSecond(client.expires)]
-      const names = channels.join(', ') + more || noChannels
-      return [node, subject, address, database, transport, since, behind, expires, names]
-    }),
+    ['Node', 'User', 'Address', 'Tenant', 'Transport', 'Since', 'Behind', 'Token ends', 'Channels'],
+    clients.map(
+      ({ node, user = '-', address, tenant, transport, channels, channel_count: channelCount, ...client }) => {
+        const behind = client.behind_bytes > 0 ? bytes(client.behind_bytes) : client.behind ? 'catching up' : 'no'
+        const more = channelCount > channels.length ? ` and ${whole(channelCount - channels.length)} more` : ''
+        const [since, expires] = [toSecond(client.since), toSecond(client.expires)]
+        const names = channels.join(', ') + more || noChannels
+        return [node, user, address, tenant, transport, since, behind, expires, names]
+      },
+    ),
   )
 
 export const eventTable = ({ events }: ClientList): PageTable =>
   createTable(
-    ['Time', 'Node', 'Subject', 'Address', 'Database', 'Event', 'Count', 'Reason'],
-    events.map(({ time, node, subject = '(unknown)', address, database, type, count, reason }) => {
-      return [toSecond(time), node, subject, address, database || '-', type, whole(count), reason]
+    ['Time', 'Node', 'User', 'Address', 'Tenant', 'Event', 'Count', 'Reason'],
+    events.map(({ time, node, user = '(unknown)', address, tenant, type, count, reason }) => {
+      return [toSecond(time), node, user, address, tenant || '-', type, whole(count), reason]
     }),
   )
 
@@ -47,9 +49,9 @@ export const figuresOf = (row: TopRow): readonly string[] => [
 ]
 
 export const topTable = (top: TopRows, kind: keyof TopRows): PageTable => {
-  const titles = { channels: ['Channel'], subjects: ['Subject'], databases: [] }[kind]
-  const rows = top[kind].map((row) => [...titles.map(() => row.name || '-'), row.database, ...figuresOf(row)])
-  return createTable([...titles, 'Database', ...figureTitles], rows)
+  const titles = { channels: ['Channel'], users: ['User'], tenants: [] }[kind]
+  const rows = top[kind].map((row) => [...titles.map(() => row.name || '-'), row.tenant, ...figuresOf(row)])
+  return createTable([...titles, 'Tenant', ...figureTitles], rows)
 }
 
 export const describeTotal = ({ total, clients }: ClientList): string =>

@@ -14,7 +14,7 @@ const lettersMax = 2000
 const showMs = 150
 
 export interface Followed {
-  readonly database: string
+  readonly tenant: string
   readonly name: string
   readonly isPattern: boolean
 }
@@ -59,7 +59,7 @@ export class Tail {
    * Starts following. The list begins with a channel's recent messages or, for a pattern, with the newest message of
    * each channel.
    */
-  follow({ database, name, isPattern }: Followed): void {
+  follow({ tenant, name, isPattern }: Followed): void {
     this.stop()
     this.#card.hidden = false
     this.#card.scrollIntoView({ block: 'nearest' })
@@ -67,7 +67,7 @@ export class Tail {
     setMessage(this.#news, 'Connecting…')
     const token = this.token.value
     try {
-      this.#client = connect({ servers: this.poller.responding, database, checkMs: 5000, ...(token && { token }) })
+      this.#client = connect({ servers: this.poller.responding, tenant, pingIntervalMs: 5000, ...(token && { token }) })
       this.#client.subscribe(isPattern ? { patterns: name } : name, (event) => this.#add(event, isPattern), {
         from: isPattern ? 'last' : 'last:20',
         text: true,
@@ -100,7 +100,7 @@ export class Tail {
 
   #showStatus(status: SubscriptionStatus): void {
     if (status.type === 'connected') setMessage(this.#news, `Connected to ${this.poller.nameOf(status.server)}`, 'good')
-    else if (status.type === 'waiting') setMessage(this.#news, `${status.why}; trying another node`, 'warn')
+    else if (status.type === 'waiting') setMessage(this.#news, `${status.reason}; trying another node`, 'warn')
   }
 
   #fail(error: unknown): void {

@@ -1,5 +1,5 @@
 // Encodes batches and node announcements as the payloads of NATS messages, and decodes them.
-import { type Announcement, messagesMax, type OpenDatabase, type StreamBatch } from '../../core/jetstream-messages.js'
+import { type Announcement, messagesMax, type OpenTenant, type StreamBatch } from '../../core/jetstream-messages.js'
 import type { Block } from '../../core/log/record.js'
 import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
@@ -22,7 +22,7 @@ const announcement = struct<Announcement>({
   leaving: flag,
   info: nodeInfo,
   needsStandby: flag,
-  databases: list(struct<OpenDatabase>({ name, hasStream: flag, knowsLeases: flag, isUsed: flag }), 4096),
+  tenants: list(struct<OpenTenant>({ name, hasStream: flag, knowsLeases: flag, isUsed: flag }), 4096),
 })
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])
@@ -39,9 +39,9 @@ const parse = <T>(field: Field<T>, bytes: Uint8Array): T | undefined => {
 
 export const encodeBatch = (value: StreamBatch): Uint8Array => pack(batch, value)
 
-export const decodeBatch = (bytes: Uint8Array, database: string): StreamBatch | undefined => {
+export const decodeBatch = (bytes: Uint8Array, tenant: string): StreamBatch | undefined => {
   const read = parse(batch, bytes)
-  return read?.messages.every((message: Block) => message.database === database && !message.columns) ? read : undefined
+  return read?.messages.every((message: Block) => message.tenant === tenant && !message.columns) ? read : undefined
 }
 
 export const encodeAnnouncement = (value: Announcement): Uint8Array => pack(announcement, value)

@@ -4,7 +4,7 @@ import type { Msg, Subscription } from '@nats-io/transport-node'
 import type { Delivery, LogRequest, StreamStart } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
 import { type NatsAccess, nanosPerMs } from './nats.js'
-import { type DatabaseResult, formatStreamName, streamFrom } from './streams.js'
+import { formatStreamName, streamFrom, type TenantResult } from './streams.js'
 
 /** The metadata of a delivered message, which JetStream encodes in the message's reply subject. */
 export interface Delivered extends Omit<Delivery, 'batch'> {
@@ -36,7 +36,7 @@ const unusedMs = 10_000
 interface ConsumerOptions extends NatsAccess, Extract<LogRequest, { type: 'read' }> {
   readonly prefix: string
   /** Passes an event of the stream on to the core. */
-  report(event: DatabaseResult): void
+  report(event: TenantResult): void
 }
 
 /** Returns the start position in the form that NATS expects. */
@@ -63,7 +63,7 @@ export class StreamConsumer {
   constructor(options: ConsumerOptions) {
     const { connection, nats } = options
     this.#options = options
-    this.#stream = formatStreamName(options.prefix, options.database)
+    this.#stream = formatStreamName(options.prefix, options.tenant)
     this.#subscription = connection.subscribe(nats.transport.createInbox(), {
       callback: (error, message) => (error ? this.#fail(error.message) : this.#receive(message)),
     })
@@ -73,7 +73,7 @@ export class StreamConsumer {
    * Creates the consumer. Resolves with the sequence number at which it starts, the number of messages waiting for it,
    * and the current time on the NATS server.
    */
-  async start(): Promise<DatabaseResult> {
+  async start(): Promise<TenantResult> {
     const { manager, epoch, from } = this.#options
     const {
       name,
@@ -129,7 +129,7 @@ export class StreamConsumer {
     }
     const delivered = parseReplySubject(message.reply)
     if (!delivered) return
-    this.#collected.push({ ...delivered, batch: decodeBatch(message.data, this.#options.database) })
+    this.#collected.push({ ...delivered, batch: decodeBatch(message.data, this.#options.tenant) })
     // Collect the messages of one socket read, so that the core receives them in one step.
     if (this.#isReleased && this.#collected.length === 1) queueMicrotask(() => this.#release())
   }

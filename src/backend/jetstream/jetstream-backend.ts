@@ -27,7 +27,7 @@ import {
   requestMs,
 } from './nats.js'
 import { fetchPage } from './pages.js'
-import { type DatabaseResult, formatAnnouncementSubject, formatSurveySubject, openStream, store } from './streams.js'
+import { formatAnnouncementSubject, formatSurveySubject, openStream, store, type TenantResult } from './streams.js'
 
 /** Pause before the next attempt if the first connection fails. */
 const retryMs = 1000
@@ -85,7 +85,7 @@ class JetStreamBackend implements Backend {
     const { request } = effect
     if (request.type === 'announce')
       this.#publish(formatAnnouncementSubject(this.#prefix), encodeAnnouncement(request.announcement))
-    else if (request.type === 'close') this.#closeConsumer(request.database)
+    else if (request.type === 'close') this.#closeConsumer(request.tenant)
     else void this.#answer(request)
   }
 
@@ -166,7 +166,7 @@ class JetStreamBackend implements Backend {
     if (this.#access || !this.#connection)
       this.#dependencies.report({ event: 'jetstream_disconnected', detail: { why: reason } })
     this.#access = undefined
-    for (const database of this.#consumers.keys()) this.#closeConsumer(database)
+    for (const tenant of this.#consumers.keys()) this.#closeConsumer(tenant)
     // Give the core a generic reason. Clients see it in error responses, so it must not reveal the addresses of the
     // NATS servers.
     this.#heard({ type: 'away', reason: 'there is no connection; see jetstream_disconnected in the log of the node' })
@@ -181,17 +181,17 @@ class JetStreamBackend implements Backend {
     await this.#connection?.close().catch(() => {})
   }
 
-  #closeConsumer(database: string): void {
-    this.#consumers.get(database)?.close()
-    this.#consumers.delete(database)
+  #closeConsumer(tenant: string): void {
+    this.#consumers.get(tenant)?.close()
+    this.#consumers.delete(tenant)
   }
 
   /** Runs a request and reports its result or failure to the core. */
   async #answer(request: Question): Promise<void> {
-    const report = (result: DatabaseResult): void => {
-      if (!this.#closed) this.#heard({ database: request.database, ...result })
+    const report = (result: TenantResult): void => {
+      if (!this.#closed) this.#heard({ tenant: request.tenant, ...result })
     }
-    let result: DatabaseResult
+    let result: TenantResult
     try {
       if (!this.#access) throw new Error('there is no connection to NATS')
       result = await this.#run(this.#access, request, report)
@@ -202,16 +202,16 @@ class JetStreamBackend implements Backend {
   }
 
   /** Resolves with the result of a request. A read goes on afterwards, and passes its further events to `report`. */
-  async #run(access: NatsAccess, request: Question, report: (event: DatabaseResult) => void): Promise<DatabaseResult> {
+  async #run(access: NatsAccess, request: Question, report: (event: TenantResult) => void): Promise<TenantResult> {
     const { options } = this.#dependencies
     const prefix = this.#prefix
     switch (request.type) {
       case 'open':
         return { type: 'opened', stream: await openStream(access, options, request) }
       case 'read': {
-        this.#closeConsumer(request.database)
+        this.#closeConsumer(request.tenant)
         const consumer = new StreamConsumer({ ...access, ...request, prefix, report })
-        this.#consumers.set(request.database, consumer)
+        this.#consumers.set(request.tenant, consumer)
         return await consumer.start()
       }
       case 'store':
@@ -229,7 +229,7 @@ class JetStreamBackend implements Backend {
   }
 }
 
-const createFailure = (request: Question, reason: string): DatabaseResult => {
+const createFailure = (request: Question, reason: string): TenantResult => {
   if (request.type === 'open') return { type: 'open_failed', reason }
   if (request.type === 'read') return { type: 'broken', epoch: request.epoch, reason }
   if (request.type === 'fetch') return { type: 'fetch_failed', fetch: request.fetch, reason }

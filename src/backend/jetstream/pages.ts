@@ -40,7 +40,7 @@ export const pageLimits = {
 
 interface PageOptions extends NatsAccess, PageRange {
   readonly prefix: string
-  readonly database: string
+  readonly tenant: string
   /** The maximum size of a page, in bytes. A page may always hold one message, however large. */
   readonly bytes: number
 }
@@ -61,8 +61,8 @@ const lookUp = async (
   from: number,
   channels: readonly string[],
 ): Promise<StreamPage | undefined> => {
-  const { manager, prefix, database, until } = options
-  const name = formatStreamName(prefix, database)
+  const { manager, prefix, tenant, until } = options
+  const name = formatStreamName(prefix, tenant)
   const before = await manager.streams.info(name)
   const known = streamFrom(before)
   // Fall back to a scan if messages were deleted by hand, or if a new stream leader has not caught up yet. Lookups
@@ -75,7 +75,7 @@ const lookUp = async (
     return { subject, found, seq: Math.min(found?.seq ?? until + 1, until + 1) }
   }
   const heads = await Promise.all(
-    [undefined, ...channels].map((each) => next(formatSubject(prefix, database, each), start)),
+    [undefined, ...channels].map((each) => next(formatSubject(prefix, tenant, each), start)),
   )
   const messages: StreamMessage[] = []
   const endMs = performance.now() + pageLimits.lookupMs
@@ -84,7 +84,7 @@ const lookUp = async (
     const { subject, found, seq } = heads.sort((a, b) => b.seq - a.seq).pop() ?? { subject: '', seq: until + 1 }
     if (!found || seq > until) break
     const { data, time } = found
-    const message = { seq, storedMs: time.getTime(), batch: decodeBatch(data, database) }
+    const message = { seq, storedMs: time.getTime(), batch: decodeBatch(data, tenant) }
     if (messages.push(message) === pageLimits.probes && seq - start < pageLimits.probes * pageLimits.lookupCost)
       return undefined
     bytes += data.length
@@ -113,8 +113,8 @@ const lookUp = async (
 
 /** Reads a page of consecutive messages from the stream, whatever their channels, through a temporary consumer. */
 const scan = async (options: PageOptions): Promise<StreamPage> => {
-  const { manager, prefix, database, from, until, bytes } = options
-  const stream = formatStreamName(prefix, database)
+  const { manager, prefix, tenant, from, until, bytes } = options
+  const stream = formatStreamName(prefix, tenant)
   const { name } = await manager.consumers.add(stream, {
     ...createStartConfig(from),
     ack_policy: 'none',
@@ -156,7 +156,7 @@ export const toPage = (
  * Fetches the messages that a NATS pull consumer has ready. `consumer` has the form `<stream name>.<consumer name>`.
  */
 const pull = (
-  { nats, connection, database }: PageOptions,
+  { nats, connection, tenant }: PageOptions,
   consumer: string,
   limits: { batch: number; max_bytes?: number },
 ): Promise<readonly StreamMessage[]> =>
@@ -177,7 +177,7 @@ const pull = (
         // `max_bytes` is reached.
         if (error || message.headers?.code) return end(error)
         const delivered = parseReplySubject(message.reply)
-        if (delivered) messages.push({ ...delivered, batch: decodeBatch(message.data, database) })
+        if (delivered) messages.push({ ...delivered, batch: decodeBatch(message.data, tenant) })
         // Count the bytes here too, including subjects and headers as NATS does. NATS 2.9 sends no final status if the
         // messages add up to exactly `max_bytes`.
         const { subject, reply = '', headers, data } = message

@@ -1,9 +1,9 @@
-// How databases and channels map to NATS streams and subjects, and the requests that find, create and write to a
+// How tenants and channels map to NATS streams and subjects, and the requests that find, create and write to a
 // stream.
 import { createHash } from 'node:crypto'
 import type { StreamInfo } from '@nats-io/jetstream'
-import { isJoined, isLeaseDatabase } from '../../core/channels/names.js'
-import type { DatabaseEvent, LogRequest, StreamBatch, StreamDescription } from '../../core/jetstream-messages.js'
+import { isJoined, isLeaseTenant } from '../../core/channels/names.js'
+import type { LogRequest, StreamBatch, StreamDescription, TenantEvent } from '../../core/jetstream-messages.js'
 import { makeStreamId, type NodeId } from '../../core/log/node-id.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { encodeBatch } from './codec.js'
@@ -23,26 +23,26 @@ const encodeToken = (name: string): string => {
   return text.length <= encodedMax ? `_${text}` : `__${createHash('sha256').update(name).digest('base64url')}`
 }
 
-export const formatStreamName = (prefix: string, database: string): string => `${prefix}_${encodeToken(database)}`
+export const formatStreamName = (prefix: string, tenant: string): string => `${prefix}_${encodeToken(tenant)}`
 
 /**
  * Returns the NATS subject under which a channel's messages are stored. Without a channel, it returns the shared
  * subject for batches that span several channels. Such a batch cannot be split by channel, because it must be one NATS
  * message to be stored atomically.
  */
-export const formatSubject = (prefix: string, database: string, channel?: string): string =>
-  `${prefix}.db.${encodeToken(database)}.${channel === undefined ? '_' : encodeToken(channel)}`
+export const formatSubject = (prefix: string, tenant: string, channel?: string): string =>
+  `${prefix}.db.${encodeToken(tenant)}.${channel === undefined ? '_' : encodeToken(channel)}`
 
-const formatSubjectFilter = (prefix: string, database: string): string => `${prefix}.db.${encodeToken(database)}.*`
+const formatSubjectFilter = (prefix: string, tenant: string): string => `${prefix}.db.${encodeToken(tenant)}.*`
 
 /**
  * Returns the channel of a batch if all of its messages have the same one, and otherwise undefined. Also returns
  * undefined for presence leases, because they are never looked up by channel.
  */
 const channelOf = ({ messages }: StreamBatch): string | undefined => {
-  const [{ database = '', channel = '' } = {}] = messages
+  const [{ tenant = '', channel = '' } = {}] = messages
   const isAlone = !isJoined(channel) && messages.every((message) => message.channel === channel)
-  return isAlone && !isLeaseDatabase(database) ? channel : undefined
+  return isAlone && !isLeaseTenant(tenant) ? channel : undefined
 }
 
 /** Returns the subject on which nodes announce themselves. */
@@ -61,17 +61,17 @@ const createStreamId = (name: string, created: string): NodeId => {
 const repeatMs = 200
 
 /**
- * Returns the NATS stream of a database. A missing stream is created if `creates` is true, and otherwise the result is
+ * Returns the NATS stream of a tenant. A missing stream is created if `creates` is true, and otherwise the result is
  * undefined. Rejects if the stream does not elect a leader in time.
  */
 export const openStream = async (
   access: NatsAccess,
   options: JetStreamOptions,
-  { database, creates }: Extract<LogRequest, { type: 'open' }>,
+  { tenant, creates }: Extract<LogRequest, { type: 'open' }>,
 ): Promise<StreamDescription | undefined> => {
-  const name = formatStreamName(options.jetstreamPrefix, database)
-  const subjects = formatSubjectFilter(options.jetstreamPrefix, database)
-  const info = (await askLeader(access, name)) ?? (creates ? await create(access, options, database) : undefined)
+  const name = formatStreamName(options.jetstreamPrefix, tenant)
+  const subjects = formatSubjectFilter(options.jetstreamPrefix, tenant)
+  const info = (await askLeader(access, name)) ?? (creates ? await create(access, options, tenant) : undefined)
   if (info && info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
   return info && streamFrom(info)
@@ -105,7 +105,7 @@ const askLeader = async ({ nats, manager }: NatsAccess, name: string): Promise<S
 const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_replicas === 1 || Boolean(cluster?.leader)
 
 /**
- * The size limit of a database's stream of presence leases, as a fraction of the limit of its message stream. It can be
+ * The size limit of a tenant's stream of presence leases, as a fraction of the limit of its message stream. It can be
  * small, because only the latest lease of each room member matters.
  */
 const leaseShare = 1 / 8
@@ -114,22 +114,22 @@ const leaseShare = 1 / 8
  * Creates a stream, and then fetches its info from the stream's leader. The response to the creation is not used: if
  * several nodes create the stream at once, it may have the wrong creation time, which would give a wrong stream id.
  */
-const create = async (access: NatsAccess, options: JetStreamOptions, database: string): Promise<StreamInfo> => {
-  const name = formatStreamName(options.jetstreamPrefix, database)
+const create = async (access: NatsAccess, options: JetStreamOptions, tenant: string): Promise<StreamInfo> => {
+  const name = formatStreamName(options.jetstreamPrefix, tenant)
   const keptSeconds = options.jetstreamRetentionSeconds || options.retentionSeconds
-  const maxAgeMs = Math.ceil((isLeaseDatabase(database) ? 2 * options.presenceTimeout : keptSeconds) * 1000)
+  const maxAgeMs = Math.ceil((isLeaseTenant(tenant) ? 2 * options.presenceTimeout : keptSeconds) * 1000)
   let failure: unknown = new Error(`the stream ${name} is missing after it was created`)
   try {
     await access.manager.streams.add({
       name,
-      description: `Carillon: ${database}`,
-      subjects: [formatSubjectFilter(options.jetstreamPrefix, database)],
+      description: `Carillon: ${tenant}`,
+      subjects: [formatSubjectFilter(options.jetstreamPrefix, tenant)],
       retention: 'limits',
       discard: 'old',
       storage: options.jetstreamStorage,
       num_replicas: options.jetstreamReplicas,
       max_age: maxAgeMs * nanosPerMs,
-      max_bytes: Math.ceil(options.jetstreamRetentionBytes * (isLeaseDatabase(database) ? leaseShare : 1)),
+      max_bytes: Math.ceil(options.jetstreamRetentionBytes * (isLeaseTenant(tenant) ? leaseShare : 1)),
       duplicate_window: Math.min(maxAgeMs, options.duplicateWindowMs) * nanosPerMs,
     })
   } catch (error) {
@@ -154,9 +154,9 @@ export const streamFrom = ({ config, created, state }: StreamInfo): StreamDescri
   duplicateMs: config.duplicate_window / nanosPerMs,
 })
 
-/** Removes the property `database` from each member of a union of event types. */
-type WithoutDatabase<Event> = Event extends unknown ? Omit<Event, 'database'> : never
-export type DatabaseResult = WithoutDatabase<DatabaseEvent>
+/** Removes the property `tenant` from each member of a union of event types. */
+type WithoutTenant<Event> = Event extends unknown ? Omit<Event, 'tenant'> : never
+export type TenantResult = WithoutTenant<TenantEvent>
 
 /**
  * How long the node waits for JetStream to acknowledge a stored message. After that, the core sends the message again.
@@ -176,11 +176,11 @@ interface Confirmation {
 export const store = async (
   { nats, connection }: NatsAccess,
   prefix: string,
-  { database, ticket, id, batch }: Extract<LogRequest, { type: 'store' }>,
-): Promise<DatabaseResult> => {
-  const subject = formatSubject(prefix, database, channelOf(batch))
+  { tenant, ticket, id, batch }: Extract<LogRequest, { type: 'store' }>,
+): Promise<TenantResult> => {
+  const subject = formatSubject(prefix, tenant, channelOf(batch))
   const failed = (reason: string, sure = true) => ({ type: 'store_failed', ticket, reason, sure }) as const
-  const refused = (reason: string): DatabaseResult => ({ ...failed(reason), code: 'too_large' })
+  const refused = (reason: string): TenantResult => ({ ...failed(reason), code: 'too_large' })
   const data = encodeBatch(batch)
   const bytesMax = (connection.info?.max_payload ?? 2 ** 20) - headerBytes
   if (data.length > bytesMax)

@@ -148,7 +148,7 @@ export class PeerListener {
     const sinceMs = this.#beforeTls.get(describeEndpoints(raw))?.sinceMs ?? performance.now()
     this.#beforeTls.delete(describeEndpoints(raw))
     raw.setNoDelay(true)
-    if (this.#unauthenticated.size >= this.#options.unauthenticatedMax) this.#makeRoom()
+    if (this.#unauthenticated.size >= this.#options.unauthenticatedMax) this.#makeSpace()
     const timer = setTimeout(() => this.#unauthenticated.get(raw)?.refuse(tooSlow), this.#options.preauthMs)
     const from = raw.remoteAddress ?? ''
     this.#unauthenticated.set(raw, {
@@ -165,7 +165,7 @@ export class PeerListener {
    * Closes the oldest unauthenticated connection of the address that has the most. Real nodes authenticate within
    * milliseconds, so idle connections cannot keep them out.
    */
-  #makeRoom(): void {
+  #makeSpace(): void {
     const oldest = oldestOfBusiest(this.#unauthenticated.values())
     if (!oldest) return
     this.#release(oldest.raw)

@@ -14,9 +14,9 @@ export class BinaryWriter {
   #bytes: Buffer
   #at = 0
 
-  /** `room` is the expected size in bytes. The buffer grows if more is written. */
-  constructor(room: number) {
-    this.#bytes = Buffer.allocUnsafe(room)
+  /** `capacity` is the expected size in bytes. The buffer grows if more is written. */
+  constructor(capacity: number) {
+    this.#bytes = Buffer.allocUnsafe(capacity)
   }
 
   get bytes(): Buffer {

@@ -5,7 +5,7 @@
 // `Links` calls `encode` and `Link` calls `decode`. Decoding validates the type and size of every field and never
 // throws, so the core only has to check what depends on the state of the cluster.
 import { Packr, Unpackr } from 'msgpackr'
-import { type Code, type MessageFault, refusalCodes, refusalLimits } from '../../core/errors.js'
+import { type Code, type MessageError, refusalCodes, refusalLimits } from '../../core/errors.js'
 import { lastSeqOf, lastTimeOf } from '../../core/log/block.js'
 import {
   type ClockTimes,
@@ -73,15 +73,15 @@ const member = struct<KnownMember>(knownMember)
 
 export const nodeInfo = struct<NodeInfo>({
   version: text(64),
-  uptimeSeconds: count,
+  uptime_seconds: count,
   subscribers: count,
   polls: count,
-  room: count,
+  capacity: count,
   processes: count,
   weight: count,
-  publishedPerSecond: count,
-  deliveredPerSecond: count,
-  catchUp: text(256),
+  published_per_second: count,
+  delivered_per_second: count,
+  catch_up: text(256),
   settings: list(count, settingsMax),
   removed: list(nodeId, nodesMax),
 })
@@ -108,30 +108,30 @@ const ack: Field<Forward['ack']> = oneOf('all', 'local')
 type AcceptedOutcome = Extract<Outcome, { ok: true }>
 type RefusedOutcome = Extract<Outcome, { ok: false }>
 
-const accepted = struct<Omit<AcceptedOutcome, 'ok' | 'faults'>>({
+const accepted = struct<Omit<AcceptedOutcome, 'ok' | 'errors'>>({
   ids: list(text(idBytes), messagesMax),
-  copies: count,
+  replicas: count,
   duplicates: list(flag, messagesMax),
 })
-const refused = struct<Omit<Required<RefusedOutcome>, 'ok' | 'faults'>>({
+const refused = struct<Omit<Required<RefusedOutcome>, 'ok' | 'errors'>>({
   code: oneOf(...refusalCodes),
   reason: text(1024),
   unknown: flag,
   limit: oneOf(...refusalLimits),
 })
-const faults = list(
-  struct<MessageFault>({ index: count, code: oneOf<Code[]>(...refusalCodes), message: text(1024) }),
+const errors = list(
+  struct<MessageError>({ index: count, code: oneOf<Code[]>(...refusalCodes), message: text(1024) }),
   messagesMax,
 )
 
 const outcome: Field<Outcome> = {
   pack: (value) => {
     const rest = value.ok ? accepted.pack(value) : refused.pack({ limit: undefined, ...value })
-    return value.faults ? [value.ok, rest, faults.pack(value.faults)] : [value.ok, rest]
+    return value.errors ? [value.ok, rest, errors.pack(value.errors)] : [value.ok, rest]
   },
   parse: (raw) => {
     const [ok, rest, named] = array(raw, 2, 3)
-    const more = named !== undefined && { faults: faults.parse(named) }
+    const more = named !== undefined && { errors: errors.parse(named) }
     return flag.parse(ok)
       ? { ok: true, ...accepted.parse(rest), ...more }
       : { ok: false, ...refused.parse(rest), ...more }
@@ -142,7 +142,7 @@ const ids = list(nodeId, nodesMax)
 const ascending = where(ids, 'members in order', ascends)
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
 const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), originsMax)
-const floors = list(struct<Floor>({ database: name, channel: name, seq: count }), floorsMax)
+const floors = list(struct<Floor>({ tenant: name, channel: name, seq: count }), floorsMax)
 
 const clockTimes = struct<ClockTimes>({ wallMs: clock, clusterMs: clock })
 
@@ -340,7 +340,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       number: count,
       ageMs: wholeMs,
       ack,
-      minCopies: count,
+      minReplicas: count,
       messages: messageList(messagesMax),
       more: flag,
     }),

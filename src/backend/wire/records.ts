@@ -16,7 +16,7 @@ import {
   type Block,
   type Claim,
   isShared,
-  type Lasting,
+  type LastValue,
   type Mutable,
   type Owned,
   Piece,
@@ -30,7 +30,7 @@ import { badFrame } from './peer-error.js'
 
 const recordsMax = 65_536
 /**
- * The longest name of a database or channel. It is one byte more than clients may use, because the internal databases
+ * The longest name of a tenant or channel. It is one byte more than clients may use, because the internal tenants
  * for room presence add a prefix to the name.
  */
 const nameBytes = 257
@@ -54,7 +54,7 @@ const has = {
   hole: 16,
   claim: 32,
   batchRemaining: 64,
-  database: 128,
+  tenant: 128,
   number: 256,
   since: 512,
   preceding: 1024,
@@ -63,7 +63,7 @@ const has = {
   head: 8192,
   /** The publisher differs from that of the previous record. The empty string stands for none. */
   publisher: 16_384,
-  lasting: 32_768,
+  lastValue: 32_768,
   /** The number of further messages, and the length and channel of each. The first message has the remaining bytes. */
   columns: 65_536,
 }
@@ -71,13 +71,13 @@ const has = {
 /** The optional integers of a claim, each with its largest value. */
 const claimFields = [
   ['digest', 2 ** 31 - 1],
-  ['settled', Number.MAX_SAFE_INTEGER],
+  ['ackedBelow', Number.MAX_SAFE_INTEGER],
   ['keyCheckedUpTo', Number.MAX_SAFE_INTEGER],
   ['holdMs', Number.MAX_SAFE_INTEGER],
 ] as const
 
 /** Returns the stand-in for the record before the first one of a list, whose sequence numbers are above `seq`. */
-const startAfter = (seq: number): StampedBlock => ({ database: '', channel: '', head: '', tail: '', seq, time: 0 })
+const startAfter = (seq: number): StampedBlock => ({ tenant: '', channel: '', head: '', tail: '', seq, time: 0 })
 
 const flagsOf = (record: StampedBlock, before: StampedBlock): number => {
   const { claim, number, position } = record
@@ -87,7 +87,7 @@ const flagsOf = (record: StampedBlock, before: StampedBlock): number => {
   if (record.ageMs !== undefined) flags |= has.ageMs
   if (record.seq !== lastSeqOf(before) + 1) flags |= has.hole
   if (record.batchRemaining !== undefined) flags |= has.batchRemaining
-  if (record.database !== before.database) flags |= has.database
+  if (record.tenant !== before.tenant) flags |= has.tenant
   if (number !== undefined && (claim !== before.claim || number - countOf(before) !== before.number))
     flags |= has.number
   if (record.since !== undefined) flags |= has.since
@@ -96,7 +96,7 @@ const flagsOf = (record: StampedBlock, before: StampedBlock): number => {
   if (record.attributes !== undefined) flags |= has.attributes
   if (record.head !== '') flags |= has.head
   if (record.publisher !== before.publisher) flags |= has.publisher
-  if (record.lasting) flags |= has.lasting
+  if (record.lastValue) flags |= has.lastValue
   if (record.columns) flags |= has.columns
   return flags
 }
@@ -116,7 +116,7 @@ class RowWriter extends BinaryWriter {
     if (flags & has.hole) this.integer(record.seq - lastSeqOf(before) - 1)
     if (record.claim && flags & has.claim) this.#claim(record.claim)
     if (record.batchRemaining !== undefined) this.integer(record.batchRemaining)
-    if (flags & has.database) this.text(record.database)
+    if (flags & has.tenant) this.text(record.tenant)
     if (record.number !== undefined && flags & has.number) this.integer(record.number)
     if (record.since !== undefined) this.integer(record.since)
     if (record.preceding !== undefined) this.integer(record.preceding)
@@ -124,7 +124,7 @@ class RowWriter extends BinaryWriter {
     if (record.attributes !== undefined) this.text(record.attributes)
     if (flags & has.head) this.integer(record.head.length)
     if (flags & has.publisher) this.text(record.publisher ?? '')
-    if (record.lasting) this.#lasting(record.lasting)
+    if (record.lastValue) this.#lastValue(record.lastValue)
     if (record.columns) this.#columns(record.columns)
   }
 
@@ -144,7 +144,7 @@ class RowWriter extends BinaryWriter {
     }
   }
 
-  #lasting({ untilMs, original }: Lasting): void {
+  #lastValue({ untilMs, original }: LastValue): void {
     this.integer(untilMs)
     this.integer(original?.seq ?? 0)
     if (!original) return
@@ -168,7 +168,7 @@ class RowWriter extends BinaryWriter {
   }
 
   #claim(claim: Claim): void {
-    this.text(claim.subject)
+    this.text(claim.user)
     this.text(claim.key)
     for (const [field] of claimFields) {
       const value = claim[field]
@@ -188,8 +188,8 @@ class RowReader extends BinaryReader {
     const time = lastTimeOf(before) + this.integer()
     const tail = new Piece(content, at, this.integer(content.length - at))
     const channel = this.#channel()
-    const { database } = before
-    const record: Mutable<StampedBlock> = { database, channel, head: '', tail, seq: lastSeqOf(before) + 1, time }
+    const { tenant } = before
+    const record: Mutable<StampedBlock> = { tenant, channel, head: '', tail, seq: lastSeqOf(before) + 1, time }
     if (flags & has.samePosition && before.position) record.position = before.position
     if (flags & has.ageMs) record.ageMs = this.integer()
     if (flags & has.position) record.position = this.#position()
@@ -202,27 +202,27 @@ class RowReader extends BinaryReader {
     if (flags >= has.batchRemaining) this.#rareFields(flags, record)
     const publisher = flags & has.publisher ? this.text(nameBytes) : before.publisher
     if (publisher) record.publisher = publisher
-    if (flags & has.lasting) record.lasting = this.#lasting(record)
+    if (flags & has.lastValue) record.lastValue = this.#lastValue(record)
     if (flags & has.columns) record.columns = this.#columns(flags, record)
     const { claim, number, since = 0, preceding = 0 } = record
     const highest = Math.max(record.seq, time, number ?? 0) + (countOf(record) - 1)
-    if (time === lastTimeOf(before) || record.database === '' || highest > Number.MAX_SAFE_INTEGER)
-      throw badFrame('a record with an invalid time, number or database')
+    if (time === lastTimeOf(before) || record.tenant === '' || highest > Number.MAX_SAFE_INTEGER)
+      throw badFrame('a record with an invalid time, number or tenant')
     if ((number !== undefined) !== (claim !== undefined && claim.digest === undefined))
       throw badFrame('a sequence number without a producer, or a producer without one')
     if (since + preceding > (number ?? 0)) throw badFrame('record details that contradict each other')
     return record
   }
 
-  #lasting({ time, channel }: StampedBlock): Lasting {
-    if (isJoined(channel)) throw badFrame('a lasting value on several channels')
+  #lastValue({ time, channel }: StampedBlock): LastValue {
+    if (isJoined(channel)) throw badFrame('a last value on several channels')
     const [untilMs, seq] = [this.integer(), this.integer()]
     if (seq === 0) return { untilMs }
     return { untilMs, original: { seq, time: this.integer(time), origin: { id: nodeId.parse(this.text(64)) } } }
   }
 
   #columns(flags: number, { channel, tail, claim }: StampedBlock): NonNullable<Block['columns']> {
-    if (flags & (has.head | has.lasting | has.since | has.preceding) || claim?.digest !== undefined)
+    if (flags & (has.head | has.lastValue | has.since | has.preceding) || claim?.digest !== undefined)
       throw badFrame('a block of several messages with the details of a single one')
     const [channels, lengths] = [[channel], [0]]
     let left = tail.length
@@ -247,7 +247,7 @@ class RowReader extends BinaryReader {
 
   #rareFields(flags: number, record: Mutable<StampedBlock>): void {
     if (flags & has.batchRemaining) record.batchRemaining = this.integer(2 ** 16 - 1)
-    if (flags & has.database) record.database = this.text(nameBytes, 1)
+    if (flags & has.tenant) record.tenant = this.text(nameBytes, 1)
     if (flags & has.number) record.number = this.integer()
     if (flags & has.since) record.since = this.integer()
     if (flags & has.preceding) record.preceding = this.integer()
@@ -270,7 +270,7 @@ class RowReader extends BinaryReader {
   }
 
   #claim(): Claim {
-    const claim: Mutable<Claim> = { subject: this.text(nameBytes), key: this.text(nameBytes, 1) }
+    const claim: Mutable<Claim> = { user: this.text(nameBytes), key: this.text(nameBytes, 1) }
     for (const [field, max] of claimFields) if (this.integer(1) === 1) claim[field] = this.integer(max)
     return claim
   }

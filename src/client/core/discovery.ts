@@ -41,7 +41,7 @@ export class Discovery {
     const token = this.tokens.get()
     if (token === undefined) return
     // Vary the interval by ±50 %, so that many clients do not send their requests at the same moment.
-    this.#nextMs = now.ms + options.checkMs * (0.5 + network.random())
+    this.#nextMs = now.ms + options.pingIntervalMs * (0.5 + network.random())
     const server = feed.server ?? pool.pick(now.ms)
     // A node with access control reveals the list only if the client's URL is the node's own, and not a proxy's.
     this.#ask({ server, token }, `/cluster?server=${encodeURIComponent(server)}`, (text, failure) => {

@@ -2,7 +2,7 @@
 
 type InvalidCode = 'bad_request' | 'bad_channel' | 'bad_cursor' | 'bad_key' | 'bad_message' | 'bad_option' | 'too_large'
 type DeniedCode = 'unauthorized' | 'forbidden' | 'not_found' | 'key_conflict'
-type UnfinishedCode = 'unreachable' | 'too_few_copies' | 'outcome_unknown' | 'queue_full' | 'closed' | 'node_failed'
+type UnfinishedCode = 'unreachable' | 'too_few_replicas' | 'outcome_unknown' | 'queue_full' | 'closed' | 'node_failed'
 type CallbackCode = 'token_failed' | 'handler_failed' | 'store_failed'
 
 /** The usual codes, which an editor offers. A node may send others, and later releases may add some. */
@@ -39,21 +39,21 @@ export class RefusedError extends CarillonError {
 
 const notDone = {
   unreachable: 'no server is reachable and ready',
-  /** Nodes were reachable, but the cluster had fewer of them than the publish's `minCopies` requires. */
-  too_few_copies: 'there are too few nodes',
+  /** Nodes were reachable, but the cluster had fewer of them than the publish's `minReplicas` requires. */
+  too_few_replicas: 'there are too few nodes',
 } as const
 
 /**
  * The request was not executed within its time limit, because no node was reachable and ready, or because the cluster
- * had fewer nodes than the publish's `minCopies`.
+ * had fewer nodes than the publish's `minReplicas`.
  */
 export class UnreachableError extends CarillonError {
   override readonly name = 'UnreachableError'
   constructor(
-    readonly why: string,
+    readonly reason: string,
     override readonly code: keyof typeof notDone = 'unreachable',
   ) {
-    super(code, `${notDone[code]}: ${why}`)
+    super(code, `${notDone[code]}: ${reason}`)
   }
 }
 
@@ -63,11 +63,11 @@ export class UnreachableError extends CarillonError {
 export class UnknownOutcomeError extends CarillonError {
   override readonly name = 'UnknownOutcomeError'
   constructor(
-    readonly why: string,
+    readonly reason: string,
     readonly key?: string,
     options?: ErrorOptions,
   ) {
-    super('outcome_unknown', `the outcome is unknown: ${why}`, options)
+    super('outcome_unknown', `the outcome is unknown: ${reason}`, options)
   }
 }
 

@@ -37,10 +37,10 @@ export interface Message<Body = Content, Channel extends string = string> {
 export interface Gap {
   readonly type: 'gap'
   /**
-   * Why messages are missing. `evicted`: they are no longer retained. `unknown_origin`: the subscription's cursor
-   * refers to nodes that this cluster does not know. `other_log`: the cursor comes from another cluster or stream.
+   * Why messages are missing. `evicted`: they are no longer retained. `unknown_cursor`: the subscription's cursor
+   * refers to nodes that this cluster does not know. `log_replaced`: the cursor comes from another cluster or stream.
    */
-  readonly reason: 'evicted' | 'unknown_origin' | 'other_log' | (string & {})
+  readonly reason: 'evicted' | 'unknown_cursor' | 'log_replaced' | (string & {})
   /** The id of the oldest message that is still retained. */
   readonly oldest?: string
   // A gap has no `channel`, `message` or `id`. They are declared so that a handler can destructure any event in

@@ -123,7 +123,7 @@ export class Failover {
   failed({ server, token }: Attempt, failure: Failure, endMs = Number.POSITIVE_INFINITY): RefusedError | undefined {
     const { network, tokens } = this
     const { pool, now } = network
-    const { why, code = 'refused', status = 0, hintMs = 0, isFromNode, isRefusal } = failure
+    const { reason, code = 'refused', status = 0, hintMs = 0, isFromNode, isRefusal } = failure
     const isAboutToken = status === 401 || code === 'unauthorized'
     if (isAboutToken && tokens.canRenew && !(this.#hasRenewed && tokens.isLive(token))) {
       this.#hasRenewed = true
@@ -135,8 +135,13 @@ export class Failover {
     if (isAboutAccess && this.#asksAnotherNode(server, isAboutToken)) return undefined
     if (isRefusal && (isFromNode || pool.urls.every((url) => isProxyRefusal(this.#failures.get(url))))) {
       if (isAboutToken) tokens.wasAccepted = false
-      const needsToken = why.startsWith('a token is needed') && network.options.token === undefined
-      return new RefusedError(code, needsToken ? 'a token is needed: pass `token` to connect()' : why, status, server)
+      const needsToken = reason.startsWith('a token is needed') && network.options.token === undefined
+      return new RefusedError(
+        code,
+        needsToken ? 'a token is needed: pass `token` to connect()' : reason,
+        status,
+        server,
+      )
     }
     // If the client is being rate-limited, wait and retry at the same node. That node is healthy, and other nodes would
     // apply the same limit.
@@ -177,9 +182,9 @@ export class Failover {
     return true
   }
 
-  get why(): string {
-    const reasons = [...this.#failures].map(([server, { why }]) => `${server}: ${why}`)
-    return [...reasons, this.tokens.why].filter(Boolean).join('; ')
+  get reason(): string {
+    const reasons = [...this.#failures].map(([server, { reason }]) => `${server}: ${reason}`)
+    return [...reasons, this.tokens.reason].filter(Boolean).join('; ')
   }
 
   /**
@@ -187,9 +192,9 @@ export class Failover {
    * UnreachableError.
    */
   timedOut(inDoubt: boolean, key?: string): CarillonError {
-    const why = this.why || (inDoubt ? 'no answer in time' : 'it could not be sent in time')
-    if (inDoubt) return new UnknownOutcomeError(why, key)
-    const isTooFew = [...this.#failures.values()].some(({ code }) => code === 'too_few_copies')
-    return new UnreachableError(why, isTooFew ? 'too_few_copies' : 'unreachable')
+    const reason = this.reason || (inDoubt ? 'no answer in time' : 'it could not be sent in time')
+    if (inDoubt) return new UnknownOutcomeError(reason, key)
+    const isTooFew = [...this.#failures.values()].some(({ code }) => code === 'too_few_replicas')
+    return new UnreachableError(reason, isTooFew ? 'too_few_replicas' : 'unreachable')
   }
 }

@@ -3,7 +3,7 @@
 
 /** Why one attempt has failed. Another server, or the same one later, may succeed unless `isRefusal` is set. */
 export interface Failure {
-  readonly why: string
+  readonly reason: string
   /** True if the request may have been executed anyway. */
   readonly inDoubt?: boolean
   /** True if a node itself gave the error, and not a proxy or the network. */
@@ -17,12 +17,12 @@ export interface Failure {
   /** How long the server asked the client to wait before retrying (`Retry-After`), in milliseconds. */
   readonly hintMs?: number
   /** The messages for which a node has refused a batch. */
-  readonly faults?: readonly BatchFault[]
-  /** The body of the response, if the node has stored all messages of the batch except for its `faults`. */
+  readonly errors?: readonly BatchError[]
+  /** The body of the response, if the node has stored all messages of the batch except for its `errors`. */
   readonly partial?: object
 }
 
-export interface BatchFault {
+export interface BatchError {
   readonly index: number
   readonly code: string
   readonly message: string
@@ -61,7 +61,7 @@ export const tooFast = 'too_many_requests'
 const hintMaxMs = 3_600_000
 
 interface ErrorBody {
-  readonly error?: { readonly code?: unknown; readonly message?: string; readonly faults?: unknown }
+  readonly error?: { readonly code?: unknown; readonly message?: string; readonly errors?: unknown }
   readonly outcome?: string
   /**
    * How many seconds to wait before retrying. The body repeats the `Retry-After` header, which browsers may hide from
@@ -78,10 +78,17 @@ const passingCodes = /^(not_ready|draining|overloaded|auth_unavailable|too_many_
 
 /** Describes an error that a node has sent in a frame. */
 export const parseErrorFrame = (frame: ErrorBody): Failure => {
-  const { code, message: why = 'the stream ended' } = frame.error ?? {}
-  if (!isNodeCode(code)) return { why }
+  const { code, message: reason = 'the stream ended' } = frame.error ?? {}
+  if (!isNodeCode(code)) return { reason: reason }
   const status = code === 'unauthorized' ? { status: 401 } : /^(bad_|too_large)/.test(code) && { status: 400 }
-  return { why, code, ...status, isFromNode: true, isRefusal: !passingCodes.test(code), hintMs: readRetryHint(frame) }
+  return {
+    reason: reason,
+    code,
+    ...status,
+    isFromNode: true,
+    isRefusal: !passingCodes.test(code),
+    hintMs: readRetryHint(frame),
+  }
 }
 
 /** The 4xx statuses after which a request is retried, because they describe a temporary condition. */
@@ -105,21 +112,21 @@ export const parseErrorReply = (
   // A 401 or 405 after a redirect means that the redirect dropped the token or changed POST to GET, so report the
   // redirect.
   if (moved && isNodeCode(code) && (status === 401 || status === 405))
-    return { why: moved, code: 'redirected', status, isRefusal: true }
+    return { reason: moved, code: 'redirected', status, isRefusal: true }
   if (isNodeCode(code) && status >= 400) {
     const isRefusal = status < 500 && !passingStatuses.has(status)
     const inDoubt = body.outcome === 'unknown' || (status >= 500 && status !== 503)
-    const why = body.error?.message ?? `status ${status}`
-    const faults = Array.isArray(body.error?.faults) ? body.error.faults.filter((each) => isNodeCode(each?.code)) : []
+    const reason = body.error?.message ?? `status ${status}`
+    const errors = Array.isArray(body.error?.errors) ? body.error.errors.filter((each) => isNodeCode(each?.code)) : []
     const partial = body.outcome === 'partial' && { partial: body }
-    return { why, code, status, hintMs, inDoubt, isRefusal, isFromNode: true, faults, ...partial }
+    return { reason: reason, code, status, hintMs, inDoubt, isRefusal, isFromNode: true, errors, ...partial }
   }
   const isPeerPort = status === 426 && upgrade === 'websocket'
-  const why = isPeerPort
+  const reason = isPeerPort
     ? 'this is the port for other nodes; use the client port, by default 7400'
     : `status ${status}, not from a node`
   return {
-    why: moved || why,
+    reason: moved || reason,
     ...(status === 429 && { code: tooFast }),
     status,
     hintMs,

@@ -20,7 +20,7 @@ export class FeedConnection implements Attempt {
   isOpen = false
   /** True once a node has sent a frame on this connection, which proves that the transport works. */
   isLive = false
-  /** True once the node has shown that it sends a ping or its list of nodes every `checkMs`. */
+  /** True once the node has shown that it sends a ping or its list of nodes every `pingIntervalMs`. */
   isPinged = false
   #numbers = 0
 
@@ -32,15 +32,15 @@ export class FeedConnection implements Attempt {
     wanted: readonly FeedEntry[],
     { opened, frames, answered, progress, failed }: Required<ExchangeListener>,
   ) {
-    const { attemptMs, checkMs, discover } = network.options
-    const watch = `&ping=${checkMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
+    const { attemptTimeoutMs, pingIntervalMs, discover } = network.options
+    const watch = `&ping=${pingIntervalMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
     const path = `${network.path}/${transport === 'ws' ? 'socket' : 'events'}?resumes=1${discover ? watch : ''}`
     this.server = server
     this.token = token
     if (transport === 'ws') this.exchange = network.connect(this, path, { opened, frames, failed })
     else if (transport === 'sse') {
       const body = JSON.stringify({ subscriptions: wanted.map((entry) => this.#request(entry)) })
-      this.exchange = network.fetch(this, { path, body }, attemptMs, { frames, failed })
+      this.exchange = network.fetch(this, { path, body }, attemptTimeoutMs, { frames, failed })
     } else this.exchange = this.#poll(wanted, isReturn, { answered, progress, failed })
   }
 
@@ -56,9 +56,9 @@ export class FeedConnection implements Attempt {
     const isCurrent = wanted.every(
       ({ subscriber, awaitsState }) => subscriber.backlog.hasReachedPresent && !awaitsState,
     )
-    const ms = isKnown && isCurrent ? options.waitMs : 0
+    const ms = isKnown && isCurrent ? options.pollTimeoutMs : 0
     const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: ms / 1000 })
-    return this.network.fetch(this, { path: `${path}/poll`, body }, ms + options.attemptMs, listener)
+    return this.network.fetch(this, { path: `${path}/poll`, body }, ms + options.attemptTimeoutMs, listener)
   }
 
   /**
@@ -97,7 +97,7 @@ export class FeedConnection implements Attempt {
     for (const entry of wanted) {
       if (entry.state !== 'off' || token === undefined) continue
       network.send(exchange, { type: 'subscribe', ...this.#request(entry) })
-      if (exchange.limitMs > network.options.attemptMs * network.patience) exchange.sinceMs = network.now.ms
+      if (exchange.limitMs > network.options.attemptTimeoutMs * network.patience) exchange.sinceMs = network.now.ms
     }
     this.limitSilence()
   }
@@ -122,10 +122,10 @@ export class FeedConnection implements Attempt {
   limitSilence(): void {
     const { options, pool, patience } = this.network
     // A missing ping is a reason to leave only if there is another node to go to.
-    const pingMs = this.isPinged && pool.size > 1 ? options.checkMs + answerMs : Number.POSITIVE_INFINITY
+    const pingMs = this.isPinged && pool.size > 1 ? options.pingIntervalMs + answerMs : Number.POSITIVE_INFINITY
     const states = [...this.entries.values()].map(({ state }) => state)
-    const idleMs = states.includes('on') ? Math.min(options.silenceMs, pingMs) : Number.POSITIVE_INFINITY
-    this.exchange.limitMs = patience * (states.includes('pending') ? options.attemptMs : idleMs)
+    const idleMs = states.includes('on') ? Math.min(options.idleTimeoutMs, pingMs) : Number.POSITIVE_INFINITY
+    this.exchange.limitMs = patience * (states.includes('pending') ? options.attemptTimeoutMs : idleMs)
   }
 
   /**

@@ -11,7 +11,7 @@ export type SubscriptionStatus =
   /** The subscription is established at `server`, and will miss no message from now on. */
   | { readonly type: 'connected'; readonly server: string; readonly transport: TransportName }
   /** The node or the token function has failed. The client tries again after `ms` milliseconds. */
-  | { readonly type: 'waiting'; readonly server: string; readonly why: string; readonly ms: number }
+  | { readonly type: 'waiting'; readonly server: string; readonly reason: string; readonly ms: number }
   /** The subscription has ended and delivers no more messages. If there is no `error`, the application closed it. */
   | { readonly type: 'ended'; readonly error?: CarillonError }
 
@@ -21,7 +21,7 @@ export interface SubscriptionInterest {
   readonly patterns?: readonly string[] | undefined
   /** The id under which the client is a member of the subscribed rooms, for as long as the subscription is active. */
   readonly member?: string | undefined
-  readonly visit?: string | undefined
+  readonly presenceSession?: string | undefined
   readonly info?: unknown
   /**
    * True if only the channel's newest message matters, as for a room's member list. Each new connection then asks for
@@ -42,7 +42,7 @@ export interface FeedSubscriber extends SubscriptionInterest {
   /**
    * How long the first connection may take, in milliseconds, before the subscription fails. Undefined means no limit.
    */
-  readonly connectMs: number | undefined
+  readonly connectTimeoutMs: number | undefined
   /** Called when the backlog has received new events or a new cursor. */
   received(): void
   changed(status: SubscriptionStatus): void
@@ -57,7 +57,7 @@ export class FeedEntry {
    * The reason that was last reported to the application in a `waiting` status, kept to avoid reporting it twice. Empty
    * once connected.
    */
-  why = ''
+  reason = ''
   /** The subscription's number on the current connection. Only frames that carry this number are accepted. */
   number: number | undefined
   /**
@@ -98,7 +98,7 @@ export class FeedEntry {
     /** How many times the token function had been called when the subscription was created. */
     readonly callsBefore: number,
   ) {
-    this.connectByMs = network.now.ms + (subscriber.connectMs ?? Number.POSITIVE_INFINITY)
+    this.connectByMs = network.now.ms + (subscriber.connectTimeoutMs ?? Number.POSITIVE_INFINITY)
   }
 
   /**
@@ -106,18 +106,26 @@ export class FeedEntry {
    * last poll.
    */
   request(subscription: number, isNextPoll: boolean): object {
-    const { channels, patterns, member, visit, info, isState, backlog } = this.subscriber
+    const { channels, patterns, member, presenceSession, info, isState, backlog } = this.subscriber
     const { now, options } = this.network
     // A subscription that tracks only a channel's newest message must fetch that message again periodically, because
     // behind a proxy each poll may reach a different node. Doing so on every poll would be a busy loop, because such a
     // poll returns immediately.
-    if (isState && (!isNextPoll || now.ms >= this.#stateMs + options.waitMs)) {
+    if (isState && (!isNextPoll || now.ms >= this.#stateMs + options.pollTimeoutMs)) {
       this.#stateMs = now.ms
       this.awaitsState = true
     }
     this.number = subscription
     this.state = 'pending'
-    return { subscription, channels, patterns, member, visit, info, from: this.awaitsState ? 'last' : backlog.end }
+    return {
+      subscription,
+      channels,
+      patterns,
+      member,
+      presence_session: presenceSession,
+      info,
+      from: this.awaitsState ? 'last' : backlog.end,
+    }
   }
 
   /** Adds a frame's event to the backlog, or only its cursor if it has no event. */
@@ -134,13 +142,13 @@ export class FeedEntry {
   accepted(server: string, transport: TransportName): void {
     if (this.state === 'pending') this.state = 'on'
     if (this.server !== server) this.tell({ type: 'connected', server, transport })
-    Object.assign(this, { server, why: '', connectByMs: Number.POSITIVE_INFINITY, wasServed: true })
+    Object.assign(this, { server, reason: '', connectByMs: Number.POSITIVE_INFINITY, wasServed: true })
     Object.assign(this, { failures: 0, hasRenewed: false, hasAppealed: false })
   }
 
-  wait(server: string, why: string, ms: number): void {
-    Object.assign(this, { server: undefined, why })
-    this.tell({ type: 'waiting', server, why, ms })
+  wait(server: string, reason: string, ms: number): void {
+    Object.assign(this, { server: undefined, reason })
+    this.tell({ type: 'waiting', server, reason: reason, ms })
   }
 
   tell(status: SubscriptionStatus): void {

@@ -101,7 +101,7 @@ export class Feed {
     this.review()
   }
 
-  /** Makes the next step recompute which subscriptions to request. Call it when a full backlog has room again. */
+  /** Makes the next step recompute which subscriptions to request. Call it when a full backlog has capacity again. */
   review(): void {
     this.#reviewMs = 0
   }
@@ -174,9 +174,9 @@ export class Feed {
   #requestWanted(token: string | undefined): void {
     const wanted = this.#wanted()
     const connection = this.#connection
-    const { why } = this.tokens
-    if (token === undefined && why !== '')
-      for (const entry of wanted) if (entry.state === 'off' && entry.why !== why) entry.wait('', why, 0)
+    const { reason } = this.tokens
+    if (token === undefined && reason !== '')
+      for (const entry of wanted) if (entry.state === 'off' && entry.reason !== reason) entry.wait('', reason, 0)
     if (connection?.transport === 'ws') connection.updateSocket(wanted, token)
     else if (connection && token !== undefined && connection.isOutdated(wanted, token))
       this.#disconnect(connection.server)
@@ -216,7 +216,7 @@ export class Feed {
       progress: () => {
         this.#heardMs = network.now.ms
         for (const entry of wanted)
-          entry.connectByMs = Math.max(entry.connectByMs, network.now.ms + network.options.attemptMs)
+          entry.connectByMs = Math.max(entry.connectByMs, network.now.ms + network.options.attemptTimeoutMs)
       },
       frames: (texts) => this.#receive(connection, texts),
       answered: (reply) => this.#polled(connection, reply),
@@ -250,7 +250,7 @@ export class Feed {
       if (this.#connection !== connection) break
       const frame = parseFrame(text)
       const entry = connection.entries.get(frame?.subscription ?? -1)
-      if (!frame) this.#failed(connection, { why: 'the response is not from a node', inDoubt: true })
+      if (!frame) this.#failed(connection, { reason: 'the response is not from a node', inDoubt: true })
       else if (frame.error && frame.subscription === undefined) this.#endedByNode(connection, frame)
       else if (frame.type === 'ping' || frame.type === 'nodes') this.#pinged(connection, frame)
       else if (entry && !entry.isRemoved) {
@@ -282,7 +282,7 @@ export class Feed {
     if (cursor === undefined) return false
     if (backlog.isOverfull) {
       // Drop this frame and all later frames of the subscription, because accepting a later one would skip this
-      // message. The subscription is requested again when its backlog has room.
+      // message. The subscription is requested again when its backlog has capacity.
       if (transport === 'ws') network.send(exchange, { type: 'unsubscribe', subscription: entry.number })
       connection.drop(entry)
       return false
@@ -314,7 +314,7 @@ export class Feed {
   /** Handles a node's refusal of one subscription: retries it later, retries it with newer credentials, or ends it. */
   #refused(connection: FeedConnection, entry: FeedEntry, failure: Failure): void {
     const { network, tokens } = this
-    const { why, code = '', hintMs = 0 } = failure
+    const { reason, code = '', hintMs = 0 } = failure
     const { server } = connection
     connection.drop(entry)
     entry.server = undefined
@@ -335,11 +335,11 @@ export class Feed {
       network.pool.denied(server, network.now.ms)
       this.#disconnect(undefined)
     } else if (failure.isRefusal)
-      this.#end(entry, new RefusedError(code, why, code === 'forbidden' ? 403 : 400, server))
+      this.#end(entry, new RefusedError(code, reason, code === 'forbidden' ? 403 : 400, server))
     else if (isBusy && servesOthers) {
       const ms = hintMs + network.backoffMs(entry.failures++, hintMs)
       entry.retryMs = network.now.ms + ms
-      entry.wait(server, why, ms)
+      entry.wait(server, reason, ms)
     } else this.#failOver(connection, failure)
   }
 
@@ -397,7 +397,7 @@ export class Feed {
       failover.retryMs = network.now.ms + network.backoffMs(failover.rounds++)
     }
     const ms = Math.max(0, failover.retryMs - network.now.ms)
-    for (const entry of this.#entries.values()) entry.wait(server, failure.why, ms)
+    for (const entry of this.#entries.values()) entry.wait(server, failure.reason, ms)
   }
 
   /**

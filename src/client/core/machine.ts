@@ -16,7 +16,9 @@ import { Tokens } from './tokens.js'
  */
 type UserInput =
   | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: FeedSubscriber }
-  /** Tells the state machine that a subscription's full backlog has room again, so that the subscription can resume. */
+  /**
+   * Tells the state machine that a subscription's full backlog has capacity again, so that the subscription can resume.
+   */
   | { readonly type: 'resume' }
   | { readonly type: 'page'; readonly state: PageState }
   | { readonly type: 'publish'; readonly publish: PublishCall }
@@ -58,13 +60,13 @@ export class ClientMachine {
     options: ClientOptions,
     random: () => number,
     createId: () => string,
-    onPublishTrouble: (why: string) => void = () => {},
+    onPublishRetry: (reason: string) => void = () => {},
   ) {
     const network = new Network(options, random)
     this.#network = network
     this.#tokens = new Tokens(network)
     this.#feed = new Feed(network, this.#tokens)
-    this.#outbox = new Outbox(network, this.#tokens, createId, onPublishTrouble)
+    this.#outbox = new Outbox(network, this.#tokens, createId, onPublishRetry)
     this.#presenceOutbox = new Outbox(network, this.#tokens, createId, () => {})
     this.#discovery = new Discovery(network, this.#tokens, this.#feed)
   }

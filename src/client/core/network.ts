@@ -91,7 +91,9 @@ export interface Exchange {
  */
 export const assumedUploadRate = 50
 
-/** Requests grow until they take this share of `attemptMs`. It is less than half, because two may share the link. */
+/**
+ * Requests grow until they take this share of `attemptTimeoutMs`. It is less than half, because two may share the link.
+ */
 const growthShare = 0.4
 
 /**
@@ -124,7 +126,7 @@ export class Network {
   /** From when the retry budget holds a retry. The further this time is in the past, the more retries it holds. */
   budgetMs = Number.NEGATIVE_INFINITY
   readonly pool: Pool
-  /** The URL path of the bus in the client's database: `/{database}/bus`. */
+  /** The URL path of the bus in the client's tenant: `/{tenant}/bus`. */
   readonly path: string
   readonly #open = new Map<number, Exchange>()
   #lastIo = 0
@@ -134,7 +136,7 @@ export class Network {
     readonly random: () => number,
   ) {
     this.pool = new Pool(options.servers, random, options.firstServer)
-    this.path = `/${encodeURIComponent(options.database)}/bus`
+    this.path = `/${encodeURIComponent(options.tenant)}/bus`
   }
 
   /**
@@ -173,9 +175,9 @@ export class Network {
     const path = this.pool.qualify(server, request.path)
     const method = body === undefined ? 'GET' : 'POST'
     const size = body?.length ?? 0
-    // Extend the timeout for a large body. The normal timeout allows half of `attemptMs` for the upload, so add
+    // Extend the timeout for a large body. The normal timeout allows half of `attemptTimeoutMs` for the upload, so add
     // whatever the estimated upload time exceeds that by.
-    const extraMs = Math.max(0, size / this.uploadRate - this.options.attemptMs / 2)
+    const extraMs = Math.max(0, size / this.uploadRate - this.options.attemptTimeoutMs / 2)
     const exchange = this.#add(path, limitMs + Math.round(extraMs), listener, size)
     const headers = {
       ...(token !== '' && { authorization: `Bearer ${token}` }),
@@ -188,7 +190,7 @@ export class Network {
 
   connect({ server, token }: Attempt, route: string, listener: ExchangeListener): Exchange {
     const path = this.pool.qualify(server, route)
-    const exchange = this.#add(path, this.options.attemptMs, listener)
+    const exchange = this.#add(path, this.options.attemptTimeoutMs, listener)
     this.effects.push({ type: 'connect', io: exchange.io, url: server.replace(/^http/, 'ws') + path, token })
     return exchange
   }
@@ -231,9 +233,9 @@ export class Network {
   measureUpload({ size }: Exchange, elapsedMs: number): void {
     this.uploadRate = Math.max(size / Math.max(1, elapsedMs), Math.min(2 * this.uploadRate, assumedUploadRate))
     // The client cannot tell latency from low bandwidth, and smaller requests would only lower the throughput of a
-    // distant or busy node. So requests shrink only if they take longer than `attemptMs`.
-    const grownSize = (size / Math.max(1, elapsedMs)) * growthShare * this.options.attemptMs
-    this.provenSize = Math.max(grownSize, Math.min(this.provenSize, this.uploadRate * this.options.attemptMs))
+    // distant or busy node. So requests shrink only if they take longer than `attemptTimeoutMs`.
+    const grownSize = (size / Math.max(1, elapsedMs)) * growthShare * this.options.attemptTimeoutMs
+    this.provenSize = Math.max(grownSize, Math.min(this.provenSize, this.uploadRate * this.options.attemptTimeoutMs))
   }
 
   /** Aborts and fails the requests and sockets that have timed out. */
@@ -243,9 +245,13 @@ export class Network {
       this.abort(exchange)
       // Lower the estimated upload speed if a large request timed out, so that its retry gets more time instead of
       // timing out again.
-      if (exchange.size > this.uploadRate * (this.options.attemptMs / 10))
+      if (exchange.size > this.uploadRate * (this.options.attemptTimeoutMs / 10))
         this.uploadRate = Math.max(1, Math.min(this.uploadRate, assumedUploadRate) / 2)
-      exchange.listener.failed({ why: `no answer within ${exchange.limitMs / 1000} s`, inDoubt: true, isTimeout: true })
+      exchange.listener.failed({
+        reason: `no answer within ${exchange.limitMs / 1000} s`,
+        inDoubt: true,
+        isTimeout: true,
+      })
     }
   }
 

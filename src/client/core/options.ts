@@ -20,8 +20,8 @@ export interface ConnectOptions {
    * path on the page's own host, such as `/push`.
    */
   readonly servers: readonly string[]
-  /** The database whose channels are used. Default: `main`. */
-  readonly database?: string | undefined
+  /** The tenant whose channels are used. Default: `main`. */
+  readonly tenant?: string | undefined
   /**
    * How messages are received. `auto` (the default) tries a WebSocket, then an event stream, then long polls. `ws` and
    * `sse` fall back to long polls.
@@ -41,18 +41,18 @@ export interface ConnectOptions {
    * How long the client waits for a silent node before it tries another node. A large request gets additional time for
    * its upload. The same limit applies to each call of the token function. Default: 5 s.
    */
-  readonly attemptMs?: number | undefined
+  readonly attemptTimeoutMs?: number | undefined
   /** How long a publish is retried, over all nodes, before it is rejected. Default: 30 s. */
-  readonly publishMs?: number | undefined
+  readonly publishTimeoutMs?: number | undefined
   /** How long a poll waits for messages. Default: 25 s. */
-  readonly waitMs?: number | undefined
+  readonly pollTimeoutMs?: number | undefined
   /** The client reconnects if a WebSocket or event stream is silent for this long. Default: 40 s. */
-  readonly silenceMs?: number | undefined
+  readonly idleTimeoutMs?: number | undefined
   /**
    * The interval at which a node pings the client's WebSocket or event stream. A client without such a stream refreshes
    * its list of nodes about as often, while it polls or publishes. Default: 10 s.
    */
-  readonly checkMs?: number | undefined
+  readonly pingIntervalMs?: number | undefined
   /** The range of the random delay between retries. Default: from 250 ms up to 10 s. */
   readonly backoff?: BackoffOptions | undefined
   /**
@@ -61,20 +61,20 @@ export interface ConnectOptions {
    */
   readonly onError?: ((error: CarillonError) => void) | undefined
   /** Called once when all nodes have failed to accept a message, and the client will try again. */
-  readonly onPublishTrouble?: ((why: string) => void) | undefined
+  readonly onPublishRetry?: ((reason: string) => void) | undefined
   /** The client is closed when this signal aborts. */
   readonly signal?: AbortSignal | undefined
 }
 
 const defaults = {
-  database: 'main',
+  tenant: 'main',
   transport: 'auto' as 'auto' | TransportName,
   discover: true,
-  attemptMs: 5000,
-  publishMs: 30_000,
-  waitMs: 25_000,
-  silenceMs: 40_000,
-  checkMs: 10_000,
+  attemptTimeoutMs: 5000,
+  publishTimeoutMs: 30_000,
+  pollTimeoutMs: 25_000,
+  idleTimeoutMs: 40_000,
+  pingIntervalMs: 10_000,
   backoff: { firstMs: 250, maxMs: 10_000 } as BackoffOptions,
 }
 
@@ -105,7 +105,7 @@ export const checkOptions = (what: string, given: object, known: readonly string
   }
 }
 
-const connectOptions = ['servers', 'token', ...Object.keys(defaults), 'onError', 'onPublishTrouble', 'signal']
+const connectOptions = ['servers', 'token', ...Object.keys(defaults), 'onError', 'onPublishRetry', 'signal']
 
 /** Fills in the defaults. An option that is `undefined` counts as missing. Throws TypeError for invalid ones. */
 export const withDefaults = (given: ConnectOptions): ClientOptions => {

@@ -3,7 +3,7 @@
 // Kafka's idempotent producer (KIP-98). `ClientMachine` calls it on each step.
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { Failover } from './failover.js'
-import { type BatchFault, type Failure, type HttpReply, messageOf, parseErrorReply, parseJson } from './failure.js'
+import { type BatchError, type Failure, type HttpReply, messageOf, parseErrorReply, parseJson } from './failure.js'
 import type { Attempt, Exchange, Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
@@ -23,13 +23,13 @@ export interface PublishOptions {
   /**
    * The minimum number of nodes that must store the message. While the cluster has fewer, the message is not accepted.
    */
-  readonly minCopies?: number | undefined
+  readonly minReplicas?: number | undefined
   /**
    * The message's time to live in milliseconds, counted from when a node accepts it. An expired message is skipped, and
    * no gap is reported.
    */
   readonly ttlMs?: number | undefined
-  /** How long the publish is retried, in milliseconds from the call. Default: the client's `publishMs`. */
+  /** How long the publish is retried, in milliseconds from the call. Default: the client's `publishTimeoutMs`. */
   readonly timeoutMs?: number | undefined
   /**
    * Aborts the publish. It is then rejected with the signal's reason, or with `UnknownOutcomeError` if the message may
@@ -42,7 +42,7 @@ export interface Published {
   /** The id with which subscribers receive the message. It is also a cursor. */
   readonly id: string
   /** Number of nodes that hold the message. */
-  readonly copies: number
+  readonly replicas: number
   /**
    * True if the idempotency key was used before, so nothing new was stored. `id` is then the id of the original
    * message.
@@ -65,7 +65,7 @@ export interface PublishCall {
     | {
         readonly field: 'state' | 'leave'
         readonly member: string
-        readonly visit: string
+        readonly presence_session: string
         readonly state_version?: number | undefined
       }
     | undefined
@@ -128,7 +128,7 @@ interface PublishResponse {
   readonly message_ids?: readonly string[]
   /** Replaces `message_ids` in the response to states and leaves. */
   readonly versions?: readonly number[]
-  readonly copies: number
+  readonly replicas: number
   /** Indexes of the duplicates in the batch. */
   readonly duplicates?: readonly number[]
 }
@@ -184,7 +184,7 @@ export class Outbox {
     private readonly network: Network,
     tokens: Tokens,
     private readonly createId: () => string,
-    private readonly onTrouble: (why: string) => void,
+    private readonly onRetry: (reason: string) => void,
   ) {
     this.#failover = new Failover(network, tokens)
   }
@@ -196,7 +196,7 @@ export class Outbox {
   add(publish: PublishCall): void {
     const { network } = this
     const { channel, options } = publish
-    const { key, traceparent, ttlMs, ack, minCopies, timeoutMs = network.options.publishMs } = options
+    const { key, traceparent, ttlMs, ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = options
     if (this.#items.size >= outboxLimits.queueCount || this.#size >= outboxLimits.queueSize) {
       network.notify(() => publish.reject(new CarillonError('queue_full', 'too many messages wait to be published')))
       return
@@ -216,7 +216,7 @@ export class Outbox {
         ? toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member })
         : ''
     const text = `${target}${more},"${field}":`
-    const terms = (ack ?? minCopies) === undefined ? '' : toMembers({ ack, min_copies: minCopies })
+    const terms = (ack ?? minReplicas) === undefined ? '' : toMembers({ ack, min_replicas: minReplicas })
     const endMs = network.now.ms + timeoutMs
     this.#items.set(publish, { publish, key, number: undefined, text, terms, endMs, inDoubt: false, hasRenewed: false })
     this.#size += text.length + publish.json.length
@@ -277,18 +277,19 @@ export class Outbox {
       const start = item.key === undefined ? ',{' : `,{"key":${JSON.stringify(item.key)},`
       parts.push(start, item.text, item.publish.json, '}')
     }
-    const [sequence, settled] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
+    const [sequence, ackedBelow] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
     // The id includes both clocks, because copies of a snapshot may also share the state of their random generator.
     const { wall, ms } = network.now
     if (sequence !== undefined) producer.id ||= `${this.createId()}-${Math.floor(wall)}-${Math.floor((ms % 1) * 1e6)}`
-    const numbering = sequence === undefined ? '' : toMembers({ producer: producer.id, sequence, settled })
+    const numbering =
+      sequence === undefined ? '' : toMembers({ producer: producer.id, sequence, acked_below: ackedBelow })
     parts[0] = `{"messages":[${parts[0]?.slice(1)}`
     parts.push(`]${batch[0]?.terms}${numbering}}`)
     const body = parts.join('')
     const sentMs = network.now.ms
     const failed = (failure: Failure): void =>
       failure.partial
-        ? this.#resolve(request, failure.partial as PublishResponse, failure.faults)
+        ? this.#resolve(request, failure.partial as PublishResponse, failure.errors)
         : this.#failed(request, failure)
     const answered = (reply: HttpReply): void => {
       const response = parseJson(reply.text) as PublishResponse | undefined
@@ -298,7 +299,7 @@ export class Outbox {
       if (response && typeof last === (response.versions ? 'number' : 'string')) this.#resolve(request, response)
       else failed(parseErrorReply(path, reply))
     }
-    const exchange = network.fetch(attempt, { path, body }, network.options.attemptMs, { answered, failed })
+    const exchange = network.fetch(attempt, { path, body }, network.options.attemptTimeoutMs, { answered, failed })
     const request: PublishRequest = { attempt, batch, open: new Set(batch), exchange }
     this.#requests.push(request)
   }
@@ -331,7 +332,10 @@ export class Outbox {
     let expected: number | undefined
     for (const item of this.#items.values()) {
       if (index++ < skip) continue
-      const neededMs = Math.min(options.attemptMs, (item.publish.options.timeoutMs ?? options.publishMs) / 2)
+      const neededMs = Math.min(
+        options.attemptTimeoutMs,
+        (item.publish.options.timeoutMs ?? options.publishTimeoutMs) / 2,
+      )
       if (isBehind && !item.inDoubt && item.endMs - now.ms < neededMs) {
         // Rejecting a numbered message changes the producer, which must not happen behind a request in flight.
         if (skip > 0 && item.number !== undefined) return []
@@ -377,27 +381,27 @@ export class Outbox {
     if (refusal && failover.retriesWithNewerToken(refusal, batch)) return
     if (refusal) this.#refused(batch, refusal, failure)
     else if (failover.rounds > 0 && !this.#hasReported) {
-      const { why } = failover
+      const { reason } = failover
       this.#hasReported = true
-      this.network.notify(() => this.onTrouble(why))
+      this.network.notify(() => this.onRetry(reason))
     }
   }
 
   /**
-   * Handles a refused batch by removing the messages that the node has listed as faults. If the node has listed none,
+   * Handles a refused batch by removing the messages that the node has listed as errors. If the node has listed none,
    * halves the batch size until the bad message is sent alone.
    */
-  #refused(batch: readonly QueuedMessage[], refusal: RefusedError, { faults = [] }: Failure): void {
+  #refused(batch: readonly QueuedMessage[], refusal: RefusedError, { errors = [] }: Failure): void {
     // A missing permission is final only if it was the reason for the refusal, and so was checked with a newer token.
-    const named = faults.filter(({ index, code }) => batch[index] && (code !== 'forbidden' || code === refusal.code))
+    const named = errors.filter(({ index, code }) => batch[index] && (code !== 'forbidden' || code === refusal.code))
     this.#refuseNamed(batch, named, refusal.server)
     if (named.length > 0) return
     if (batch.length > 1 && causedByOne.has(refusal.status)) this.#batchCount = batch.length >> 1
     else for (const item of batch) this.#refuseOne(item, refusal)
   }
 
-  #refuseNamed(batch: readonly QueuedMessage[], faults: readonly BatchFault[], server: string): void {
-    for (const { index, code, message, status } of faults)
+  #refuseNamed(batch: readonly QueuedMessage[], errors: readonly BatchError[], server: string): void {
+    for (const { index, code, message, status } of errors)
       if (batch[index]) this.#refuseOne(batch[index], new RefusedError(code, message, status, server))
   }
 
@@ -411,10 +415,10 @@ export class Outbox {
     } else this.#reject(item, refusal)
   }
 
-  /** Resolves the messages of a request, except for `faults`, which the node has not stored. */
-  #resolve(request: PublishRequest, response: PublishResponse, faults: readonly BatchFault[] = []): void {
+  /** Resolves the messages of a request, except for `errors`, which the node has not stored. */
+  #resolve(request: PublishRequest, response: PublishResponse, errors: readonly BatchError[] = []): void {
     const { attempt, batch } = request
-    const { message_ids: ids, versions, copies, duplicates } = response
+    const { message_ids: ids, versions, replicas, duplicates } = response
     const repeated = new Set(duplicates)
     this.#requests = this.#requests.filter((each) => each !== request)
     this.#failover.worked(attempt.server)
@@ -422,15 +426,15 @@ export class Outbox {
     // More bad messages may follow a refusal, and a request behind a refused one waits at the node for a second in
     // vain.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
-    const open = batch.map((item, i) => !faults.some(({ index }) => index === i) && this.#remove(item))
+    const open = batch.map((item, i) => !errors.some(({ index }) => index === i) && this.#remove(item))
     // In V8, each table that a Map has outgrown points to its successor. Once one of them is in the old generation, all
     // later messages survive until a full collection, which costs a quarter of a busy publisher's time. A new Map ends
     // that chain. A long queue is not copied, so that the work for each message stays constant.
     if (this.#items.size <= 4 * batch.length) this.#items = new Map(this.#items)
-    this.#refuseNamed(batch, faults, attempt.server)
+    this.#refuseNamed(batch, errors, attempt.server)
     this.network.notify(() =>
       batch.forEach(({ publish }, i) => {
-        const published = versions ? { id: '', version: versions[i], copies } : { id: ids?.[i] ?? '', copies }
+        const published = versions ? { id: '', version: versions[i], replicas } : { id: ids?.[i] ?? '', replicas }
         // Report a duplicate only if the application gave an idempotency key. Any other duplicate comes from the
         // client's own retry.
         const isDuplicate = publish.options.key !== undefined && repeated.has(i)

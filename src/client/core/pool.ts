@@ -3,7 +3,7 @@
 /** A node in the response of `/cluster`. */
 export interface ReportedMember {
   readonly url: string
-  /** The node's state as its peers see it: `alive`, `suspect`, `down`, `left` or `apart`. */
+  /** The node's state as its peers see it: `alive`, `suspect`, `down`, `left` or `partitioned`. */
   readonly state?: string
   readonly ready?: boolean
   readonly subscribers?: number

@@ -49,7 +49,7 @@ export class RevokeCall {
       const refusal = this.#failover.failed(attempt, failure, this.#endMs)
       if (refusal) this.cancel(refusal)
     }
-    const limitMs = network.options.attemptMs + confirmationMs
+    const limitMs = network.options.attemptTimeoutMs + confirmationMs
     this.#exchange = network.fetch(attempt, { path, body: this.request.body }, limitMs, {
       failed,
       answered: (reply) => {

@@ -38,7 +38,7 @@ const computeLifeMs = (token: string, wallMs: number): number => {
 /** Keeps one token for all requests, and gets the next one from the user's function. */
 export class Tokens {
   /** Why no token is available, if the application's token function has failed. */
-  why = ''
+  reason = ''
   /** How many calls of the application's token function have been started. This count also numbers the calls. */
   calls = 0
   /** The number of the latest call of the token function that has returned or failed. */
@@ -121,15 +121,15 @@ export class Tokens {
   #isCalling(): boolean {
     const { network } = this
     if (this.#returnByMs !== undefined && network.isDue(this.#returnByMs))
-      this.failed(this.calls, `it has not returned within ${network.options.attemptMs / 1000} s`)
+      this.failed(this.calls, `it has not returned within ${network.options.attemptTimeoutMs / 1000} s`)
     return this.#returnByMs !== undefined
   }
 
   #call(): void {
     const { network } = this
-    const { attemptMs } = network.options
+    const { attemptTimeoutMs } = network.options
     if (this.#isCalling() || !network.isDue(this.#retryMs)) return
-    this.#returnByMs = network.now.ms + attemptMs
+    this.#returnByMs = network.now.ms + attemptTimeoutMs
     network.isDue(this.#returnByMs)
     network.effects.push({ type: 'getToken', call: ++this.calls, isRefused: this.#isRefused })
   }
@@ -152,7 +152,7 @@ export class Tokens {
     this.#isRefused = this.calls < this.#promised
     if (call === this.calls || this.settled >= this.#promised) this.#returnByMs = undefined
     this.#failures = 0
-    this.why = ''
+    this.reason = ''
   }
 
   /**
@@ -164,9 +164,9 @@ export class Tokens {
     if (call !== this.calls || this.#returnByMs === undefined) return
     this.#returnByMs = undefined
     this.settled = call
-    this.why = `the token function failed: ${messageOf(cause)}`
+    this.reason = `the token function failed: ${messageOf(cause)}`
     if (this.#failures === 0)
-      network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.why, { cause }) })
+      network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.reason, { cause }) })
     this.#retryMs = network.now.ms + network.backoffMs(this.#failures++)
   }
 }

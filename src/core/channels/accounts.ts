@@ -52,8 +52,8 @@ class MessageList {
   }
 }
 
-/** The shares of one database, and the accounts of its publishers. */
-interface DatabaseAccounts extends Retained {
+/** The shares of one tenant, and the accounts of its publishers. */
+interface TenantAccounts extends Retained {
   readonly name: string
   readonly publishers: Map<string, Account>
 }
@@ -64,7 +64,7 @@ const createShares = (whole: Retained, holder?: Evictable): Retained => ({
   channels: new Share(whole.channels, holder),
 })
 
-/** What one publisher holds in one database. A channel belongs to the publisher of its latest message. */
+/** What one publisher holds in one tenant. A channel belongs to the publisher of its latest message. */
 class Account implements Evictable {
   readonly shares: Retained
   readonly messages = new MessageList()
@@ -73,10 +73,10 @@ class Account implements Evictable {
 
   constructor(
     readonly accounts: Accounts,
-    readonly database: DatabaseAccounts,
+    readonly tenant: TenantAccounts,
     readonly publisher: string,
   ) {
-    this.shares = createShares(database, this)
+    this.shares = createShares(tenant, this)
   }
 
   evictOldest(bytesMax = 0): boolean {
@@ -100,7 +100,7 @@ class Account implements Evictable {
 
 /** The accounts of all publishers of one store. */
 export class Accounts {
-  readonly #databases = new Map<string, DatabaseAccounts>()
+  readonly #tenants = new Map<string, TenantAccounts>()
   readonly #recent = { bytes: 0, heap: 0 }
   /** True while this store is in `Eviction.uncharged`. */
   #isListed = false
@@ -173,16 +173,12 @@ export class Accounts {
   /** Adds messages to their publishers' accounts, or removes them. Neighbours of one publisher are booked together. */
   #charge(entries: readonly Entry[], count: 1 | -1): void {
     for (let i = 0; i < entries.length; ) {
-      const { database, publisher } = entries[i] as Entry
-      const account = this.#open(database, publisher)
+      const { tenant, publisher } = entries[i] as Entry
+      const account = this.#open(tenant, publisher)
       const { messages, shares } = account
       const wasEmpty = messages.isEmpty
       let [bytes, heap] = [0, 0]
-      for (
-        let entry = entries[i];
-        entry?.publisher === publisher && entry.database === database;
-        entry = entries[++i]
-      ) {
+      for (let entry = entries[i]; entry?.publisher === publisher && entry.tenant === tenant; entry = entries[++i]) {
         if (count > 0) messages.push(entry)
         else messages.remove(entry)
         bytes += entry.size
@@ -200,8 +196,8 @@ export class Accounts {
    */
   assign(channel: Channel, publisher: string | undefined): void {
     if (channel.publisher === publisher && channel.ring.length > 1) return
-    const previous = channel.publisher === undefined ? undefined : this.#open(channel.database, channel.publisher)
-    const next = publisher === undefined ? undefined : this.#open(channel.database, publisher)
+    const previous = channel.publisher === undefined ? undefined : this.#open(channel.tenant, channel.publisher)
+    const next = publisher === undefined ? undefined : this.#open(channel.tenant, publisher)
     channel.publisher = next?.publisher
     if (previous?.dead?.channels.delete(channel)) previous.dead.share.add(-costs.channel)
     if (next && channel.ring.length === 0) {
@@ -213,7 +209,7 @@ export class Accounts {
     if (previous) this.#countChannel(previous, channel, -1)
   }
 
-  #countChannel(account: Account, { database, name }: Channel, count: 1 | -1): void {
+  #countChannel(account: Account, { tenant, name }: Channel, count: 1 | -1): void {
     const { channels } = account.shares
     const isFirst = channels.amount === 0
     channels.add(count * (costs.channel + name.length))
@@ -221,26 +217,26 @@ export class Accounts {
     // channel and released with its last.
     if (isFirst || channels.amount === costs.account) {
       channels.add(count * costs.account)
-      this.usage.memory.add(database, count * costs.account)
+      this.usage.memory.add(tenant, count * costs.account)
     }
     this.#closeIfEmpty(account)
   }
 
   #open(name: string, publisher: string): Account {
-    let database = this.#databases.get(name)
-    const known = database?.publishers.get(publisher)
+    let tenant = this.#tenants.get(name)
+    const known = tenant?.publishers.get(publisher)
     if (known) return known
-    database ??= { name, publishers: new Map(), ...createShares(this.usage.eviction) }
-    const account = new Account(this, database, publisher)
-    this.#databases.set(name, database)
-    database.publishers.set(publisher, account)
+    tenant ??= { name, publishers: new Map(), ...createShares(this.usage.eviction) }
+    const account = new Account(this, tenant, publisher)
+    this.#tenants.set(name, tenant)
+    tenant.publishers.set(publisher, account)
     return account
   }
 
-  #closeIfEmpty({ messages, shares, database, publisher }: Account): void {
+  #closeIfEmpty({ messages, shares, tenant, publisher }: Account): void {
     if (!messages.isEmpty || shares.channels.amount > 0) return
-    database.publishers.delete(publisher)
-    if (database.publishers.size === 0) this.#databases.delete(database.name)
+    tenant.publishers.delete(publisher)
+    if (tenant.publishers.size === 0) this.#tenants.delete(tenant.name)
   }
 
   /** Withdraws all messages from the node's accounts, because the store is being discarded. */
@@ -249,7 +245,7 @@ export class Accounts {
     if (this.#isListed) uncharged.splice(uncharged.indexOf(this), 1)
     this.#isListed = false
     this.#addTotal(-this.bytes, -this.#heap)
-    for (const { bytes, heap } of this.#databases.values())
+    for (const { bytes, heap } of this.#tenants.values())
       for (const share of [bytes, heap]) if (share.amount > 0) share.add(-share.amount)
   }
 }

@@ -1,4 +1,4 @@
-// The lookup of a node's channels by database and name, and the links between patterns and the channels that they
+// The lookup of a node's channels by tenant and name, and the links between patterns and the channels that they
 // match.
 import { detachString } from '../log/block.js'
 import type { RecordStore } from '../log/record-store.js'
@@ -6,7 +6,7 @@ import type { CoreOptions } from '../options.js'
 import type { Poll } from '../step.js'
 import { Channel, Pattern } from './channel.js'
 import { NameIndex } from './name-index.js'
-import { isLeaseDatabase, isPatternName } from './names.js'
+import { isLeaseTenant, isPatternName } from './names.js'
 import { PatternIndex } from './patterns.js'
 import { createRetentionLookup } from './retention.js'
 import { costs } from './usage.js'
@@ -17,27 +17,27 @@ import { costs } from './usage.js'
  */
 const linkWork = 4
 
-class DatabaseChannels {
-  /** All channels of this database by name, including its patterns. */
+class TenantChannels {
+  /** All channels of this tenant by name, including its patterns. */
   readonly channels = new Map<string, Channel>()
   /**
    * A sorted index of the channels that have messages or floors, in which a new pattern subscription searches
-   * for matches. It is undefined for the internal presence database, which has no pattern subscriptions.
+   * for matches. It is undefined for the internal presence tenant, which has no pattern subscriptions.
    */
   readonly names: NameIndex<Channel> | undefined
   readonly patterns = new PatternIndex()
 
   /** `name` must be a copy made by `detachString`. A substring of a request would keep that whole request in memory. */
   constructor(readonly name: string) {
-    this.names = isLeaseDatabase(name) ? undefined : new NameIndex()
+    this.names = isLeaseTenant(name) ? undefined : new NameIndex()
   }
 }
 
 /** Finds channels by name or by pattern, and the patterns of a channel. */
 export abstract class ChannelMap {
-  readonly #databases = new Map<string, DatabaseChannels>()
-  /** The database that was looked up last, which is cached because most nodes have only one. */
-  #recent: DatabaseChannels | undefined
+  readonly #tenants = new Map<string, TenantChannels>()
+  /** The tenant that was looked up last, which is cached because most nodes have only one. */
+  #recent: TenantChannels | undefined
   readonly #records: RecordStore
   readonly retentionOf: ReturnType<typeof createRetentionLookup>
 
@@ -50,24 +50,24 @@ export abstract class ChannelMap {
   protected abstract addHeap(channel: Channel, bytes: number): void
 
   *all(): IterableIterator<Channel> {
-    for (const { channels } of this.#databases.values()) yield* channels.values()
+    for (const { channels } of this.#tenants.values()) yield* channels.values()
   }
 
-  find(database: string, name: string): Channel | undefined {
-    return this.#of(database)?.channels.get(name)
+  find(tenant: string, name: string): Channel | undefined {
+    return this.#of(tenant)?.channels.get(name)
   }
 
-  findAll({ database, channels: names }: Pick<Poll, 'database' | 'channels'>): Channel[] {
+  findAll({ tenant, channels: names }: Pick<Poll, 'tenant' | 'channels'>): Channel[] {
     // Handle the common case of one channel with an array literal, because waiting polls keep the returned array.
     // Pushing to an empty array would make V8 reserve 17 slots.
     const [first = ''] = names
     if (names.length === 1) {
-      const only = this.find(database, first)
+      const only = this.find(tenant, first)
       return only ? [only] : []
     }
     const found: Channel[] = []
     for (const name of names) {
-      const channel = this.find(database, name)
+      const channel = this.find(tenant, name)
       if (channel) found.push(channel)
     }
     return found
@@ -78,10 +78,10 @@ export abstract class ChannelMap {
    * work done.
    */
   search(pattern: Pattern, workMax: number): number {
-    const { database, glob, searchFrom } = pattern
+    const { tenant, glob, searchFrom } = pattern
     if (searchFrom === undefined) return 0
     let work = 0
-    for (const channel of this.#of(database)?.names?.from(searchFrom) ?? []) {
+    for (const channel of this.#of(tenant)?.names?.from(searchFrom) ?? []) {
       if (!channel.name.startsWith(glob.prefix)) break
       pattern.searchFrom = channel.name
       if (work > 0 && work >= workMax) return work
@@ -97,13 +97,13 @@ export abstract class ChannelMap {
 
   #link(pattern: Pattern, channel: Channel): void {
     pattern.channels.add(channel)
-    pattern.isAllLasting &&= channel.isLasting
+    pattern.isAllLastValue &&= channel.isLastValue
     pattern.cover(channel)
     this.addHeap(pattern, costs.match)
   }
 
-  protected add(database: string, name: string): Channel {
-    const { name: own, channels, patterns } = this.#of(database) ?? this.#begin(detachString(database))
+  protected add(tenant: string, name: string): Channel {
+    const { name: own, channels, patterns } = this.#of(tenant) ?? this.#begin(detachString(tenant))
     const channel = isPatternName(name)
       ? new Pattern(own, detachString(name), this.#records)
       : new Channel(own, detachString(name), this.#records, this.retentionOf(own, name))
@@ -117,39 +117,39 @@ export abstract class ChannelMap {
    * is thus matched once, instead of for every message.
    */
   protected index(channel: Channel): void {
-    const database = this.#of(channel.database)
-    const patterns = database?.patterns.matching(channel.name) ?? []
-    database?.names?.add(channel)
+    const tenant = this.#of(channel.tenant)
+    const patterns = tenant?.patterns.matching(channel.name) ?? []
+    tenant?.names?.add(channel)
     if (patterns.length > 0) channel.patterns = patterns.slice()
     for (const pattern of patterns) this.#link(pattern, channel)
   }
 
   protected unindex(channel: Channel): void {
-    this.#of(channel.database)?.names?.delete(channel)
+    this.#of(channel.tenant)?.names?.delete(channel)
     for (const pattern of channel.patterns) if (pattern.channels.delete(channel)) this.addHeap(pattern, -costs.match)
     channel.patterns = []
   }
 
   protected delete(channel: Channel): void {
-    const database = this.#of(channel.database)
-    database?.channels.delete(channel.name)
+    const tenant = this.#of(channel.tenant)
+    tenant?.channels.delete(channel.name)
     if (channel instanceof Pattern) {
-      database?.patterns.delete(channel)
+      tenant?.patterns.delete(channel)
       channel.channels.clear()
     }
-    if (database?.channels.size !== 0) return
-    this.#databases.delete(database.name)
+    if (tenant?.channels.size !== 0) return
+    this.#tenants.delete(tenant.name)
     this.#recent = undefined
   }
 
-  #of(name: string): DatabaseChannels | undefined {
-    if (this.#recent?.name !== name) this.#recent = this.#databases.get(name)
+  #of(name: string): TenantChannels | undefined {
+    if (this.#recent?.name !== name) this.#recent = this.#tenants.get(name)
     return this.#recent
   }
 
-  #begin(name: string): DatabaseChannels {
-    const database = new DatabaseChannels(name)
-    this.#databases.set(name, database)
-    return database
+  #begin(name: string): TenantChannels {
+    const tenant = new TenantChannels(name)
+    this.#tenants.set(name, tenant)
+    return tenant
   }
 }

@@ -147,11 +147,11 @@ export class Channel implements ChannelRef {
    * subscribers.
    */
   reservedUntilMs = 0
-  /** True while the ring holds a lasting value, which is then its only record. */
+  /** True while the ring holds a last value, which is then its only record. */
   hasValue = false
 
   constructor(
-    readonly database: string,
+    readonly tenant: string,
     readonly name: string,
     records: RecordStore,
     readonly retention: Retention,
@@ -172,8 +172,8 @@ export class Channel implements ChannelRef {
     return this.hasValue ? this.ring.at(0) : undefined
   }
 
-  /** True if a message that this node accepts for the channel becomes a lasting value. */
-  get isLasting(): boolean {
+  /** True if a message that this node accepts for the channel becomes a last value. */
+  get isLastValue(): boolean {
     return this.hasValue || this.retention.lastsMs !== undefined
   }
 
@@ -245,13 +245,13 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * If the channel's lasting value dates from `bornMs` or earlier, raises its origin's floor as if the value had been
+   * If the channel's last value dates from `bornMs` or earlier, raises its origin's floor as if the value had been
    * evicted. A subscriber whose cursor is before the value then receives a gap. That subscriber may have missed a
    * deletion, or may already have received the value from a node that has forgotten the value's origin.
    */
   markOldValue(bornMs: number): void {
     const { value } = this
-    if (!value || value.bornMs > bornMs || value.lasting?.original) return
+    if (!value || value.bornMs > bornMs || value.lastValue?.original) return
     value.origin.evictedUpTo = Math.max(value.origin.evictedUpTo, value.seq)
   }
 
@@ -276,11 +276,11 @@ export class Pattern extends Channel {
    * complete.
    */
   searchFrom: string | undefined
-  /** True if this pattern has matched only channels for lasting values so far. */
-  isAllLasting = true
+  /** True if this pattern has matched only channels for last values so far. */
+  isAllLastValue = true
 
-  constructor(database: string, name: string, records: RecordStore) {
-    super(database, name, records, { count: 0, isState: false })
+  constructor(tenant: string, name: string, records: RecordStore) {
+    super(tenant, name, records, { count: 0, isState: false })
     this.glob = new Glob(plainName(name))
     this.searchFrom = this.glob.prefix
   }
@@ -304,7 +304,7 @@ export class SharedChannels implements ChannelRef {
   readonly channels: Set<Channel>
 
   constructor(
-    readonly database: string,
+    readonly tenant: string,
     /** The names of all the message's channels, joined by `joinNames`. */
     readonly name: string,
     readonly all: readonly Channel[],

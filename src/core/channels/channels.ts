@@ -2,7 +2,7 @@
 // here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor for that
 // origin, so that a subscriber behind it receives a gap and never a silent loss.
 
-import { overBudget, type Refusal } from '../errors.js'
+import { overUserQuota, type Refusal } from '../errors.js'
 import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Block } from '../log/record.js'
@@ -15,9 +15,9 @@ import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Claims, type Repeat } from './claims.js'
 import { Glob } from './glob.js'
-import { LastingValues } from './lasting.js'
-import { isJoined, isLeaseDatabase, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
-import { revocationDatabase } from './revocations.js'
+import { LastValues } from './last-values.js'
+import { isJoined, isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
+import { revocationTenant } from './revocations.js'
 import { costs, Usage } from './usage.js'
 
 /**
@@ -57,7 +57,7 @@ export type PresenceListener = (channel: Channel, isKept: boolean) => void
 
 /**
  * All channels of a store, with their retained messages. Each channel has a maximum number of messages. Age and total
- * size are limited across all channels, and `Eviction` chooses whose messages make room. Only committed messages
+ * size are limited across all channels, and `Eviction` chooses whose messages make space. Only committed messages
  * are kept here.
  */
 export class Channels extends ChannelMap {
@@ -71,14 +71,14 @@ export class Channels extends ChannelMap {
   /** The messages that have left their last channel since that call, and are waiting to be freed. */
   #evicted: Entry[] = []
   readonly claims: Claims
-  readonly lasting: LastingValues
+  readonly lastValues: LastValues
   /** The discarded logs that still have records, each with the sequence number up to which those must go. */
   readonly forgetting = new Map<OriginLog, number>()
   /** Channels that have neither messages nor subscribers any more, and are waiting to be removed. */
   readonly #released: Channel[] = []
   #sweep: IterableIterator<Channel> | undefined
   /** A placeholder channel for records whose message has been evicted, but whose idempotency key is still kept. */
-  #nowhere: ChannelRef = { database: '', name: '\0' }
+  #nowhere: ChannelRef = { tenant: '', name: '\0' }
   #nowMs = 0
   /** The number of channels that the current sweep has yet to check, and the one whose check it had to interrupt. */
   #sweepLeft = 0
@@ -100,7 +100,7 @@ export class Channels extends ChannelMap {
     private readonly onPresence?: PresenceListener,
   ) {
     super(orderedLog.records, options)
-    this.lasting = new LastingValues(this, options, usage)
+    this.lastValues = new LastValues(this, options, usage)
     this.claims = new Claims({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
     this.#accounts = new Accounts(usage, orderedLog, { evict: this.#evict.bind(this), drop: this.#drop.bind(this) })
   }
@@ -116,7 +116,7 @@ export class Channels extends ChannelMap {
    * the request is committed, because thousands of uncommitted requests could otherwise overshoot the limits together.
    */
   reserve(
-    database: string,
+    tenant: string,
     items: readonly ChannelUser[],
     payer: string | undefined,
     nowMs: number,
@@ -125,31 +125,31 @@ export class Channels extends ChannelMap {
     const names = new Set<string>()
     for (const item of items)
       for (const channel of item.columns?.channels ?? [item.channel])
-        if (!this.#isAdmitted(database, channel))
-          for (const name of namesIn(channel)) if (!this.#isAdmitted(database, name)) names.add(name)
+        if (!this.#isAdmitted(tenant, channel))
+          for (const name of namesIn(channel)) if (!this.#isAdmitted(tenant, name)) names.add(name)
     if (names.size === 0) return undefined
     const { usage, options } = this
-    const needsUpkeep = isLeaseDatabase(database) || [...names].some(isPatternName)
+    const needsUpkeep = isLeaseTenant(tenant) || [...names].some(isPatternName)
     const refusal =
       (needsUpkeep && payer !== undefined ? this.#checkUpkeep(payer, [...names]) : undefined) ??
-      usage.check('memory', database, names.size * costs.channel, payer) ??
-      usage.check('channels', database, names.size, payer)
+      usage.check('memory', tenant, names.size * costs.channel, payer) ??
+      usage.check('channels', tenant, names.size, payer)
     if (refusal) return refusal
     for (const name of names) {
-      const channel = this.open(database, name)
+      const channel = this.open(tenant, name)
       channel.reservedUntilMs = Math.ceil(nowMs + (isPatternName(name) ? patternIdleMs : options.publishTimeoutMs))
       if (channel.payer !== undefined) continue
       channel.payer = payer
-      usage.memory.add(channel.database, 0, payer, channel.heapBytes)
-      usage.channels.add(channel.database, 0, payer, 1)
+      usage.memory.add(channel.tenant, 0, payer, channel.heapBytes)
+      usage.channels.add(channel.tenant, 0, payer, 1)
       if (needsUpkeep) usage.upkeep.hold(payer, channel)
       if (channel instanceof Pattern) usage.holdings.hold(payer, channel)
     }
     return undefined
   }
 
-  #isAdmitted(database: string, name: string): boolean {
-    const channel = this.find(database, name)
+  #isAdmitted(tenant: string, name: string): boolean {
+    const channel = this.find(tenant, name)
     if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.#nowMs + patternIdleMs)
     return channel !== undefined && (channel.isCounted || this.#nowMs < channel.reservedUntilMs)
   }
@@ -160,23 +160,23 @@ export class Channels extends ChannelMap {
     const count = isJoin ? upkeepLimits.count : upkeepLimits.withStates
     const own = this.usage.upkeep.get(payer) ?? new Set()
     if (own.size + names.length > count)
-      return overBudget(`a subject has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
+      return overUserQuota(`a user has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
     const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
     if (added.length === 0) return undefined
     const all = [...added, ...[...own].flatMap((each) => (each instanceof Pattern ? each.glob : []))]
     if (countOverlap(all.map(({ prefix }) => prefix)) <= overlappingPatterns) return undefined
-    return overBudget(`at most ${overlappingPatterns} patterns of a subject may overlap: put more text before the star`)
+    return overUserQuota(`at most ${overlappingPatterns} patterns of a user may overlap: put more text before the star`)
   }
 
   protected addHeap(channel: Channel, bytes: number): void {
     channel.heapBytes += bytes
-    this.usage.memory.add(channel.database, bytes, channel.payer)
+    this.usage.memory.add(channel.tenant, bytes, channel.payer)
   }
 
-  open(database: string, name: string): Channel {
-    const known = this.find(database, name)
+  open(tenant: string, name: string): Channel {
+    const known = this.find(tenant, name)
     if (known) return known
-    const channel = this.add(database, name)
+    const channel = this.add(tenant, name)
     this.addHeap(channel, costs.channel + name.length)
     return channel
   }
@@ -185,9 +185,9 @@ export class Channels extends ChannelMap {
    * Finds or creates the channels of a subscriber. Idle channels are cleaned up first, because a cleanup afterwards
    * could remove the new channels, which have no subscribers yet.
    */
-  openAll({ database, channels }: Pick<Poll, 'database' | 'channels'>): Channel[] {
+  openAll({ tenant, channels }: Pick<Poll, 'tenant' | 'channels'>): Channel[] {
     this.#removeReleased(2 * channels.length)
-    return channels.map((name) => this.open(database, name))
+    return channels.map((name) => this.open(tenant, name))
   }
 
   /**
@@ -200,8 +200,8 @@ export class Channels extends ChannelMap {
     channel.reservedUntilMs = 0
     this.index(channel)
     this.size++
-    this.usage.eviction.channelAdded(channel.database)
-    this.usage.channels.add(channel.database, 1)
+    this.usage.eviction.channelAdded(channel.tenant)
+    this.usage.channels.add(channel.tenant, 1)
   }
 
   /**
@@ -247,7 +247,7 @@ export class Channels extends ChannelMap {
       this.#accounts.assign(channel, undefined)
       this.unindex(channel)
       this.size--
-      this.usage.channels.add(channel.database, -1)
+      this.usage.channels.add(channel.tenant, -1)
     }
     if (channel.subscribers.length > 0) return
     channel.gone = true
@@ -258,7 +258,7 @@ export class Channels extends ChannelMap {
   /** Removes a channel without messages before its time, and keeps its floors in a coarser form. */
   #drop(channel: Channel): void {
     for (const [origin, { seq }] of channel.floors) {
-      origin.prefixFloors.add(channel.database, channel.name, seq, origin.evictedUpTo)
+      origin.prefixFloors.add(channel.tenant, channel.name, seq, origin.evictedUpTo)
       channel.forget(origin)
     }
     channel.reservedUntilMs = 0
@@ -268,18 +268,18 @@ export class Channels extends ChannelMap {
   #giveBack(channel: Channel): void {
     this.usage.upkeep.release(channel.payer, channel)
     this.usage.holdings.release(channel.payer, channel)
-    this.usage.channels.add(channel.database, 0, channel.payer, -1)
+    this.usage.channels.add(channel.tenant, 0, channel.payer, -1)
     this.addHeap(channel, -channel.heapBytes)
   }
 
   /**
-   * Releases this store's share of the node's quotas. It is called on JetStream, when a database is closed or its
+   * Releases this store's share of the node's quotas. It is called on JetStream, when a tenant is closed or its
    * stream was deleted.
    */
   close(): void {
     for (const origin of this.orderedLog.origins) this.claims.forget(origin, Number.POSITIVE_INFINITY)
     for (const channel of this.all()) {
-      if (channel.isCounted) this.usage.channels.add(channel.database, -1)
+      if (channel.isCounted) this.usage.channels.add(channel.tenant, -1)
       if (channel.retention.pinnedMs !== undefined) this.onPresence?.(channel, false)
       this.#accounts.assign(channel, undefined)
       this.#giveBack(channel)
@@ -315,7 +315,7 @@ export class Channels extends ChannelMap {
   #changed(channel: Channel, hasLost: boolean): void {
     const { last } = channel.ring
     if (!last) channel.hasValue = false
-    const isPinned = last && (channel.retention.pinnedMs !== undefined || last.lasting)
+    const isPinned = last && (channel.retention.pinnedMs !== undefined || last.lastValue)
     this.#accounts.assign(channel, isPinned ? undefined : (last?.publisher ?? channel.publisher ?? ''))
     // For a presence channel, notify the listener, unless the channel briefly holds two messages. In that case the
     // older message is about to be evicted, which calls this method again.
@@ -351,7 +351,7 @@ export class Channels extends ChannelMap {
   abandon(entry: Entry): void {
     if (entry.kept) return
     for (const name of namesIn(entry.channel)) {
-      const channel = this.find(entry.database, name)
+      const channel = this.find(entry.tenant, name)
       channel?.ring.remove(entry)
       if (channel) this.#accounts.assign(channel, undefined)
     }
@@ -360,7 +360,7 @@ export class Channels extends ChannelMap {
   }
 
   #insert(run: Run): void {
-    const { origin, seq, bornMs, lasting } = run[0]
+    const { origin, seq, bornMs, lastValue } = run[0]
     const channels = this.#fillRings(run)
     // Each request brings its own copy of the publisher's name. Let the records refer to the equal string that the
     // channel already holds, or the node would keep one more string for each retained request.
@@ -368,14 +368,14 @@ export class Channels extends ChannelMap {
     for (const entry of run) {
       entry.publisher = shared
       entry.kept = true
-      entry.isPinned = lasting !== undefined || channelsOf(entry)[0]?.retention.pinnedMs !== undefined
+      entry.isPinned = lastValue !== undefined || channelsOf(entry)[0]?.retention.pinnedMs !== undefined
     }
     origin.keep(seq)
     this.#charge(run, 1)
     this.claims.holdRun(run)
     try {
       for (const channel of channels) {
-        if (channel.hasValue || lasting) this.#keepLatest(channel)
+        if (channel.hasValue || lastValue) this.#keepLatest(channel)
         while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
       }
     } finally {
@@ -383,7 +383,7 @@ export class Channels extends ChannelMap {
     }
     // Immediately evict messages that are already older than the retention time. They come from a node that was cut
     // off for long, and other nodes may have evicted them already.
-    if (this.#nowMs - bornMs > this.options.retentionMs && !lasting)
+    if (this.#nowMs - bornMs > this.options.retentionMs && !lastValue)
       for (const entry of run) if (entry.kept) this.#evict(entry)
     this.usage.eviction.fitMessages()
   }
@@ -418,16 +418,16 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Evicts all records before a channel's latest lasting value, and that value too if a message follows it. This node's
+   * Evicts all records before a channel's latest last value, and that value too if a message follows it. This node's
    * own retention rule is ignored, so that all nodes keep the same value.
    */
   #keepLatest(channel: Channel): void {
     const { ring } = channel
     const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byPlace)
     const latest = entries.pop() as Entry
-    channel.hasValue = latest.lasting !== undefined
+    channel.hasValue = latest.lastValue !== undefined
     // Ordinary messages replace a value, but not each other.
-    if (!channel.hasValue) entries.splice(entries.findLastIndex(({ lasting }) => lasting) + 1)
+    if (!channel.hasValue) entries.splice(entries.findLastIndex(({ lastValue }) => lastValue) + 1)
     for (const entry of entries) {
       // A subscriber that lacks the original of a copy may skip the copy, so it needs a gap.
       const { origin, seq } = entry
@@ -436,17 +436,17 @@ export class Channels extends ChannelMap {
     }
   }
 
-  #openFor({ database, channel }: Entry): Channel | SharedChannels {
-    if (!isJoined(channel)) return this.open(database, channel)
-    const channels = namesIn(channel).map((name) => this.open(database, name))
-    return new SharedChannels(channels[0]?.database ?? '', channel, channels)
+  #openFor({ tenant, channel }: Entry): Channel | SharedChannels {
+    if (!isJoined(channel)) return this.open(tenant, channel)
+    const channels = namesIn(channel).map((name) => this.open(tenant, name))
+    return new SharedChannels(channels[0]?.tenant ?? '', channel, channels)
   }
 
   /** Updates the memory accounting for messages: `count` is 1 when they are retained, and -1 when they are evicted. */
   #charge(entries: readonly Entry[], count: 1 | -1): void {
     for (const entry of entries) {
-      if (entry.lasting) this.lasting.charge(entry, count)
-      if (entry.database === revocationDatabase) this.usage.revocations.update(entry, count)
+      if (entry.lastValue) this.lastValues.charge(entry, count)
+      if (entry.tenant === revocationTenant) this.usage.revocations.update(entry, count)
       if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
       else this.count += count
     }
@@ -495,8 +495,8 @@ export class Channels extends ChannelMap {
     channel.ring.remove(entry)
     const isReplaced = entry.isPinned || (channel.retention.isState && channel.ring.length > 0)
     // Cursors that lack a forgotten log, or the original of a carried value, get their gap without the channel's help.
-    const { origin, seq, lasting } = entry
-    const isMarked = origin.slot < 0 || (lasting && (lasting.original || seq <= origin.evictedUpTo))
+    const { origin, seq, lastValue } = entry
+    const isMarked = origin.slot < 0 || (lastValue && (lastValue.original || seq <= origin.evictedUpTo))
     if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced)))
       this.#raise(channel, entry.origin, entry.seq, this.#nowMs)
     if (channel.metIn !== this.#pass) this.#losers.push(channel)
@@ -535,7 +535,7 @@ export class Channels extends ChannelMap {
       entry.publisher = ''
       // Point the record at a placeholder channel. A reference to its real channel would keep that channel in memory
       // after its removal, without the memory being accounted for.
-      if (this.#nowhere.database !== entry.database) this.#nowhere = { database: entry.database, name: '\0' }
+      if (this.#nowhere.tenant !== entry.tenant) this.#nowhere = { tenant: entry.tenant, name: '\0' }
       entry.channelRef = this.#nowhere
     } else entry.origin.drop(entry.seq)
   }
@@ -559,7 +559,7 @@ export class Channels extends ChannelMap {
    * up to `floor.seq`.
    */
   raise(origin: OriginLog, floor: Floor, nowMs: number): void {
-    const channel = this.open(floor.database, floor.channel)
+    const channel = this.open(floor.tenant, floor.channel)
     this.#raise(channel, origin, floor.seq, nowMs)
     this.#count(channel)
     this.#wake(channel)
@@ -610,13 +610,13 @@ export class Channels extends ChannelMap {
   /**
    * Evicts a channel's oldest messages while they have expired. A presence message is kept for `pinnedMs` regardless of
    * its time to live, because after a network split it must still override an older presence message from the other
-   * side. A lasting value stays until its end for the same reason.
+   * side. A last value stays until its end for the same reason.
    * Returns false if the work of this step is used up before the channel is done.
    */
   #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
       const endMs = pinnedMs === undefined ? entry.expiresMs : entry.bornMs + pinnedMs
-      if (entry.lasting ? entry.lasting.untilMs > this.orderedLog.clockMs() : endMs > nowMs) break
+      if (entry.lastValue ? entry.lastValue.untilMs > this.orderedLog.clockMs() : endMs > nowMs) break
       if (!this.usage.eviction.mayContinue()) return false
       this.#evict(entry)
     }

@@ -12,16 +12,16 @@ import type { Results } from '../results.js'
 export type Holders = number | number[]
 
 /**
- * The idempotency keys or producers of one token subject in one database. All publishers without a subject share one
+ * The idempotency keys or producers of one token user in one tenant. All publishers without a user share one
  * account.
  */
 export interface ClaimAccount {
-  /** The key of this account in its budget: the database, a null character and the subject. */
+  /** The key of this account in its budget: the tenant, a null character and the user. */
   readonly name: string
-  readonly subject: string
+  readonly user: string
   readonly budget: ClaimBudget
   readonly store: { releaseAll(holders: Holders): void }
-  /** The holders of each idempotency key or producer of this subject, the least recently used first. */
+  /** The holders of each idempotency key or producer of this user, the least recently used first. */
   readonly claims: Map<string, Holders>
   /** The number of holders of this user's idempotency keys or producers. */
   size: number
@@ -70,7 +70,7 @@ export class ClaimBudget {
   enforce(results: Pick<Results, 'nowMs' | 'report'>): void {
     if (this.used <= this.max) return
     const largestFirst = [...this.accounts.values()].sort((a, b) => b.size - a.size)
-    const [database, subject] = largestFirst[0]?.name.split('\0') ?? []
+    const [tenant, user] = largestFirst[0]?.name.split('\0') ?? []
     // Keep one Map iterator for each user throughout the loop. A new iterator would have to skip over all the entries
     // that were just deleted.
     const queues: Iterator<Holders>[] = []
@@ -88,6 +88,6 @@ export class ClaimBudget {
     }
     if (results.nowMs < this.#reportedMs + reportMs) return
     this.#reportedMs = results.nowMs
-    results.report(`${this.kind}_evicted`, { database, subject, total: this.evicted, limit: this.max })
+    results.report(`${this.kind}_evicted`, { tenant, user, total: this.evicted, limit: this.max })
   }
 }

@@ -12,7 +12,7 @@
 //    time up to which it has committed the order.
 // 2. When the record is committed, every node looks for a holder with a later Lamport time (`admit`). This depends on
 //    the log alone and not on a node's clock, so all nodes decide alike.
-import { keyConflict, type Refusal, settledNumber } from '../errors.js'
+import { ackedNumber, keyConflict, type Refusal } from '../errors.js'
 import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
@@ -75,25 +75,25 @@ export class Claims {
   }
 
   /** True if the producer's message with this sequence number is already stored. */
-  has(database: string, claim: Claim, number: number): boolean {
-    return this.#cover(database, claim, number) !== undefined
+  has(tenant: string, claim: Claim, number: number): boolean {
+    return this.#cover(tenant, claim, number) !== undefined
   }
 
   /**
    * True if neither this message nor a later one of its producer can be a duplicate, so that a whole block needs no
    * further check.
    */
-  areNew({ database, claim, number = 0 }: Block | Entry): boolean {
+  areNew({ tenant, claim, number = 0 }: Block | Entry): boolean {
     if (!claim) return true
-    if (claim.settled === undefined) return false
-    const cells = listCells(this.#findAccount(database, claim).claims.get(claim.key))
+    if (claim.ackedBelow === undefined) return false
+    const cells = listCells(this.#findAccount(tenant, claim).claims.get(claim.key))
     return this.#search(cells, number) === cells.length
   }
 
   /** Returns the stored message of which a new message is a duplicate, or undefined if it is new. */
   find(message: NewMessage, nowMs: number): Repeat | undefined {
-    const { database, claim, number = 0 } = message
-    const holder = claim && this.#cover(database, claim, number)
+    const { tenant, claim, number = 0 } = message
+    const holder = claim && this.#cover(tenant, claim, number)
     if (!claim || !holder || this.#isOver(holder, nowMs)) return undefined
     return this.#describe(holder, claim, message)
   }
@@ -103,9 +103,9 @@ export class Claims {
    * is kept to remember its idempotency key or producer number.
    */
   admit(entry: Entry, nowMs: number): Repeat | undefined {
-    const { database, claim, number } = entry
+    const { tenant, claim, number } = entry
     if (!claim) return undefined
-    const holder = this.#cover(database, claim, number)
+    const holder = this.#cover(tenant, claim, number)
     if (holder && holder.time > (claim.keyCheckedUpTo ?? 0) && !this.#isOver(holder, nowMs - graceMs))
       return this.#describe(holder, claim, entry.borrow())
     this.hold(entry)
@@ -117,10 +117,10 @@ export class Claims {
    * their digests are compared. For a producer, the payloads are compared, if the original's payload is still stored.
    */
   #describe(holder: Entry, claim: Claim, message: NewMessage): Repeat {
-    const { database, number = 0 } = message
+    const { tenant, number = 0 } = message
     if (claim.digest !== undefined)
       return { id: formatId(holder), conflict: claim.digest === holder.claim?.digest ? undefined : keyConflict }
-    const cells = listCells(this.#findAccount(database, claim).claims.get(claim.key))
+    const cells = listCells(this.#findAccount(tenant, claim).claims.get(claim.key))
     const from = this.#search(cells, number)
     for (const cell of cells.slice(from, from + searchedMax)) {
       const later = this.#entry(cell)
@@ -132,21 +132,21 @@ export class Claims {
     }
     // The original was stored, but its exact id is no longer known. Answer with the id of a later message from the same
     // producer, which is still a valid cursor.
-    const settled = this.#entryOrNone(cells.at(-1))?.claim?.settled ?? 0
+    const ackedBelow = this.#entryOrNone(cells.at(-1))?.claim?.ackedBelow ?? 0
     return {
       id: formatId(holder),
-      conflict: number < Math.max(settled, holder.claim?.settled ?? 0) ? settledNumber : undefined,
+      conflict: number < Math.max(ackedBelow, holder.claim?.ackedBelow ?? 0) ? ackedNumber : undefined,
     }
   }
 
   /** Makes a record a holder of its claim, and lets go of the holders that it makes unnecessary. */
   hold(entry: Entry): void {
-    const { database, claim } = entry
+    const { tenant, claim } = entry
     if (!claim) return
-    const account = this.#findAccount(database, claim)
+    const account = this.#findAccount(tenant, claim)
     if (claim.digest !== undefined) {
-      // There may be a million keys, so each keeps only the fields that it needs, and shares its account's subject.
-      entry.claim = { subject: account.subject, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
+      // There may be a million keys, so each keeps only the fields that it needs, and shares its account's user.
+      entry.claim = { user: account.user, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
       this.#add(account, claim, entry, true)
       return
     }
@@ -160,11 +160,11 @@ export class Claims {
    * must already have made a holder.
    */
   holdRun(run: Run): void {
-    const { database, claim } = run[0]
+    const { tenant, claim } = run[0]
     if (!claim || run.length === 1) return
     for (const entry of run) entry.claim = undefined
     lastOf(run).claim = claim
-    this.#extend(this.#findAccount(database, claim), claim, lastOf(run), run.length - 1)
+    this.#extend(this.#findAccount(tenant, claim), claim, lastOf(run), run.length - 1)
   }
 
   /** Adds a holder, and charges the account for the change in the number of its holders. */
@@ -173,7 +173,7 @@ export class Claims {
     const before = cells.length
     if (!this.#insert(cells, entry)) return
     if (isNewRequest) {
-      if (claim.settled) this.#dropSettled(cells, claim.settled)
+      if (claim.ackedBelow) this.#dropAcked(cells, claim.ackedBelow)
       // This moves the claim to the end of the map, which a full budget evicts last.
       account.claims.delete(claim.key)
     }
@@ -231,15 +231,15 @@ export class Claims {
   }
 
   /**
-   * Drops the holders of numbers below `settled`, which the producer will not retry (as in RIFL, Lee et al., SOSP
+   * Drops the holders of numbers below `ackedBelow`, which the producer will not retry (as in RIFL, Lee et al., SOSP
    * 2015). A holder stays unless the next one covers its number, so that a delayed old attempt is still recognized.
    */
-  #dropSettled(cells: number[], settled: number): void {
-    const end = this.#search(cells, settled)
+  #dropAcked(cells: number[], ackedBelow: number): void {
+    const end = this.#search(cells, ackedBelow)
     let kept = 0
     for (let i = 0; i < end; i++) {
       const cell = cells[i] as number
-      if ((this.#entryOrNone(cells[i + 1])?.since ?? settled) <= this.#entry(cell).number) letGo(this.#entry(cell))
+      if ((this.#entryOrNone(cells[i + 1])?.since ?? ackedBelow) <= this.#entry(cell).number) letGo(this.#entry(cell))
       else cells[kept++] = cell
     }
     cells.splice(kept, end - kept)
@@ -282,9 +282,9 @@ export class Claims {
   }
 
   release(entry: Entry): void {
-    const { database, claim } = entry
+    const { tenant, claim } = entry
     if (!entry.isHolder || !claim) return
-    const account = this.#findAccount(database, claim)
+    const account = this.#findAccount(tenant, claim)
     const cells = listCells(account.claims.get(claim.key))
     this.#drop(cells, this.#search(cells, entry.number))
     if (cells.length === 0) account.claims.delete(claim.key)
@@ -299,12 +299,12 @@ export class Claims {
    * Returns the `ClaimAccount` that holds this user's keys or producers, or a new empty one. A new account is
    * registered in the budget only when its first holder is added.
    */
-  #findAccount(database: string, claim: Claim): ClaimAccount {
+  #findAccount(tenant: string, claim: Claim): ClaimAccount {
     if (this.#recent?.claim === claim && this.#recent.account.size > 0) return this.#recent.account
-    const { subject, digest } = claim
+    const { user, digest } = claim
     const budget = this.#context.budgets[digest === undefined ? 'producers' : 'keys']
-    const name = `${database}\0${subject}`
-    const account = budget.accounts.get(name) ?? { name, subject, budget, store: this, claims: new Map(), size: 0 }
+    const name = `${tenant}\0${user}`
+    const account = budget.accounts.get(name) ?? { name, user, budget, store: this, claims: new Map(), size: 0 }
     this.#recent = { claim, account }
     return account
   }
@@ -313,8 +313,8 @@ export class Claims {
    * Returns the holder which proves that this producer's message with sequence number `number` is stored, or undefined
    * if there is none. For an idempotency key, `number` is always 0.
    */
-  #cover(database: string, claim: Claim, number: number): Entry | undefined {
-    const cells = listCells(this.#findAccount(database, claim).claims.get(claim.key))
+  #cover(tenant: string, claim: Claim, number: number): Entry | undefined {
+    const cells = listCells(this.#findAccount(tenant, claim).claims.get(claim.key))
     const holder = this.#entryOrNone(cells[this.#search(cells, number)])
     return holder && holder.since <= number ? holder : undefined
   }
@@ -354,7 +354,7 @@ export class Claims {
  */
 export const findConflicts = (messages: readonly NewMessage[], repeats: readonly (Repeat | undefined)[]) => {
   // A producer's consecutive numbers cannot collide, so most batches need no search.
-  const hasKeys = messages.length > 1 && messages.some(({ claim }) => claim && claim.settled === undefined)
+  const hasKeys = messages.length > 1 && messages.some(({ claim }) => claim && claim.ackedBelow === undefined)
   const firsts = hasKeys ? new Map<string, NewMessage>() : undefined
   return messages.map((message, i): Refusal | undefined => {
     const { claim, number } = message
@@ -408,10 +408,10 @@ export const completeClaims = (
   return (claim) => {
     if (claim !== given)
       completed = claim && {
-        subject: claim.subject,
+        user: claim.user,
         key: claim.key,
         digest: claim.digest,
-        settled: claim.settled,
+        ackedBelow: claim.ackedBelow,
         keyCheckedUpTo,
         holdMs,
       }

@@ -1,13 +1,13 @@
-// Decides who gives way when retained messages or their channels take too much memory: the database that holds most of
+// Decides who gives way when retained messages or their channels take too much memory: the tenant that holds most of
 // the scarce resource, and within it the publisher that holds most. It also limits how much one step removes, for
-// whatever reason. On JetStream, all databases share one instance.
+// whatever reason. On JetStream, all tenants share one instance.
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import { Share } from './share.js'
 
-/** The account of one publisher in one database. See `Accounts`. */
+/** The account of one publisher in one tenant. See `Accounts`. */
 export interface Evictable {
-  readonly database: { readonly name: string }
+  readonly tenant: { readonly name: string }
   readonly publisher: string
   readonly shares: Retained
   /**
@@ -24,7 +24,7 @@ export type Retained = Readonly<Record<'bytes' | 'heap' | 'channels', Share<Evic
 
 /** A limit that the channels of retained messages share with those of subscribers. */
 interface ChannelLimit {
-  readonly limit: { readonly max: number; readonly share: number; roomFor(database: string): number }
+  readonly limit: { readonly max: number; readonly share: number; capacityFor(tenant: string): number }
   /** The bytes that correspond to one unit of the limit. */
   readonly unitBytes: number
   /** Channels give way when less than this fraction of the limit is free, which is before any request is refused. */
@@ -45,14 +45,14 @@ const lastResort = { free: 0.1, own: 0.25 }
 
 /**
  * Messages are charged to their publishers only while they take more than these fractions of their limits, which saves a
- * node with room a fifth of the core's work. Charging begins early enough to be complete when a limit is reached, and
- * for the heap so early that the accounts fit even if each message has a publisher of its own.
+ * node with capacity a fifth of the core's work. Charging begins early enough to be complete when a limit is reached,
+ * and for the heap so early that the accounts fit even if each message has a publisher of its own.
  */
 const chargedFrom = { bytes: 0.75, heap: 0.2 }
 /** The work of charging one message, in the units of `Eviction.work`. */
 const chargeWork = 0.25
 
-/** If channels grow by this factor while they are scarce, room is made without waiting for the next sweep. */
+/** If channels grow by this factor while they are scarce, capacity is made without waiting for the next sweep. */
 const urgentGrowth = 1.02
 
 /** While publishers have to give way, the node logs that at most once in this many milliseconds. */
@@ -127,12 +127,12 @@ export class Eviction implements Retained {
   }
 
   /**
-   * Makes room for new channels. The largest holder first loses its dead channels, and then its oldest messages, which
-   * leaves more channels dead. But no message goes while the dead channels of others take much room.
+   * Makes space for new channels. The largest holder first loses its dead channels, and then its oldest messages, which
+   * leaves more channels dead. But no message goes while the dead channels of others take much capacity.
    */
   fitChannels(): void {
     for (let account = this.channels.largest; account; account = this.channels.largest) {
-      const { name } = account.database
+      const { name } = account.tenant
       this.#fitted = this.channels.amount
       const isNeeded = (): boolean => this.#isCrowded(name, channelShares.dead) && this.mayContinue()
       if (!isNeeded()) return
@@ -148,24 +148,25 @@ export class Eviction implements Retained {
   }
 
   /** Must be called for each channel that gets its first message. */
-  channelAdded(database: string): void {
-    this.isBehind ||=
-      this.channels.amount > this.#fitted * urgentGrowth && this.#isCrowded(database, channelShares.dead)
+  channelAdded(tenant: string): void {
+    this.isBehind ||= this.channels.amount > this.#fitted * urgentGrowth && this.#isCrowded(tenant, channelShares.dead)
   }
 
   /** Tells the operator who has lost messages before their time. */
   report(results: Pick<Results, 'nowMs' | 'report'>): void {
     if (!this.#loser || results.nowMs < this.#reportedMs + reportMs) return
-    results.report('messages_evicted', { database: this.#loser.database.name, subject: this.#loser.publisher })
+    results.report('messages_evicted', { tenant: this.#loser.tenant.name, user: this.#loser.publisher })
     this.#reportedMs = results.nowMs
     this.#loser = undefined
   }
 
-  /** True if a limit is scarce for this database, and these channels of publishers take more than `fraction` of it. */
-  #isCrowded(database: string, fraction: number, channels = this.channels, freeMax = 1): boolean {
+  /** True if a limit is scarce for this tenant, and these channels of publishers take more than `fraction` of it. */
+  #isCrowded(tenant: string, fraction: number, channels = this.channels, freeMax = 1): boolean {
     return this.channelLimits.some(({ limit, unitBytes, free }) => {
       const whole = limit.max * limit.share
-      return limit.roomFor(database) < whole * Math.min(free, freeMax) && channels.amount / unitBytes > whole * fraction
+      return (
+        limit.capacityFor(tenant) < whole * Math.min(free, freeMax) && channels.amount / unitBytes > whole * fraction
+      )
     })
   }
 }

@@ -98,7 +98,7 @@ export const auditHolders = (stores: readonly Channels[], { budgets }: Usage): s
     for (const origin of new Set([...orderedLog.origins, ...forgetting.keys()]))
       for (const { isHolder } of origin.between(0)) if (isHolder) unlisted++
   if (unlisted !== budgets.keys.holders + budgets.producers.holders) broken.push('I11: the budgets are off')
-  for (const { store, claims, size, subject } of Object.values(budgets).flatMap(({ accounts }) => [
+  for (const { store, claims, size, user } of Object.values(budgets).flatMap(({ accounts }) => [
     ...accounts.values(),
   ])) {
     const records = stores.find((each) => each.claims === store)?.orderedLog.records
@@ -108,7 +108,7 @@ export const auditHolders = (stores: readonly Channels[], { budgets }: Usage): s
         holder?.isHolder === true && holder.claim?.key === key && holder.number > (holders[i - 1]?.number ?? -1)
       if (holders.length === 0 || !holders.every(isRight)) broken.push(`I11: ${key} has wrong holders`)
     }
-    if ([...claims.values()].flat().length !== size) broken.push(`I11: the holders of "${subject}" are miscounted`)
+    if ([...claims.values()].flat().length !== size) broken.push(`I11: the holders of "${user}" are miscounted`)
     unlisted -= size
   }
   return unlisted === 0 ? broken : [...broken, `I11: ${unlisted} holders have no account`]

@@ -32,49 +32,48 @@ export const presencePrefix = 'presence:'
 export const isPresenceName = (name: string): boolean => name.startsWith(presencePrefix)
 
 /**
- * Returns the name of the internal database that holds a database's presence leases. Clients cannot name it, because it
+ * Returns the name of the internal tenant that holds a tenant's presence leases. Clients cannot name it, because it
  * has a control character.
  */
-export const leaseDatabaseOf = (database: string): string => `${database}\u0001`
+export const leaseTenantOf = (tenant: string): string => `${tenant}\u0001`
 
-export const isLeaseDatabase = (database: string): boolean => database.endsWith('\u0001')
+export const isLeaseTenant = (tenant: string): boolean => tenant.endsWith('\u0001')
 
 /**
- * Returns a database's name as it is shown in the status and in log output. The name of an internal presence database
+ * Returns a tenant's name as it is shown in the status and in log output. The name of an internal presence tenant
  * contains a control character, which is replaced by " (presence)".
  */
-export const describeDatabase = (database: string): string =>
-  isLeaseDatabase(database) ? `${publicDatabaseOf(database)} (presence)` : database
+export const describeTenant = (tenant: string): string =>
+  isLeaseTenant(tenant) ? `${publicTenantOf(tenant)} (presence)` : tenant
 
-/** Returns the name of the database that clients see, for either that database or its internal lease database. */
-export const publicDatabaseOf = (database: string): string =>
-  isLeaseDatabase(database) ? database.slice(0, -1) : database
+/** Returns the name of the tenant that clients see, for either that tenant or its internal lease tenant. */
+export const publicTenantOf = (tenant: string): string => (isLeaseTenant(tenant) ? tenant.slice(0, -1) : tenant)
 
 /**
- * The kinds of channels in the internal presence database:
- * - `lease`: says that a user is in a room, for one visit.
- * - `left`: says that the user has ended that visit with a leave.
+ * The kinds of channels in the internal presence tenant:
+ * - `lease`: says that a user is in a room, for one presence session.
+ * - `left`: says that the user has ended that presence session with a leave.
  * - `update`: the latest presence state that the user has published.
  * - `copy`: a copy of that state, which is republished so that the state does not expire.
  */
 export type PresenceKind = 'lease' | 'left' | 'update' | 'copy'
 
 /**
- * The parts of a channel name in the internal presence database. `visit` is empty in the channels for a user's state,
- * and for clients that gave no visit.
+ * The parts of a channel name in the internal presence tenant. `presenceSession` is empty in the channels for a user's
+ * state, and for clients that gave no presence session.
  */
-export type PresenceName = readonly [room: string, member: string, visit: string, kind: PresenceKind]
+export type PresenceName = readonly [room: string, member: string, presenceSession: string, kind: PresenceKind]
 
 export const joinPresenceName = (...parts: PresenceName): string => parts.join('\0')
 
 export const splitPresenceName = (name: string): PresenceName => name.split('\0') as unknown as PresenceName
 
-export const leaseName = ({ channel, id, visit = '' }: Membership): string =>
-  joinPresenceName(channel, id, visit, 'lease')
+export const leaseName = ({ channel, id, presenceSession = '' }: Membership): string =>
+  joinPresenceName(channel, id, presenceSession, 'lease')
 
 /**
- * Takes a channel name in the internal presence database, and returns the name with the same room, user and visit but
- * a different `kind`.
+ * Takes a channel name in the internal presence tenant, and returns the name with the same room, user and presence
+ * session but a different `kind`.
  */
 export const siblingName = (name: string, kind: PresenceKind): string =>
   name.slice(0, name.lastIndexOf('\0') + 1) + kind

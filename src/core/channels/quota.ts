@@ -1,13 +1,13 @@
-// How clients share a limit. The rule is the same everywhere: when room is scarce, whoever holds most gives way.
+// How clients share a limit. The rule is the same everywhere: when capacity is scarce, whoever holds most gives way.
 //
-// `SharedLimit` divides a limit among databases or addresses. `Quota` adds the users (payers): it refuses those who
+// `SharedLimit` divides a limit among tenants or addresses. `Quota` adds the users (payers): it refuses those who
 // hold much, and takes back from the largest payer what a smaller one needs. `Headroom` is for queues, from which
 // nothing can be taken back. docs/limits.md lists what each of them guards.
 
 export const shareLimits = {
   /** A user who holds at most this fraction of a limit holds little. Nothing is ever taken back from such a user. */
   little: 0.005,
-  /** While room is scarce, a user may hold this fraction of what is still free. */
+  /** While capacity is scarce, a user may hold this fraction of what is still free. */
   ofFree: 0.25,
   /**
    * A user gives way only if it holds this many times as much as the user who asks, and as the average user. Otherwise
@@ -21,9 +21,9 @@ export const shareLimits = {
 }
 
 /**
- * A limit that several groups share. A group is a database, an address or a payer. Each group may use the fraction
- * `share` of what the others have not taken. So some room always remains for the next group, while a single group can
- * use nearly the whole limit.
+ * A limit that several groups share. A group is a tenant, an address or a payer. Each group may use the fraction
+ * `share` of what the others have not taken. So some capacity always remains for the next group, while a single group
+ * can use nearly the whole limit.
  */
 export class SharedLimit {
   used = 0
@@ -35,17 +35,17 @@ export class SharedLimit {
     readonly share: number,
   ) {}
 
-  /** The room of the group that uses most, which is the first to be refused. */
-  get leastRoom(): number {
-    return this.#roomBeside([...this.#byGroup.values()].reduce((a, b) => Math.max(a, b), 0))
+  /** The capacity of the group that uses most, which is the first to be refused. */
+  get leastCapacity(): number {
+    return this.#capacityBeside([...this.#byGroup.values()].reduce((a, b) => Math.max(a, b), 0))
   }
 
   /** Returns how much more this group may use. */
-  roomFor(group: string): number {
-    return this.#roomBeside(this.usedBy(group))
+  capacityFor(group: string): number {
+    return this.#capacityBeside(this.usedBy(group))
   }
 
-  #roomBeside(own: number): number {
+  #capacityBeside(own: number): number {
     return Math.ceil((own + this.max - this.used) * this.share) - own
   }
 
@@ -77,7 +77,7 @@ export class Holdings<Item> {
   readonly #byPayer = new Map<string | undefined, Held<Item>>()
   readonly #zeros: number[] = []
 
-  /** Makes room for the amounts of one more quota, and returns their index. Nothing may be held yet. */
+  /** Makes space for the amounts of one more quota, and returns their index. Nothing may be held yet. */
   addColumn(): number {
     return this.#zeros.push(0) - 1
   }
@@ -130,7 +130,7 @@ export class Holdings<Item> {
 }
 
 /**
- * A limit that databases and their users share. The caller asks `admits`, counts what it allocates, and then ends the
+ * A limit that tenants and their users share. The caller asks `admits`, counts what it allocates, and then ends the
  * items that `takeBack` yields. In this order, nothing vanishes while a request is being handled, and nobody loses
  * anything for a request that fails for another reason.
  */
@@ -138,19 +138,19 @@ export class Quota<Item> extends SharedLimit {
   readonly #column: number
   /** The number of payers that hold anything, and what they hold together. */
   readonly #payers = { count: 0, used: 0 }
-  /** The few payers who hold more than a little, each with its database. A full node searches only these. */
+  /** The few payers who hold more than a little, each with its tenant. A full node searches only these. */
   readonly #large = new Map<string, string>()
   /** Set if a request was admitted at the expense of `payer`, who must give way until only `level` is used. */
   debt: { readonly payer: string; readonly level: number } | undefined
 
   constructor(
     max: number,
-    { databaseShare }: { readonly databaseShare: number },
+    { maxTenantShare }: { readonly maxTenantShare: number },
     /** What can be taken back. */
     readonly holdings = new Holdings<Item>(),
     private readonly reserve = shareLimits.narrowReserve,
   ) {
-    super(max, databaseShare / 100)
+    super(max, maxTenantShare / 100)
     this.#column = holdings.addColumn()
   }
 
@@ -158,38 +158,40 @@ export class Quota<Item> extends SharedLimit {
     return this.holdings.amountOf(payer, this.#column)
   }
 
-  /** Adds `amount` to the usage of a database, and `charged` to that of a payer. Negative amounts release them. */
-  override add(database: string, amount: number, payer?: string, charged = amount): void {
-    super.add(database, amount)
+  /** Adds `amount` to the usage of a tenant, and `charged` to that of a payer. Negative amounts release them. */
+  override add(tenant: string, amount: number, payer?: string, charged = amount): void {
+    super.add(tenant, amount)
     if (payer === undefined) return
     const held = this.holdings.add(payer, this.#column, charged)
     this.#payers.used += charged
     this.#payers.count += Number(held > 0) - Number(held > charged)
-    if (held > this.max * shareLimits.little) this.#large.set(payer, database)
+    if (held > this.max * shareLimits.little) this.#large.set(payer, tenant)
     else if (this.#large.size > 0) this.#large.delete(payer)
   }
 
-  /** True if `add` may be called with these arguments, because there is room, or because a larger payer gives way. */
-  admits(database: string, amount: number, payer?: string, charged = amount): boolean {
-    const room = this.roomFor(database)
-    const isScarce = room - amount < Math.floor(this.max * this.share * this.reserve)
+  /**
+   * True if `add` may be called with these arguments, because there is capacity, or because a larger payer gives way.
+   */
+  admits(tenant: string, amount: number, payer?: string, charged = amount): boolean {
+    const capacity = this.capacityFor(tenant)
+    const isScarce = capacity - amount < Math.floor(this.max * this.share * this.reserve)
     if (!isScarce) return true
     const own = charged + this.heldBy(payer)
-    if (amount <= room && (payer === undefined || isModest(own, room, this.max))) return true
-    const largest = this.#findLargest(database, own)
+    if (amount <= capacity && (payer === undefined || isModest(own, capacity, this.max))) return true
+    const largest = this.#findLargest(tenant, own)
     if (largest !== undefined) this.debt ??= { payer: largest, level: Math.min(this.used, this.max) }
     return largest !== undefined
   }
 
-  /** Returns the payer who must give way to a user of this database who wants to hold `own`, if there is one. */
-  #findLargest(database: string, own: number): string | undefined {
+  /** Returns the payer who must give way to a user of this tenant who wants to hold `own`, if there is one. */
+  #findLargest(tenant: string, own: number): string | undefined {
     const payers = this.#payers
     let largest: string | undefined
     let most = own * shareLimits.excess
     for (const [payer, home] of this.#large) {
       const held = this.heldBy(payer)
-      // A database that has used up its share must not grow at the expense of a smaller database.
-      if (held <= most || !this.holdings.get(payer) || (home !== database && held <= this.usedBy(database))) continue
+      // A tenant that has used up its share must not grow at the expense of a smaller tenant.
+      if (held <= most || !this.holdings.get(payer) || (home !== tenant && held <= this.usedBy(tenant))) continue
       largest = payer
       most = held
     }
@@ -211,7 +213,7 @@ export class Quota<Item> extends SharedLimit {
 
 /**
  * Keeps the last part of a queue for users who add little to it. A queue empties by itself, so it is enough to count
- * what each user has added since room became scarce, and a queue with room costs no accounting.
+ * what each user has added since capacity became scarce, and a queue with capacity costs no accounting.
  */
 export class Headroom {
   readonly #added = new Map<string | undefined, number>()
@@ -220,19 +222,19 @@ export class Headroom {
 
   /** Returns true, and charges the payer, if it may add `amount` to a queue that holds `used`. */
   take(payer: string | undefined, amount: number, used: number): boolean {
-    const room = this.max - used
-    if (amount > room) return false
-    if (room >= this.max * shareLimits.wideReserve) {
+    const capacity = this.max - used
+    if (amount > capacity) return false
+    if (capacity >= this.max * shareLimits.wideReserve) {
       if (this.#added.size > 0) this.#added.clear()
       return true
     }
     const own = amount + (this.#added.get(payer) ?? 0)
-    if (!isModest(own, room, this.max)) return false
+    if (!isModest(own, capacity, this.max)) return false
     if (payer !== undefined) this.#added.set(payer, own)
     return true
   }
 }
 
-/** True if a user may hold `own` of a limit although only `room` is left of it. */
-const isModest = (own: number, room: number, max: number): boolean =>
-  own <= Math.max(1, max * shareLimits.little, room * shareLimits.ofFree)
+/** True if a user may hold `own` of a limit although only `capacity` is left of it. */
+const isModest = (own: number, capacity: number, max: number): boolean =>
+  own <= Math.max(1, max * shareLimits.little, capacity * shareLimits.ofFree)

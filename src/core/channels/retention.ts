@@ -3,8 +3,8 @@
 import { missing } from '../log/missing.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
-import { isLeaseDatabase, isPresenceName } from './names.js'
-import { keptMsOf, revocationDatabase } from './revocations.js'
+import { isLeaseTenant, isPresenceName } from './names.js'
+import { keptMsOf, revocationTenant } from './revocations.js'
 
 /**
  * The retention rule of one channel: how many messages it keeps, and whether subscribers are told when they have missed
@@ -15,11 +15,11 @@ export interface Retention {
   /** True if the newest message replaces all earlier ones. A replaced message is skipped, and no gap is reported. */
   readonly isState: boolean
   /**
-   * Set for presence channels, whose messages are kept for this long and are never evicted to make room for other
+   * Set for presence channels, whose messages are kept for this long and are never evicted to make space for other
    * messages.
    */
   readonly pinnedMs?: number
-  /** Set if the messages that this node accepts for the channel are lasting values, which are kept for this long. */
+  /** Set if the messages that this node accepts for the channel are last values, which are kept for this long. */
   readonly lastsMs?: number
 }
 
@@ -34,11 +34,11 @@ export const parseRetentionRule = (text: string): (Retention & { readonly glob: 
   return age ? { ...rule, lastsMs: Number(age) * (unitMs[unit] ?? missing()) } : rule
 }
 
-export const hasLastingRule = (rules: readonly string[]): boolean =>
+export const hasLastValueRule = (rules: readonly string[]): boolean =>
   rules.some((text) => parseRetentionRule(text)?.lastsMs !== undefined)
 
 /** Returns a function that finds the retention of a channel. The first rule that matches counts. */
-export const createRetentionLookup = (options: CoreOptions): ((database: string, name: string) => Retention) => {
+export const createRetentionLookup = (options: CoreOptions): ((tenant: string, name: string) => Retention) => {
   const rules = options.channelRetention.flatMap((text) => parseRetentionRule(text) ?? [])
   const usual = { count: options.retentionCount, isState: false }
   // Keep presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough. A
@@ -46,9 +46,9 @@ export const createRetentionLookup = (options: CoreOptions): ((database: string,
   // connection.
   const lease = { count: 1, isState: true, pinnedMs: 2 * options.presenceTimeoutMs }
   const list = { count: 1, isState: true, pinnedMs: options.retentionMs }
-  return (database, name) => {
-    if (isLeaseDatabase(database)) return lease
-    if (database === revocationDatabase) return { count: 1, isState: true, lastsMs: keptMsOf(name) }
+  return (tenant, name) => {
+    if (isLeaseTenant(tenant)) return lease
+    if (tenant === revocationTenant) return { count: 1, isState: true, lastsMs: keptMsOf(name) }
     return isPresenceName(name) ? list : (rules.find(({ glob }) => glob.matches(name)) ?? usual)
   }
 }

@@ -1,5 +1,5 @@
 // Counts how much of one resource each holder has, and finds the largest holder without a search. Shares form a tree:
-// for retained messages, the node's total consists of the shares of databases, and those of the shares of publishers.
+// for retained messages, the node's total consists of the shares of tenants, and those of the shares of publishers.
 
 /** An amount of one resource, which also counts towards the share `whole`. Only the leaves of the tree have a holder. */
 export class Share<Holder> {

@@ -1,7 +1,7 @@
-// Memory accounting: what channels, subscribers and messages cost, and whether there is room for more. Stores and
-// presence ask here before they keep anything for a client. `quota.ts` has the rule by which databases and users
+// Memory accounting: what channels, subscribers and messages cost, and whether there is capacity for more. Stores and
+// presence ask here before they keep anything for a client. `quota.ts` has the rule by which tenants and users
 // (payers) share each limit.
-import { overBudget, overQuota, type Refusal } from '../errors.js'
+import { overQuota, overUserQuota, type Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
 import type { Channel, WaitingSubscription } from './channel.js'
@@ -32,7 +32,7 @@ export const costs = {
 } as const
 
 /**
- * The fraction of `memoryBytes` for retained messages, beyond which some are evicted. It is fixed, so that
+ * The fraction of `maxMemory` for retained messages, beyond which some are evicted. It is fixed, so that
  * messages and subscribers never compete for memory.
  */
 const messageShare = 0.25
@@ -41,8 +41,8 @@ const messageShare = 0.25
 const keptFree = { memory: 0.4, channels: 0.2 }
 
 /**
- * The memory budgets for idempotency keys and for producers, as fractions of `memoryBytes`. They come on top of
- * `memoryBytes`, not out of it. Half of this memory lies outside the heap.
+ * The memory budgets for idempotency keys and for producers, as fractions of `maxMemory`. They come on top of
+ * `maxMemory`, not out of it. Half of this memory lies outside the heap.
  */
 const claimShares = { keys: 0.25, producers: 0.1 }
 
@@ -53,17 +53,17 @@ const claimShares = { keys: 0.25, producers: 0.1 }
 export const subscriptionsPerPayer = 250_000
 
 /**
- * The fraction of its memory and of its connections that a node does not offer as room for subscribers. Clients differ
- * in what they need, so a node refuses some of them before it has quite reached these limits.
+ * The fraction of its memory and of its connections that a node does not offer as capacity for subscribers. Clients
+ * differ in what they need, so a node refuses some of them before it has quite reached these limits.
  */
-export const roomMargin = 0.05
+export const capacityMargin = 0.05
 
 /** What the node can take back from a user: a waiting poll or stream, or a pattern. */
 export type Holding = WaitingSubscription | Channel
 
 /**
- * Tracks the memory that a node holds for clients, and decides whether there is room for more. On JetStream, all
- * databases share one instance.
+ * Tracks the memory that a node holds for clients, and decides whether there is capacity for more. On JetStream, all
+ * tenants share one instance.
  */
 export class Usage {
   readonly channels: Quota<never>
@@ -83,26 +83,26 @@ export class Usage {
   readonly unconfirmed: Headroom
 
   constructor(options: CoreOptions) {
-    const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY
+    const maxMemory = options.maxMemory || Number.POSITIVE_INFINITY
     const createBudget = (kind: keyof typeof claimShares): ClaimBudget =>
-      new ClaimBudget(kind, Math.min(options.keysMax, Math.floor((memoryBytes * claimShares[kind]) / costs.key)))
+      new ClaimBudget(kind, Math.min(options.keysMax, Math.floor((maxMemory * claimShares[kind]) / costs.key)))
     this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
     this.subscribers = new Quota(options.subscribersMax, options, this.holdings)
     this.subscriptions = new Quota(options.subscriptionsMax, options, this.holdings)
-    this.memory = new Quota(memoryBytes * (1 - messageShare), options, this.holdings, shareLimits.wideReserve)
-    this.channels = new Quota(options.channelsMax, options)
+    this.memory = new Quota(maxMemory * (1 - messageShare), options, this.holdings, shareLimits.wideReserve)
+    this.channels = new Quota(options.maxChannels, options)
     this.unconfirmed = new Headroom(options.unacknowledgedBytes)
-    this.revocations = new Revocations(memoryBytes)
-    this.eviction = new Eviction(options, memoryBytes * messageShare, [
+    this.revocations = new Revocations(maxMemory)
+    this.eviction = new Eviction(options, maxMemory * messageShare, [
       { limit: this.memory, unitBytes: 1, free: keptFree.memory },
       { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },
     ])
   }
 
-  /** An estimate of how many more subscribers of any database fit into the memory, for load balancing. */
-  get memoryRoom(): number {
+  /** An estimate of how many more subscribers of any tenant fit into the memory, for load balancing. */
+  get memoryCapacity(): number {
     const { memory } = this
-    const bytes = Number.isFinite(memory.max) ? memory.leastRoom - memory.max * roomMargin : memory.max
+    const bytes = Number.isFinite(memory.max) ? memory.leastCapacity - memory.max * capacityMargin : memory.max
     return Math.floor(bytes / (costs.subscriber + costs.channel))
   }
 
@@ -110,34 +110,34 @@ export class Usage {
    * Returns a refusal unless `payer` may take `amount` more of a limit. Its status is 429 if only this user is refused,
    * and 503 if the node is full. See `Quota.add` for `charged`.
    */
-  check(limit: QuotaName, database: string, amount: number, payer?: string, charged = amount): Refusal | undefined {
-    if (this[limit].admits(database, amount, payer, charged)) return undefined
-    if (amount > this[limit].roomFor(database)) return overQuota(limit)
-    return overBudget(`the node is short of ${limit}, and this subject holds much: use fewer channels, or wait`)
+  check(limit: QuotaName, tenant: string, amount: number, payer?: string, charged = amount): Refusal | undefined {
+    if (this[limit].admits(tenant, amount, payer, charged)) return undefined
+    if (amount > this[limit].capacityFor(tenant)) return overQuota(limit)
+    return overUserQuota(`the node is short of ${limit}, and this user holds much: use fewer channels, or wait`)
   }
 
   /**
    * Returns a refusal if a limit forbids this subscriber to wait on this many channels, or undefined if it may wait.
    */
-  checkSubscriber({ payer, headBytes = 0 }: Subscriber, database: string, channels: number): Refusal | undefined {
+  checkSubscriber({ payer, headBytes = 0 }: Subscriber, tenant: string, channels: number): Refusal | undefined {
     if (this.subscriptions.heldBy(payer) + channels > subscriptionsPerPayer)
-      return overBudget(`a subject follows at most ${subscriptionsPerPayer} channels at a node: give each user a sub`)
+      return overUserQuota(`a user follows at most ${subscriptionsPerPayer} channels at a node: give each user a sub`)
     const bytes = costs.subscriber + channels * costs.subscription
     return (
-      this.check('subscribers', database, 1, payer) ??
-      this.check('subscriptions', database, channels, payer) ??
-      this.check('memory', database, bytes, payer, bytes + headBytes + channels * costs.channel)
+      this.check('subscribers', tenant, 1, payer) ??
+      this.check('subscriptions', tenant, channels, payer) ??
+      this.check('memory', tenant, bytes, payer, bytes + headBytes + channels * costs.channel)
     )
   }
 
   /** Updates all counts for a subscriber: `count` is 1 when it starts to wait, and -1 when it stops. */
   countSubscriber(subscription: WaitingSubscription, count: 1 | -1): void {
     const { channels, payer } = subscription
-    const database = channels[0]?.database ?? ''
+    const tenant = channels[0]?.tenant ?? ''
     const bytes = bytesOf(subscription) + channels.length * costs.subscription
-    this.subscribers.add(database, count, payer)
-    this.subscriptions.add(database, count * channels.length, payer)
-    this.memory.add(database, count * bytes, payer, count * chargeOf(subscription))
+    this.subscribers.add(tenant, count, payer)
+    this.subscriptions.add(tenant, count * channels.length, payer)
+    this.memory.add(tenant, count * bytes, payer, count * chargeOf(subscription))
     if (count > 0) this.holdings.hold(payer, subscription)
     else this.holdings.release(payer, subscription)
   }

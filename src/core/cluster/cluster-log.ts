@@ -78,7 +78,7 @@ export abstract class ClusterLog {
     this.random = random
     this.results = results
     const unknownOrigins = new UnknownOrigins({
-      originStatus: (id, seq) => (isStreamId(id) ? 'other_log' : this.tombstones.originStatus(id, seq)),
+      originStatus: (id, seq) => (isStreamId(id) ? 'log_replaced' : this.tombstones.originStatus(id, seq)),
       viewSince: () => this.viewSinceMs,
       latestMs: () => this.latestMs,
       graceMs: silenceMs + newsMs,

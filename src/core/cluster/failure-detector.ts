@@ -125,10 +125,10 @@ export class PeerState {
   }
 }
 
-/** Gossip stops passing on the state of a node that has been silent for this many times `suspectMs`. */
+/** Gossip stops passing on the state of a node that has been silent for this many times `suspectTimeoutMs`. */
 const gossipLives = 3
 /**
- * When the table of peers is full, a peer without a link that has been silent for this long makes room for a new one.
+ * When the table of peers is full, a peer without a link that has been silent for this long makes space for a new one.
  */
 const forgetMs = 60_000
 
@@ -141,7 +141,7 @@ export class FailureDetector {
    */
   readonly #links = new Set<NodeId>()
   /**
-   * Nodes that an operator has removed, but that this node has never heard of. The roster of `--min-members` may still
+   * Nodes that an operator has removed, but that this node has never heard of. The roster of `--quorum` may still
    * list them.
    */
   readonly #removedUnknown = new Set<NodeId>()
@@ -159,16 +159,17 @@ export class FailureDetector {
   }
 
   /** False if the peer has announced that it stops, refuses connections, or has been silent for `silenceMs`. */
-  showsLife(peer: PeerState, nowMs: number, silenceMs = this.options.suspectMs): boolean {
+  showsLife(peer: PeerState, nowMs: number, silenceMs = this.options.suspectTimeoutMs): boolean {
     return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
   }
 
   /**
-   * True if the node with this id will not return: it has left, was removed, or has been silent for `--gone-timeout`.
+   * True if the node with this id will not return: it has left, was removed, or has been silent for
+   * `--dead-node-timeout`.
    */
   isGone(id: NodeId, nowMs: number): boolean {
     const peer = this.#peers.get(id)
-    if (!peer) return this.#removedUnknown.has(id) || this.silentMs(id, nowMs) >= this.options.goneMs
+    if (!peer) return this.#removedUnknown.has(id) || this.silentMs(id, nowMs) >= this.options.deadNodeTimeoutMs
     return peer.state.leaving || this.isForgotten(peer, nowMs)
   }
 
@@ -177,7 +178,7 @@ export class FailureDetector {
     return Math.floor(nowMs - (this.#peers.get(id)?.aliveMs ?? this.#silentSinceMs.get(id) ?? nowMs))
   }
 
-  /** Starts `--gone-timeout` for the nodes of the roster that this node has never heard from. */
+  /** Starts `--dead-node-timeout` for the nodes of the roster that this node has never heard from. */
   noteRoster({ nodes }: Roster, nowMs: number): void {
     for (const { id, silentMs } of nodes)
       if (id !== this.self && !this.#peers.has(id) && !this.#silentSinceMs.has(id))
@@ -273,7 +274,7 @@ export class FailureDetector {
       if (state.id === this.self) continue
       const known = this.#peers.get(state.id)
       if (known) known.update(state, nowMs)
-      else if (this.#makeRoom(nowMs)) this.#admit(new PeerState(state, nowMs), nowMs)
+      else if (this.#makeSpace(nowMs)) this.#admit(new PeerState(state, nowMs), nowMs)
     }
     this.#countHearers()
     return this.#judgeNames(nowMs)
@@ -324,7 +325,7 @@ export class FailureDetector {
     return aLives && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
   }
 
-  #makeRoom(nowMs: number): boolean {
+  #makeSpace(nowMs: number): boolean {
     if (this.#peers.size < this.options.membersMax) return true
     for (const peer of this.#peers.values()) {
       if (peer.linked || (!peer.superseded && nowMs - peer.aliveMs < forgetMs)) continue
@@ -340,7 +341,7 @@ export class FailureDetector {
 
   /** Returns the states of the peers that were alive recently, which this node passes on in its heartbeats. */
   gossip(nowMs: number): MemberState[] {
-    const recentMs = nowMs - gossipLives * this.options.suspectMs
+    const recentMs = nowMs - gossipLives * this.options.suspectTimeoutMs
     return [...this.#peers.values()]
       .filter((peer) => !peer.superseded && !peer.isRemoved && peer.aliveMs > recentMs)
       .map((peer) => peer.state)
@@ -352,7 +353,7 @@ export class FailureDetector {
   }
 
   #hears(peer: PeerState, nowMs: number): boolean {
-    return peer.linked && nowMs - peer.heardMs < this.options.suspectMs
+    return peer.linked && nowMs - peer.heardMs < this.options.suspectTimeoutMs
   }
 
   /**
@@ -377,7 +378,7 @@ export class FailureDetector {
 
   /** True if the direct link to the peer has been silent for half of the suspect timeout. */
   #isQuiet(peer: PeerState, nowMs: number): boolean {
-    return nowMs - peer.heardMs > this.options.suspectMs / 2
+    return nowMs - peer.heardMs > this.options.suspectTimeoutMs / 2
   }
 
   /**
@@ -389,7 +390,7 @@ export class FailureDetector {
     if (!this.direct(peer, nowMs)) return this.via(peer, nowMs)
     const quiet = this.#isQuiet(peer, nowMs)
     if (quiet) peer.quietMs = nowMs
-    if (!quiet && nowMs - peer.detouredMs > this.options.suspectMs / 2) return undefined
+    if (!quiet && nowMs - peer.detouredMs > this.options.suspectTimeoutMs / 2) return undefined
     const other = this.via(peer, nowMs)
     return other && !this.#isQuiet(other, nowMs) ? other : undefined
   }
@@ -404,7 +405,8 @@ export class FailureDetector {
     if (direct) peer.detouredMs = Number.NEGATIVE_INFINITY
     // Record the detour, unless this node has recently found the direct link silent and relayed its own messages. The
     // peer would then be relaying only in response to that, which says nothing about the link.
-    else if (nowMs - peer.quietMs > 2 * this.options.suspectMs && !this.#isQuiet(peer, nowMs)) peer.detouredMs = nowMs
+    else if (nowMs - peer.quietMs > 2 * this.options.suspectTimeoutMs && !this.#isQuiet(peer, nowMs))
+      peer.detouredMs = nowMs
   }
 
   /** Returns those of the given members whose route has changed since the last call. */
@@ -433,7 +435,7 @@ export class FailureDetector {
   /**
    * True if a node outside this view may still be running. Such a node could return with old records, and its clients
    * could bring their cursors to this node. A silent node may merely be cut off, so it counts as running until
-   * `--gone-timeout` has passed.
+   * `--dead-node-timeout` has passed.
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {
     for (const { superseded, refused, id } of this.#peers.values())

@@ -95,7 +95,7 @@ export class PageReceiver {
     stream.taken = page.number
     stream.isComplete = page.isComplete
     stream.currentUntilMs = page.isComplete
-      ? now.ms + options.suspectMs / 2
+      ? now.ms + options.suspectTimeoutMs / 2
       : Math.min(stream.currentUntilMs, now.ms + queueMs)
     this.#noteProgress(page.remaining, now.ms)
     // From that far away, this node would answer every proposal too late, so it must not become current. The next stream

@@ -32,7 +32,7 @@ const scanMax = 20_000
 const raisedMax = 50_000
 /** The size that a floor counts in a page, besides its names. */
 const floorBytes = 32
-/** A stream ends if its receiver has been silent for this many times `suspectMs`. */
+/** A stream ends if its receiver has been silent for this many times `suspectTimeoutMs`. */
 const silences = 3
 
 export interface SenderContext {
@@ -93,7 +93,7 @@ export class PageSender {
   flush(): void {
     const { now, options } = this.#log
     for (const [peer, stream] of this.#streams) {
-      if (now.ms - stream.heardMs > silences * options.suspectMs) this.#streams.delete(peer)
+      if (now.ms - stream.heardMs > silences * options.suspectTimeoutMs) this.#streams.delete(peer)
       else if (stream.nextMs <= now.ms) this.#send(peer, stream, Math.min(options.frameBytes, stream.window.bytes / 2))
     }
   }
@@ -279,8 +279,8 @@ class OutgoingStream {
       for (const { origin, end, floors } of open) {
         const seq = Math.min(end, channel.floors.get(origin)?.seq ?? 0)
         if (!this.#owesFloor(origin, seq)) continue
-        floors.push({ database: channel.database, channel: channel.name, seq })
-        bytes += channel.database.length + channel.name.length + floorBytes
+        floors.push({ tenant: channel.tenant, channel: channel.name, seq })
+        bytes += channel.tenant.length + channel.name.length + floorBytes
       }
     }
     return bytes

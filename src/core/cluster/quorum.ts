@@ -1,4 +1,4 @@
-// Decides whether a set of nodes may form a view under `--min-members` (rule R11 in ARCHITECTURE.md).
+// Decides whether a set of nodes may form a view under `--quorum` (rule R11 in ARCHITECTURE.md).
 //
 // Two majorities always share a node, and that node carries the acknowledged messages from one view into the next. A
 // restarted node has lost its memory, so it cannot play that part. As in the recovery protocol of Viewstamped
@@ -15,13 +15,13 @@ export interface Voter extends NamedNode {
 }
 
 export interface QuorumRules {
-  readonly minMembers: number
+  readonly quorum: number
   /**
    * True if every member of the proposer's current view is either in the proposed view or has announced that it is
    * leaving. No newer view can then exist elsewhere.
    */
   readonly isHandedOver: boolean
-  /** True if the node with this id has left, was removed, or has been silent for `--gone-timeout`. */
+  /** True if the node with this id has left, was removed, or has been silent for `--dead-node-timeout`. */
   isGone(id: NodeId): boolean
   silentMs(id: NodeId): number
 }
@@ -52,24 +52,24 @@ export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, '
  * first of `voters` must be the proposer, which is recorded as the cluster's founder if no voter has a roster yet.
  */
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
-  const { minMembers, isHandedOver, isGone, silentMs } = rules
+  const { quorum, isHandedOver, isGone, silentMs } = rules
   const rosters = voters.map(({ roster }) => roster)
   // A voter may know of a loss that no installed view has reported to the subscribers yet.
   const owesGap = rosters.some(({ hasLoss }) => hasLoss)
-  if (minMembers === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: owesGap } }
+  if (quorum === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: owesGap } }
   const best = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
   const votes = countVotes(best, voters)
   const known = new Map([...rosters, best].flatMap(({ nodes }) => nodes.map((node) => [node.name, node])))
   const absent = [...known.values()].filter(({ id, name }) => !isGone(id) && voters.every((each) => each.name !== name))
-  // Check that some voter took part in every earlier quorum. `minMembers` votes guarantee that, and so do fewer if the
+  // Check that some voter took part in every earlier quorum. `quorum` votes guarantee that, and so do fewer if the
   // quorum is large, such as 2 of 2 or 3 of 4. But fewer votes may not add a new node while another is absent, because
   // the absent node would keep computing quorums with the old cluster size.
   const keepsSize = absent.length === 0 || voters.every(({ name }) => known.has(name))
-  const remembers = known.size === 0 || votes >= minMembers || (votes + minMembers > known.size && keepsSize)
+  const remembers = known.size === 0 || votes >= quorum || (votes + quorum > known.size && keepsSize)
   const isSafe = remembers || isHandedOver
-  // Check whether the whole cluster is present, in which case there is nobody to wait for. `minMembers` is meant to be
-  // a majority, so the cluster has at most `2 * minMembers - 1` nodes.
-  const isComplete = voters.length >= 2 * minMembers - 1
+  // Check whether the whole cluster is present, in which case there is nobody to wait for. `quorum` is meant to be
+  // a majority, so the cluster has at most `2 * quorum - 1` nodes.
+  const isComplete = voters.length >= 2 * quorum - 1
   const hasLoss = !isSafe || owesGap || voters.some((voter) => isForeignTo(best, voter))
   const nodes = [...absent, ...voters].map(({ id, name }) => ({ id, name, silentMs: silentMs(id) }))
   return { awaited: isSafe || isComplete ? [] : absent, roster: { founder: best.founder, nodes, hasLoss } }

@@ -81,9 +81,9 @@ export class Staging {
 
   /** True if more is staged than a sender can retain and have in flight, so that the copy may never end. */
   get isFull(): boolean {
-    // Lasting values may take as many bytes again as the other messages.
+    // Last values may take as many bytes again as the other messages.
     const { options, store } = this.#context
-    return this.bytes > options.retentionBytes * (store.channels.lasting.isInUse ? 2 : 1) + windowLimits.most
+    return this.bytes > options.retentionBytes * (store.channels.lastValues.isInUse ? 2 : 1) + windowLimits.most
   }
 
   /** True if no batch is staged only in part. */

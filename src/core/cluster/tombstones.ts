@@ -105,12 +105,12 @@ export class Tombstones {
    * the log would look incomplete to a member that still has it.
    */
   expired(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): LogEnd[] {
-    const carried = this.due(members, view, proposed, nowMs).filter(({ lastingSeqs }) => lastingSeqs.size === 0)
+    const carried = this.due(members, view, proposed, nowMs).filter(({ lastValueSeqs }) => lastValueSeqs.size === 0)
     return carried.map(({ id, time }) => [id, time])
   }
 
   /**
-   * Returns the logs that are ready to be discarded, including those whose lasting values must be carried over first.
+   * Returns the logs that are ready to be discarded, including those whose last values must be carried over first.
    */
   due(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
     const atMs = nowMs - lives * this.options.retentionMs
@@ -128,9 +128,9 @@ export class Tombstones {
     // cursor without an entry for the log has read all of it.
     const isRead = (origin: OriginLog): boolean => !missed(origin) && (origin.received === 0 || this.#hasLater(origin))
     // True if the log's node died so recently that a lagging observer may not know it yet. Such an observer keeps
-    // serving clients for up to `--observer-lag`.
+    // serving clients for up to `--max-observer-lag`.
     const isNews = ({ id }: OriginLog): boolean =>
-      (this.#ends.get(id)?.later?.sinceMs ?? Number.NEGATIVE_INFINITY) > nowMs - this.options.observerLagMs
+      (this.#ends.get(id)?.later?.sinceMs ?? Number.NEGATIVE_INFINITY) > nowMs - this.options.maxObserverLagMs
     const isOver = (origin: OriginLog): boolean =>
       crowding.has(origin)
         ? this.#hasLater(origin) || !missed(origin)
@@ -144,7 +144,7 @@ export class Tombstones {
 
   /**
    * Returns the dead nodes' logs that must be discarded early, oldest first, even if they still have messages. This
-   * happens when a node in a crash loop leaves more logs than a cursor has room for.
+   * happens when a node in a crash loop leaves more logs than a cursor has capacity for.
    */
   #crowding(dead: readonly OriginLog[]): ReadonlySet<OriginLog> {
     const most = Math.floor(this.options.cursorOriginsMax * deadShare)

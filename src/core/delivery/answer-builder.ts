@@ -144,7 +144,14 @@ export class AnswerBuilder {
 
   #page(limit: number, bytes = this.context.options.answerBytes, workMax = Number.POSITIVE_INFINITY): PageBudget {
     const { results, options, channels } = this.context
-    return { limit, bytes, step: results, workMax, mergedMax: options.patternChannelsMax, lasting: channels.lasting }
+    return {
+      limit,
+      bytes,
+      step: results,
+      workMax,
+      mergedMax: options.patternChannelsMax,
+      lastValues: channels.lastValues,
+    }
   }
 
   /**
@@ -152,8 +159,8 @@ export class AnswerBuilder {
    */
   find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
     const { options } = this.context
-    // A channel of a lasting value has only its last message, so any number of them can be read in ordinary pages.
-    if (start.recentMs === undefined && (start.last === undefined || areManyLasting(channels, options)))
+    // A channel of a last value has only its last message, so any number of them can be read in ordinary pages.
+    if (start.recentMs === undefined && (start.last === undefined || areManyLastValues(channels, options)))
       return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
     // yet, so it could not be resumed in a later step.
@@ -214,10 +221,10 @@ export class AnswerBuilder {
     gap: GapReason | undefined,
   ): Answer {
     const { orderedLog, results } = this.context
-    if (gap === 'unknown_origin') reading.markGapReported()
+    if (gap === 'unknown_cursor') reading.markGapReported()
     // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
-    const hasValues = this.context.channels.lasting.count > 0
+    const hasValues = this.context.channels.lastValues.count > 0
     if (hasValues) reading.limitExcuses()
     const needsHash = !gap && (reading.isFresh || reading.floorsHash > 0)
     if ((gap || reading.isFresh) && (hasValues || reading.hasMore))
@@ -237,7 +244,7 @@ export class AnswerBuilder {
       last = reading.take(entry)
       const message = toDelivered(
         entry,
-        entry.lasting ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last,
+        entry.lastValue ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last,
         late,
       )
       results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
@@ -279,17 +286,17 @@ export class AnswerBuilder {
     return gap ? { ...answer, cursor, more: true } : { messages, cursor, more: true }
   }
 
-  /** Returns the id of the oldest message that is left after a gap. A copy of a lasting value has no id of its own. */
+  /** Returns the id of the oldest message that is left after a gap. A copy of a last value has no id of its own. */
   #findOldestId(channels: readonly Channel[], entries: readonly Entry[]): string | undefined {
     const isMany = countMatches(channels) > this.context.options.patternChannelsMax
     const first = oldest(isMany ? [] : listed(channels)) ?? entries[0]
-    return first && !first.lasting?.original ? formatId(first) : undefined
+    return first && !first.lastValue?.original ? formatId(first) : undefined
   }
 }
 
-const areManyLasting = (channels: readonly Channel[], { lastChannelsMax }: CoreOptions): boolean =>
+const areManyLastValues = (channels: readonly Channel[], { lastChannelsMax }: CoreOptions): boolean =>
   countMatches(channels) > lastChannelsMax &&
-  channels.every((each) => (each instanceof Pattern ? each.isAllLasting : each.retention.isState))
+  channels.every((each) => (each instanceof Pattern ? each.isAllLastValue : each.retention.isState))
 
 /**
  * Returns a message that was published to several channels in the form for a subscriber that follows only `channels` of
@@ -360,6 +367,6 @@ const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): numbe
 
 const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance'] => ({
   publisher: entry.publisher,
-  // A copy of a lasting value is as old as its original.
+  // A copy of a last value is as old as its original.
   ageMs: nowMs - entry.bornMs + (entry.time - placeOf(entry).time) / ticksPerMs,
 })

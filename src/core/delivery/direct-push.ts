@@ -42,7 +42,7 @@ export class DirectPush {
       const entry = ring.at(index)
       if (!entry || this.#reading.covers(entry)) break
       bytes += entry.contentBytes
-      const isPlain = entry.channelRef === channel && !entry.lasting?.original && entry.expiresMs > results.nowMs
+      const isPlain = entry.channelRef === channel && !entry.lastValue?.original && entry.expiresMs > results.nowMs
       if (!isPlain || bytes > options.answerBytes || messages.length === directMax.messages) return undefined
       const id = formatId(entry)
       this.#cursor ??= endsAt(orderedLog, entry, id) ? id : this.builder.tip.text()

@@ -23,7 +23,7 @@ export const findGap = (channels: readonly Channel[], reading: ReadPosition): Ga
   const { orderedLog } = reading
   if (reading.isFresh)
     return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : reading.missed
-  if (reading.hasNewGap) return 'unknown_origin'
+  if (reading.hasNewGap) return 'unknown_cursor'
   if (reading.missed) return reading.missed
   if (Math.max(reading.time, reading.reported?.time ?? 0) < orderedLog.horizon) return 'evicted'
   if (!hasFloorAhead(channels, reading)) return undefined
@@ -84,10 +84,10 @@ export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPositi
 
 /**
  * Returns the value of `Cursor.reported` for a subscriber that starts to read in pages. It always covers the part of
- * each log that is already evicted completely, except for lasting values. If the answer has a gap, it also covers all
+ * each log that is already evicted completely, except for last values. If the answer has a gap, it also covers all
  * that the subscriber's channels have lost so far.
  *
- * If the store has lasting values, the position's time is that of the oldest ordinary message. A subscriber may need
+ * If the store has last values, the position's time is that of the oldest ordinary message. A subscriber may need
  * many pages for the older values, and must not receive a gap because the node forgets their dead origins meanwhile.
  */
 export const excusedLosses = (

@@ -24,7 +24,7 @@ export interface CommitListener {
 
 /**
  * The messages of one total order, with their channels and subscribers. A mesh node has one store, and a JetStream node
- * has one for each database.
+ * has one for each tenant.
  */
 export class MessageStore {
   readonly orderedLog = new OrderedLog()

@@ -53,7 +53,7 @@ export class ReadPosition {
   /** If set, only this many of the newest messages of each channel are read. */
   last: number | undefined
   /** What the poll asks for, including channels that do not exist at this node. Not set for a waiting subscriber. */
-  poll: Pick<Poll, 'database' | 'channels' | 'showsProvenance'> | undefined
+  poll: Pick<Poll, 'tenant' | 'channels' | 'showsProvenance'> | undefined
   /**
    * The position up to which losses were already reported to this subscriber, so that a gap is not repeated on every
    * page.
@@ -63,10 +63,10 @@ export class ReadPosition {
   floorsHash = 0
   /**
    * If a scan of the log has used up its work budget, the last record that it examined. The next cursor continues after
-   * that record. For a lasting value that was carried over, it is the place of the original.
+   * that record. For a last value that was carried over, it is the place of the original.
    */
   scanned: Entry | Place | undefined
-  /** See `Cursor.lastOrigin`. If it is undefined, all lasting values up to and including `time` have been passed. */
+  /** See `Cursor.lastOrigin`. If it is undefined, all last values up to and including `time` have been passed. */
   lastOrigin: NodeId | undefined
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
   hasMore = false
@@ -133,8 +133,8 @@ export class ReadPosition {
     const originStatus = unknownOrigins.options.originStatus(id, seq)
     if (originStatus === 'missed' && unknownOrigins.options.originStatus(id, this.#reportedOf(id)) === 'missed')
       this.missed = 'evicted'
-    if (originStatus === 'other_log' || originStatus === 'replaced') {
-      this.missed = originStatus === 'replaced' ? 'unknown_origin' : originStatus
+    if (originStatus === 'log_replaced' || originStatus === 'replaced') {
+      this.missed = originStatus === 'replaced' ? 'unknown_cursor' : originStatus
       // Reset the cursor's Lamport time, because it comes from a different log and cannot be compared with the times in
       // this one.
       this.time = 0
@@ -163,9 +163,9 @@ export class ReadPosition {
    */
   wants(entry: Entry, nowMs: number): boolean {
     if (this.covers(entry) || entry.expiresMs <= nowMs) return false
-    const { lasting } = entry
-    if (lasting && lasting.untilMs <= this.orderedLog.clockMs()) return false
-    if (lasting?.original) return this.#isBefore(lasting.original)
+    const { lastValue } = entry
+    if (lastValue && lastValue.untilMs <= this.orderedLog.clockMs()) return false
+    if (lastValue?.original) return this.#isBefore(lastValue.original)
     return entry.time >= this.time || !isPresenceName(entry.channel)
   }
 
@@ -179,7 +179,7 @@ export class ReadPosition {
 
   /**
    * Limits `reported`, the losses for which the subscriber gets no further gap, to the records that this node has
-   * committed. This page may move the cursor past lasting values that only another node has. That node must then report
+   * committed. This page may move the cursor past last values that only another node has. That node must then report
    * a gap, or it would skip or repeat those values silently.
    */
   limitExcuses(): void {
@@ -199,11 +199,11 @@ export class ReadPosition {
    */
   mergedFloor({ evictedUpTo, prefixFloors, slot }: OriginLog): number {
     if (!this.poll || prefixFloors.highest <= Math.max(evictedUpTo, this.seqs[slot] ?? missing())) return evictedUpTo
-    const { database, channels } = this.poll
+    const { tenant, channels } = this.poll
     const floorOf = (name: string): number =>
       isPatternName(name)
-        ? prefixFloors.of(database, new Glob(plainName(name)).prefix, true)
-        : prefixFloors.of(database, name, false)
+        ? prefixFloors.of(tenant, new Glob(plainName(name)).prefix, true)
+        : prefixFloors.of(tenant, name, false)
     return Math.max(evictedUpTo, ...channels.map(floorOf))
   }
 
@@ -272,9 +272,9 @@ export class ReadPosition {
 
   /** Advances the subscriber past a message, and returns the id that it receives for that message. */
   take(entry: Entry): string {
-    // A lasting value's original id may name origins that have since been forgotten, which makes it useless as a
+    // A last value's original id may name origins that have since been forgotten, which makes it useless as a
     // cursor.
-    const isExact = this.pass(placeOf(entry)) && !(entry.lasting && this.reported)
+    const isExact = this.pass(placeOf(entry)) && !(entry.lastValue && this.reported)
     return isExact ? formatId(entry) : this.text()
   }
 
@@ -338,10 +338,10 @@ const seenMax = 1024
  * - `known`: the log was discarded, and the subscriber has read all of it.
  * - `missed`: the log was discarded, and the subscriber has missed some of it.
  * - `beyond`: the subscriber has read records that this node has never seen.
- * - `other_log`, `replaced`: the entry is from another kind of log or from a deleted stream, so the next cursor omits
- *   it.
+ * - `log_replaced`, `replaced`: the entry is from another kind of log or from a deleted stream, so the next cursor
+ *   omits it.
  */
-export type OriginStatus = 'known' | 'missed' | 'beyond' | 'other_log' | 'replaced'
+export type OriginStatus = 'known' | 'missed' | 'beyond' | 'log_replaced' | 'replaced'
 
 interface UnknownOriginsOptions {
   /**

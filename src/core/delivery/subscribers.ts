@@ -107,23 +107,23 @@ export class Subscribers {
    * been refused or deferred.
    */
   openPatterns(poll: Poll): boolean {
-    const { subscriber, database } = poll
+    const { subscriber, tenant } = poll
     const { channels, options, results, usage } = this.context
     if (!poll.channels.some(isPatternName)) return true
     const wanted = poll.channels.filter(isPatternName).map((channel) => ({ channel }))
     // While a pattern's search for matching channels is unfinished, check the memory budget each time before continuing
     // it, because every match takes memory.
     const isSearching = ({ channel }: { channel: string }): boolean =>
-      (channels.find(database, channel) as Pattern).searchFrom !== undefined
+      (channels.find(tenant, channel) as Pattern).searchFrom !== undefined
     const refusal =
-      channels.reserve(database, wanted, subscriber.payer, results.nowMs) ??
-      (wanted.some(isSearching) ? usage.check('memory', database, 1, subscriber.payer) : undefined)
+      channels.reserve(tenant, wanted, subscriber.payer, results.nowMs) ??
+      (wanted.some(isSearching) ? usage.check('memory', tenant, 1, subscriber.payer) : undefined)
     if (refusal) {
       this.reject(poll, refusal)
       return false
     }
     for (const { channel } of wanted) {
-      const pattern = channels.open(database, channel) as Pattern
+      const pattern = channels.open(tenant, channel) as Pattern
       results.work += channels.search(pattern, options.stepWorkMax - results.work)
       if (pattern.searchFrom === undefined) continue
       results.emit({ type: 'deferred', subscribers: [subscriber] })
@@ -261,13 +261,13 @@ export class Subscribers {
   /** Returns the position of the subscriber if it is ahead of this node. */
   #aheadOf(start: ReadPosition, gap: GapReason | undefined): ReadPosition | undefined {
     if (start.isFresh) return undefined
-    if (gap === 'unknown_origin') start.markGapReported()
+    if (gap === 'unknown_cursor') start.markGapReported()
     return start.isAhead ? start : undefined
   }
 
   /** Returns true if the limits allow this subscriber to wait. Otherwise sends it a refusal and returns false. */
   #admits(poll: Poll): boolean {
-    const refusal = this.context.usage.checkSubscriber(poll.subscriber, poll.database, poll.channels.length)
+    const refusal = this.context.usage.checkSubscriber(poll.subscriber, poll.tenant, poll.channels.length)
     if (refusal) this.#results.refuse(poll, refusal)
     return refusal === undefined
   }
@@ -412,7 +412,7 @@ export class Subscribers {
       if (!ahead && !gap) plain.push(subscriber)
       else {
         const at = this.builder.ofSubscription(poll)
-        this.#results.answer([subscriber], this.builder.make(channels, at, [], at.hasNewGap ? 'unknown_origin' : gap))
+        this.#results.answer([subscriber], this.builder.make(channels, at, [], at.hasNewGap ? 'unknown_cursor' : gap))
       }
     }
     if (plain.length > 0) this.#results.answer(plain, this.builder.empty())

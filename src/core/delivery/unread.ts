@@ -5,7 +5,7 @@
 // then sets `reading.hasMore`, so that a costly poll continues later instead of blocking other clients.
 
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
-import type { LastingValues } from '../channels/lasting.js'
+import type { LastValues } from '../channels/last-values.js'
 import { byPlace, comparePlaces, earliestOf, placeOf } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { Place } from '../log/record.js'
@@ -28,7 +28,7 @@ export interface PageBudget {
    * channels' message lists.
    */
   readonly mergedMax: number
-  readonly lasting: LastingValues
+  readonly lastValues: LastValues
 }
 
 /**
@@ -122,7 +122,7 @@ export const recent = (
   page: PageBudget,
 ): readonly Entry[] => {
   const startOf = ({ ring }: Channel): number =>
-    ring.search(({ bornMs, lasting }) => bornMs < sinceMs || !!lasting?.original)
+    ring.search(({ bornMs, lastValue }) => bornMs < sinceMs || !!lastValue?.original)
   return startFresh(channels, startOf, reading, page)
 }
 
@@ -247,7 +247,7 @@ function* merged(
  * undefined as soon as that turns out not to be so.
  */
 const readDense = (channels: readonly Channel[], reading: ReadPosition, page: PageBudget): Entry[] | undefined => {
-  // A lasting value is read at the place of its original, which the log does not show.
+  // A last value is read at the place of its original, which the log does not show.
   if (recordsAfter(reading) < channels.length || channels.some(({ hasValue }) => hasValue)) return undefined
   const followed = new Set<unknown>(channels)
   const heads = firstUnread(reading)
@@ -295,12 +295,12 @@ const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number
 const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
 
 /**
- * Yields the records after the subscriber's position, each with the place at which it is met. A copy of a lasting value
+ * Yields the records after the subscriber's position, each with the place at which it is met. A copy of a last value
  * is met twice: at the place of its original, and again in its log.
  */
-function* walk(reading: ReadPosition, lasting: LastingValues): Generator<readonly [Entry, Place]> {
+function* walk(reading: ReadPosition, lastValues: LastValues): Generator<readonly [Entry, Place]> {
   const heads = firstUnread(reading)
-  const copies = lasting.copiesAfter(reading.time, reading.lastOrigin)
+  const copies = lastValues.copiesAfter(reading.time, reading.lastOrigin)
   let copy = copies.next().value
   for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
     for (; copy && comparePlaces(placeOf(copy), entry) <= 0; copy = copies.next().value) yield [copy, placeOf(copy)]
@@ -313,19 +313,19 @@ function* walk(reading: ReadPosition, lasting: LastingValues): Generator<readonl
 function* scanned(
   channels: readonly Channel[],
   reading: ReadPosition,
-  { step, workMax, lasting }: PageBudget,
+  { step, workMax, lastValues }: PageBudget,
 ): Generator<Entry> {
   const isSelected = selecting(channels.map(({ name }) => name))
-  const database = channels[0]?.database
+  const tenant = channels[0]?.tenant
   const untilWork = step.work + workMax
   let previous: Place | undefined
-  for (const [entry, place] of walk(reading, lasting)) {
+  for (const [entry, place] of walk(reading, lastValues)) {
     if (step.work >= untilWork) {
       reading.hasMore = true
       reading.scanned = previous
       return
     }
-    const holders = entry.kept && entry.database === database && place === placeOf(entry) ? channelsOf(entry) : []
+    const holders = entry.kept && entry.tenant === tenant && place === placeOf(entry) ? channelsOf(entry) : []
     if (holders.some(isSelected) && reading.wants(entry, step.nowMs)) yield entry
     step.work += holders.reduce((sum, { patterns }) => sum + 1 + patterns.length, 1)
     previous = place

@@ -14,11 +14,11 @@ import type { ReadPosition } from '../delivery/read-position.js'
 import type { LogContext } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
 import {
-  type DatabaseEvent,
   type PageRange,
   type StreamDescription,
   type StreamMessage,
   type StreamPage,
+  type TenantEvent,
   unseenFrom,
 } from '../jetstream-messages.js'
 import { withReported } from '../log/cursor.js'
@@ -27,38 +27,38 @@ import type { Owned } from '../log/record.js'
 import type { Answer, GapReason, Poll, Subscriber } from '../step.js'
 import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
 
-/** The state of the JetStream log that all open databases of a node share. */
+/** The state of the JetStream log that all open tenants of a node share. */
 export interface SharedState {
   readonly now: Now
   readonly away: Refusal | undefined
-  /** The refusal that all clients get while a starting node loads the databases of the other nodes. */
+  /** The refusal that all clients get while a starting node loads the tenants of the other nodes. */
   readonly loading: Refusal | undefined
-  /** The size of the messages of all databases that are queued or wait to be stored. */
+  /** The size of the messages of all tenants that are queued or wait to be stored. */
   readonly unconfirmed: { bytes: number }
   readonly counters: { stream_fetches: number; stream_restarts: number; stream_holes: number }
   /**
-   * Returns a unique id for a request to JetStream. Ids are counted for the whole node, so that a reopened database
+   * Returns a unique id for a request to JetStream. Ids are counted for the whole node, so that a reopened tenant
    * cannot reuse one.
    */
   takeNumber(): number
   /**
-   * True if this node is the one that publishes the presence member lists of this database. As a side effect, it opens
-   * the database's stream of presence leases if necessary.
+   * True if this node is the one that publishes the presence member lists of this tenant. As a side effect, it opens
+   * the tenant's stream of presence leases if necessary.
    */
-  announces(database: string): boolean
+  announces(tenant: string): boolean
   /** How long a node that has loaded the presence leases waits before it publishes member lists. */
   readonly takeoverMs: number
   /**
-   * True if other nodes have this database open, but none of them is up to date on its presence leases. That happens
+   * True if other nodes have this tenant open, but none of them is up to date on its presence leases. That happens
    * just after a leader election in NATS.
    */
-  isInterrupted(database: string): boolean
+  isInterrupted(tenant: string): boolean
   /** Counts a new stream against this user's limit. Returns a refusal if the limit is reached. */
-  chargeStream(database: string, payer: string | undefined): Refusal | undefined
+  chargeStream(tenant: string, payer: string | undefined): Refusal | undefined
 }
 
-/** The parts of a `StreamDatabase` that its history and its stream reader use. */
-export interface DatabaseContext {
+/** The parts of a `StreamTenant` that its history and its stream reader use. */
+export interface TenantContext {
   readonly name: string
   readonly context: LogContext
   readonly shared: SharedState
@@ -67,7 +67,7 @@ export interface DatabaseContext {
 }
 
 export const historyLimits = {
-  /** The most pages of one database that are fetched from NATS at the same time. Each user gets at most one of them. */
+  /** The most pages of one tenant that are fetched from NATS at the same time. Each user gets at most one of them. */
   pages: 4,
   /**
    * A read of old messages that has made progress is answered after at most this long, even if it is incomplete. The
@@ -91,7 +91,7 @@ export const historyLimits = {
 const busy = overloaded('history', 'too many reads of old messages wait for JetStream: try again')
 
 /**
- * Serves the subscribers of one database that need messages older than this node keeps. Subscribers with the same
+ * Serves the subscribers of one tenant that need messages older than this node keeps. Subscribers with the same
  * request share one read, because thousands may fall behind together.
  */
 export class StreamHistory {
@@ -101,13 +101,13 @@ export class StreamHistory {
   /** The page requests in flight, by request id. Each is answered with a page or with a failure. */
   readonly #pages = new Map<number, Readonly<{ read: HistoryRead; payer: string | undefined; until: number }>>()
 
-  constructor(readonly database: DatabaseContext) {}
+  constructor(readonly tenant: TenantContext) {}
 
   read(poll: Poll, start: ReadPosition): void {
     const key = JSON.stringify([poll.from, poll.limit, poll.bytes, poll.isStream, poll.lenientMs, poll.channels])
-    const read = this.#reads.get(key) ?? new HistoryRead(key, poll, start, this.database)
+    const read = this.#reads.get(key) ?? new HistoryRead(key, poll, start, this.tenant)
     read.polls.set(poll.subscriber, poll)
-    read.tip = this.database.log.origin.committed
+    read.tip = this.tenant.log.origin.committed
     this.#reads.set(key, read)
     this.#bySubscriber.set(poll.subscriber, read)
     this.#fetch([read])
@@ -120,7 +120,7 @@ export class StreamHistory {
 
   /** Requests the next page for each of these reads, as far as the limits on concurrent pages allow. */
   #fetch(reads: Iterable<HistoryRead>): void {
-    const { name, context, shared } = this.database
+    const { name, context, shared } = this.tenant
     for (const read of reads) {
       if (this.#pages.size >= historyLimits.pages) return
       const pages = [...this.#pages.values()]
@@ -131,19 +131,19 @@ export class StreamHistory {
         const { range } = read
         this.#pages.set(fetch, { read, payer, until: range.until })
         shared.counters.stream_fetches++
-        context.results.emit({ type: 'log', request: { type: 'fetch', database: name, fetch, ...range } })
+        context.results.emit({ type: 'log', request: { type: 'fetch', tenant: name, fetch, ...range } })
         break
       }
     }
   }
 
-  heard(event: DatabaseEvent): void {
+  heard(event: TenantEvent): void {
     if (event.type !== 'fetched' && event.type !== 'fetch_failed') return
     const { read, until = 0 } = this.#pages.get(event.fetch) ?? {}
     this.#pages.delete(event.fetch)
     if (read?.polls.size) {
       if (event.type === 'fetch_failed') this.#end(read, unreadable(event.reason))
-      else if (event.page.stream.id !== this.database.log.origin.id || event.page.stream.last < until)
+      else if (event.page.stream.id !== this.tenant.log.origin.id || event.page.stream.last < until)
         this.#end(read, unreadable('the servers have another or a shorter stream than this node has read'))
       else if (!read.take(event.page)) this.#end(read)
       else if (this.#reads.delete(read.key)) this.#reads.set(read.key, read)
@@ -152,7 +152,7 @@ export class StreamHistory {
   }
 
   tick(): void {
-    const { nowMs } = this.database.context.results
+    const { nowMs } = this.tenant.context.results
     for (const read of this.#reads.values()) {
       if (nowMs < read.pageMs + historyLimits.waitMs) continue
       const [fetch] = [...this.#pages].find(([, page]) => page.read === read) ?? []
@@ -168,8 +168,8 @@ export class StreamHistory {
   }
 
   #end(read: HistoryRead, refusal?: Refusal): void {
-    const { results } = this.database.context
-    const { subscribers } = this.database.log.store
+    const { results } = this.tenant.context
+    const { subscribers } = this.tenant.log.store
     const polls = new Map(read.polls)
     const { isStream } = read.poll
     read.polls.clear()
@@ -220,9 +220,9 @@ class HistoryRead {
     readonly key: string,
     readonly poll: Poll,
     private readonly start: ReadPosition,
-    private readonly database: DatabaseContext,
+    private readonly tenant: TenantContext,
   ) {
-    const { log, context, reader } = database
+    const { log, context, reader } = tenant
     const { last, reported, recentMs } = start
     this.#beganMs = context.results.nowMs
     this.pageMs = this.#beganMs
@@ -231,7 +231,7 @@ class HistoryRead {
     const count = start.missed ? 0 : (last ?? reported?.time)
     this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
     this.#globs = log.store.channels.findAll(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
-    this.#found = new Findings(poll, database, this.#last?.count)
+    this.#found = new Findings(poll, tenant, this.#last?.count)
     this.#gap = start.missed
     this.#isFresh = start.isFresh || start.missed !== undefined
     const high = this.#last?.upTo ?? Number.POSITIVE_INFINITY
@@ -276,7 +276,7 @@ class HistoryRead {
 
   /** Processes one page of the stream. Like each of its steps below, it returns false if the read ends here. */
   take(page: StreamPage): boolean {
-    this.pageMs = this.database.context.results.nowMs
+    this.pageMs = this.tenant.context.results.nowMs
     const isOpen = this.#last ? this.#searchLast(page) : this.#readForward(page)
     const isOverdue =
       this.pageMs >= this.#beganMs + historyLimits.sliceMs || this.#found.bytes > historyLimits.heldBytes
@@ -290,7 +290,7 @@ class HistoryRead {
     else if (!this.#reportDeleted(page)) return false
     this.#isFresh = false
     if (!this.#readMessages(page)) return false
-    if (this.#found.size === 0) this.tip = this.database.log.origin.committed
+    if (this.#found.size === 0) this.tip = this.tenant.log.origin.committed
     this.#leaveRestToRings()
     return !this.#inRings && this.#place < this.tip
   }
@@ -300,7 +300,7 @@ class HistoryRead {
     if (!this.#needsStream(page)) return false
     this.#skipDeleted(page)
     if (!this.#readMessages(page)) return false
-    if (this.#found.size === 0) this.tip = this.database.log.origin.committed
+    if (this.#found.size === 0) this.tip = this.tenant.log.origin.committed
     if (this.#place < this.#high || this.#widen(page.stream)) return true
     this.#leaveRestToRings()
     return false
@@ -308,7 +308,7 @@ class HistoryRead {
 
   /** Checks again whether the stream has more than the rings, because it may have deleted its oldest messages. */
   #needsStream({ stream }: StreamPage): boolean {
-    const start = this.database.log.before(this.poll, stream.first)
+    const start = this.tenant.log.before(this.poll, stream.first)
     this.#gap ??= start?.missed
     if (!start) this.#inRings = 'all'
     return !this.#inRings
@@ -316,7 +316,7 @@ class HistoryRead {
 
   /** A read that has found nothing before the oldest message of the rings continues there. */
   #leaveRestToRings(): void {
-    if (this.#found.size === 0 && this.#place >= this.database.log.keptFrom(this.poll)) this.#inRings = 'rest'
+    if (this.#found.size === 0 && this.#place >= this.tenant.log.keptFrom(this.poll)) this.#inRings = 'rest'
   }
 
   /** Passes the messages that the stream has deleted before this page, for a subscriber that is not owed them. */
@@ -326,7 +326,7 @@ class HistoryRead {
 
   /** Reports a gap for the messages that the stream has deleted before this page, unless the rings still have them. */
   #reportDeleted({ start }: StreamPage): boolean {
-    const { log } = this.database
+    const { log } = this.tenant
     const place = endOf(start - 1)
     if (place <= this.#place) return true
     // A gap always refers to the time before the messages of its answer, so those that were found are sent first.
@@ -340,7 +340,7 @@ class HistoryRead {
 
   /** Adds the matching messages of a page to the answer. Returns false if the answer is full. */
   #readMessages({ start, end, messages: streamMessages }: StreamPage): boolean {
-    const { results, options } = this.database.context
+    const { results, options } = this.tenant.context
     if (typeof this.#next !== 'number') this.#claims.startAt(start)
     if (streamMessages.length <= end - start) this.#claims.skipOthers(end)
     for (const streamMessage of streamMessages) {
@@ -373,7 +373,7 @@ class HistoryRead {
    * subscriber never learns the names of the message's other channels.
    */
   #select({ channel, ttlMs }: Owned, place: number, { storedMs }: StreamMessage): readonly string[] {
-    const { log, reader, context } = this.database
+    const { log, reader, context } = this.tenant
     const names = namesIn(channel)
     context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
     if (ttlMs !== undefined && storedMs + ttlMs <= reader.serverMs) return []
@@ -393,7 +393,7 @@ class HistoryRead {
 
   /** Builds the answer from the messages found. Returns undefined if the rings should serve the poll instead. */
   makeAnswer(): Answer | undefined {
-    const { log, context } = this.database
+    const { log, context } = this.tenant
     if (this.#inRings) return undefined
     const cursorAt = (place: number, count = 0, upTo = 0): string =>
       place < upTo
@@ -409,7 +409,7 @@ class HistoryRead {
     const place = isCut ? (page.at(-1)?.place ?? 0) : this.#place
     const messages = page.map(({ message, place, storedMs, channels }) => {
       const { channel, head, tail, attributes, publisher } = message
-      const provenance = { publisher, ageMs: this.database.reader.serverMs - storedMs }
+      const provenance = { publisher, ageMs: this.tenant.reader.serverMs - storedMs }
       return onChannels({ channel, head, tail, id: log.idAt(place), late: false, attributes, provenance }, channels)
     })
     // With a single channel, the cursor need not remember the `last:N` search: all messages after the first one
@@ -425,7 +425,7 @@ class HistoryRead {
    * keeps its original start, so that the in-memory read detects and reports the gap.
    */
   continueInRings(poll: Poll): Poll {
-    const { log, context } = this.database
+    const { log, context } = this.tenant
     const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: log.idAt(this.#place) }
     return { ...poll, from, waitMs: Math.max(0, this.#beganMs + poll.waitMs - context.results.nowMs) }
   }
@@ -452,12 +452,12 @@ class Findings {
 
   constructor(
     private readonly poll: Poll,
-    private readonly database: DatabaseContext,
+    private readonly tenant: TenantContext,
     private readonly last = 0,
   ) {
     this.wanted = new Map(poll.channels.map((name) => [name, 0]))
-    this.bytesMax = poll.bytes ?? database.context.options.answerBytes
-    this.#retentionOf = createRetentionLookup(database.context.options)
+    this.bytesMax = poll.bytes ?? tenant.context.options.answerBytes
+    this.#retentionOf = createRetentionLookup(tenant.context.options)
   }
 
   get size(): number {
@@ -466,10 +466,10 @@ class Findings {
 
   /** Returns how many of a channel's newest messages are wanted, or 0 if all are. */
   #countOf(name: string): number {
-    return this.#retentionOf(this.database.name, name).isState ? 1 : this.last
+    return this.#retentionOf(this.tenant.name, name).isState ? 1 : this.last
   }
 
-  /** Adds a message, and removes those that it replaces. Returns false if the answer has no room for it. */
+  /** Adds a message, and removes those that it replaces. Returns false if the answer has no capacity for it. */
   add(found: Found): boolean {
     const bytes = bytesOf(found.message)
     const isFull = this.size >= this.poll.limit || this.bytes + bytes > this.bytesMax
@@ -482,7 +482,7 @@ class Findings {
       if (count === 0) continue
       const newest = this.#newest.get(name) ?? []
       this.#newest.set(name, newest)
-      const channel = this.database.log.store.channels.find(this.database.name, name)
+      const channel = this.tenant.log.store.channels.find(this.tenant.name, name)
       if (channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.place) this.#remove(found, name)
       else if (newest.push(found) + (this.wanted.get(name) ?? 0) > count) this.#remove(newest.shift() as Found, name)
     }
@@ -498,7 +498,7 @@ class Findings {
   endWindow(isEarliest: boolean): void {
     for (const [name, before] of this.wanted) {
       const count = before + (this.#newest.get(name)?.length ?? 0)
-      const isState = this.#newest.has(name) && this.#retentionOf(this.database.name, name).isState
+      const isState = this.#newest.has(name) && this.#retentionOf(this.tenant.name, name).isState
       if (isEarliest || isState || count >= this.last) this.wanted.delete(name)
       else this.wanted.set(name, count)
     }
@@ -551,7 +551,7 @@ class SeenClaims {
   /** True if the message's claim was stored earlier, but too late for the publishing node to have seen it. */
   repeats({ claim, number }: Owned, place: number, message: StreamMessage): boolean {
     if (!claim) return false
-    const key = `${claim.subject}\0${claim.key}\0${number}`
+    const key = `${claim.user}\0${claim.key}\0${number}`
     const first = this.#places.get(key) ?? 0
     if (first < place && first > endOf(unseenFrom(message) - 1)) return true
     this.#places.set(key, place)

@@ -1,29 +1,29 @@
-// The log on NATS JetStream. A node opens a database when a client first uses it, and closes it when it has been idle.
-// Loading a busy database takes seconds, so nodes also stand by for each other: they follow the databases whose clients
-// may come to them. If a proxy routes clients by database, they do not, and the work and the memory of a node depend
-// only on the databases of its own clients.
+// The log on NATS JetStream. A node opens a tenant when a client first uses it, and closes it when it has been idle.
+// Loading a busy tenant takes seconds, so nodes also stand by for each other: they follow the tenants whose clients
+// may come to them. If a proxy routes clients by tenant, they do not, and the work and the memory of a node depend
+// only on the tenants of its own clients.
 
-import { isLeaseDatabase, leaseDatabaseOf, publicDatabaseOf } from '../channels/names.js'
+import { isLeaseTenant, leaseTenantOf, publicTenantOf } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
-import { overBudget, overloaded, type Refusal } from '../errors.js'
-import type { Announcement, DatabaseEvent, LogEvent, LogRequest, OpenDatabase } from '../jetstream-messages.js'
+import { overloaded, overUserQuota, type Refusal } from '../errors.js'
+import type { Announcement, LogEvent, LogRequest, OpenTenant, TenantEvent } from '../jetstream-messages.js'
 import { detachString } from '../log/block.js'
 import type { Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import { shownMs } from '../options.js'
 import { byName, type MemberStatus, noInfo, ownStatus } from '../status.js'
 import type { Poll, Publish, Subscriber } from '../step.js'
-import { StreamDatabase } from './database.js'
 import type { SharedState } from './history.js'
+import { StreamTenant } from './tenant.js'
 
-export const databaseLimits = {
+export const tenantLimits = {
   /**
-   * The maximum number of databases that a node may have open. The node broadcasts all their names in one NATS message,
+   * The maximum number of tenants that a node may have open. The node broadcasts all their names in one NATS message,
    * which is limited to 1 MiB.
    */
   open: 3000,
-  /** The maximum number of databases that may be open because of one user's requests. */
+  /** The maximum number of tenants that may be open because of one user's requests. */
   openPerPayer: 100,
   /**
    * The number of JetStream streams that one user may create at a node within `creationMs`. It is limited because
@@ -32,7 +32,7 @@ export const databaseLimits = {
   createdPerPayer: 20,
   creationMs: 86_400_000,
   /**
-   * A database is closed after this long without requests or subscribers. By then, the presence leases of its users
+   * A tenant is closed after this long without requests or subscribers. By then, the presence leases of its users
    * have usually expired.
    */
   idleMs: 120_000,
@@ -41,22 +41,22 @@ export const databaseLimits = {
    * demand, in about a second.
    */
   standbyBytes: 2 ** 22,
-  /** A node opens no database for other nodes once it has this many open, which leaves room for its own clients. */
+  /** A node opens no tenant for other nodes once it has this many open, which leaves capacity for its own clients. */
   standbyOpen: 2000,
   /** How long a starting node waits for the other nodes to answer its first announcement. */
   greetingMs: 500,
   /**
-   * How long a node waits before its first member list of a database, after it has announced that it knows the leases.
+   * How long a node waits before its first member list of a tenant, after it has announced that it knows the leases.
    * Meanwhile the other nodes hear that, and their last lists arrive. If two nodes published lists together, the less
    * complete list could come last, and subscribers would see a member leave that has only just joined.
    */
   takeoverMs: 500,
 }
 
-/** The log on NATS JetStream: one stream for each database. */
+/** The log on NATS JetStream: one stream for each tenant. */
 export class JetStreamLog implements ReplicatedLog, SharedState {
   draining = false
-  /** True until this node has heard the other nodes, and has loaded the databases that they asked it to stand by for. */
+  /** True until this node has heard the other nodes, and has loaded the tenants that they asked it to stand by for. */
   isStarting = true
   info = noInfo
   /**
@@ -66,20 +66,20 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   readonly announcerTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
   readonly unconfirmed = { bytes: 0 }
-  /** The open databases by name, including the hidden ones that hold their presence leases. */
-  readonly #databases = new Map<string, StreamDatabase>()
+  /** The open tenants by name, including the hidden ones that hold their presence leases. */
+  readonly #tenants = new Map<string, StreamTenant>()
   /**
-   * The databases that the current step has used. Only these are checked afterwards, so that a step does not get slower
-   * as more databases are open.
+   * The tenants that the current step has used. Only these are checked afterwards, so that a step does not get slower
+   * as more tenants are open.
    */
-  #touched: StreamDatabase[] = []
+  #touched: StreamTenant[] = []
   /**
-   * The earliest time at which any database needs a tick, not counting the databases that the current step has used.
+   * The earliest time at which any tenant needs a tick, not counting the tenants that the current step has used.
    */
   #nextMs = Number.POSITIVE_INFINITY
-  /** The database of each subscriber's latest poll, so that a cancellation can be routed to it. */
-  readonly #asked = new WeakMap<Subscriber, StreamDatabase>()
-  /** For each user, the databases whose streams that user has created since `sinceMs`. */
+  /** The tenant of each subscriber's latest poll, so that a cancellation can be routed to it. */
+  readonly #asked = new WeakMap<Subscriber, StreamTenant>()
+  /** For each user, the tenants whose streams that user has created since `sinceMs`. */
   #created = { sinceMs: 0, byPayer: new Map<string, Set<string>>() }
   readonly #nodes = new KnownNodes(this)
   now: Now
@@ -91,8 +91,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   /** When the last outage ended that was long enough to make this node not ready. */
   #outageMs = Number.NEGATIVE_INFINITY
   #connectedMs = Number.POSITIVE_INFINITY
-  /** The databases that this node must still catch up on before its start is complete. */
-  readonly #awaited = new Set<StreamDatabase>()
+  /** The tenants that this node must still catch up on before its start is complete. */
+  readonly #awaited = new Set<StreamTenant>()
 
   constructor(readonly context: LogContext) {
     this.now = context.now
@@ -100,33 +100,33 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   get stores(): readonly MessageStore[] {
-    return [...this.#databases.values()].map(({ log }) => log.store)
+    return [...this.#tenants.values()].map(({ log }) => log.store)
   }
 
   get touchedStores(): readonly MessageStore[] {
     return this.#touched.map(({ log }) => log.store)
   }
 
-  storeOf(database: string, open = false, payer?: string): MessageStore | undefined {
-    const found = open ? this.#use(database, payer) : this.#databases.get(database)
-    return found instanceof StreamDatabase ? found.log.store : undefined
+  storeOf(tenant: string, open = false, payer?: string): MessageStore | undefined {
+    const found = open ? this.#use(tenant, payer) : this.#tenants.get(tenant)
+    return found instanceof StreamTenant ? found.log.store : undefined
   }
 
   /**
-   * True if this node should publish the presence member lists of this database. That is the job of the oldest node
-   * that is up to date on the database's presence leases. As a side effect, this opens the leases if necessary.
+   * True if this node should publish the presence member lists of this tenant. That is the job of the oldest node
+   * that is up to date on the tenant's presence leases. As a side effect, this opens the leases if necessary.
    */
   announces(name: string): boolean {
-    const database = this.#databases.get(name)
-    if (database && !database.leases) this.#use(leaseDatabaseOf(name))
-    if (!database?.knowsLeases || !this.#nodes.isOldest(name, this.now.ms)) return false
+    const tenant = this.#tenants.get(name)
+    if (tenant && !tenant.leases) this.#use(leaseTenantOf(name))
+    if (!tenant?.knowsLeases || !this.#nodes.isOldest(name, this.now.ms)) return false
     const candidateMs = this.#nodes.candidateSinceMs.get(name)
     if (candidateMs === undefined) this.#nodes.announceSoon()
     return this.now.ms >= (candidateMs ?? this.now.ms) + this.takeoverMs
   }
 
   get takeoverMs(): number {
-    return this.#nodes.isAlone(this.now.ms) ? 0 : databaseLimits.takeoverMs
+    return this.#nodes.isAlone(this.now.ms) ? 0 : tenantLimits.takeoverMs
   }
 
   isInterrupted(name: string): boolean {
@@ -135,30 +135,30 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
   /**
    * Why the node is not ready, or undefined. It stays ready during a short reconnection to NATS, and as long as it can
-   * serve one of its databases.
+   * serve one of its tenants.
    */
   get unready(): string | undefined {
     if (this.draining) return 'this node is stopping'
     if (this.#isLongAway) return this.away?.reason
-    if (this.isStarting) return this.loading?.reason ?? 'this node is asking the other nodes for their databases'
+    if (this.isStarting) return this.loading?.reason ?? 'this node is asking the other nodes for their tenants'
     let reason: string | undefined
-    for (const { name, failure, reader, usedMs, standbyMs } of this.#databases.values()) {
-      // A database that is open only for other nodes says nothing about this node's clients.
-      if (isLeaseDatabase(name) || standbyMs - usedMs > databaseLimits.idleMs) continue
+    for (const { name, failure, reader, usedMs, standbyMs } of this.#tenants.values()) {
+      // A tenant that is open only for other nodes says nothing about this node's clients.
+      if (isLeaseTenant(name) || standbyMs - usedMs > tenantLimits.idleMs) continue
       // After an outage, a stream takes no publishes until it has been opened again.
       if (!failure && !reader.loadsSlowly && reader.checkedMs >= this.#outageMs) return undefined
-      reason ??= `${name}: ${failure?.reason ?? 'the database is still being loaded from JetStream'}`
+      reason ??= `${name}: ${failure?.reason ?? 'the tenant is still being loaded from JetStream'}`
     }
     return reason
   }
 
   get #isLongAway(): boolean {
-    return this.#away !== undefined && this.now.ms - this.#away.sinceMs >= this.context.options.suspectMs
+    return this.#away !== undefined && this.now.ms - this.#away.sinceMs >= this.context.options.suspectTimeoutMs
   }
 
   get loading(): Refusal | undefined {
     if (this.#awaited.size === 0) return undefined
-    return { code: 'not_ready', reason: 'this node is still loading the databases of the other nodes from JetStream' }
+    return { code: 'not_ready', reason: 'this node is still loading the tenants of the other nodes from JetStream' }
   }
 
   /** The refusal that every publish gets while NATS is unreachable. Undefined while this node is connected. */
@@ -185,17 +185,17 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   publish(publish: Publish): void {
-    const database = this.#use(publish.messages[0]?.database ?? '', publish.payer)
-    if (database instanceof StreamDatabase) database.publish(publish)
-    else this.context.results.refuse(publish, database)
+    const tenant = this.#use(publish.messages[0]?.tenant ?? '', publish.payer)
+    if (tenant instanceof StreamTenant) tenant.publish(publish)
+    else this.context.results.refuse(publish, tenant)
   }
 
   poll(poll: Poll): void {
-    const database = this.#use(poll.database, poll.subscriber.payer)
-    if (database instanceof StreamDatabase) {
-      this.#asked.set(poll.subscriber, database)
-      database.poll(poll)
-    } else this.context.results.refuse(poll, database)
+    const tenant = this.#use(poll.tenant, poll.subscriber.payer)
+    if (tenant instanceof StreamTenant) {
+      this.#asked.set(poll.subscriber, tenant)
+      tenant.poll(poll)
+    } else this.context.results.refuse(poll, tenant)
   }
 
   cancel(subscriber: Subscriber): void {
@@ -203,58 +203,58 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   refreshCursors(subscribers: readonly Subscriber[]): void {
-    for (const database of this.#databases.values())
-      database.log.store.subscribers.refreshCursors(
-        subscribers.filter((subscriber) => this.#asked.get(subscriber) === database),
+    for (const tenant of this.#tenants.values())
+      tenant.log.store.subscribers.refreshCursors(
+        subscribers.filter((subscriber) => this.#asked.get(subscriber) === tenant),
       )
   }
 
-  /** Returns the database, which is opened at its first use, or why it cannot be opened. */
-  #use(name: string, payer?: string): StreamDatabase | Refusal {
-    const database = this.#databases.get(name) ?? this.#open(name, payer)
-    if (database instanceof StreamDatabase) this.#touched.push(database)
-    return database
+  /** Returns the tenant, which is opened at its first use, or why it cannot be opened. */
+  #use(name: string, payer?: string): StreamTenant | Refusal {
+    const tenant = this.#tenants.get(name) ?? this.#open(name, payer)
+    if (tenant instanceof StreamTenant) this.#touched.push(tenant)
+    return tenant
   }
 
-  #open(name: string, payer: string | undefined): StreamDatabase | Refusal {
-    const chargedTo = isLeaseDatabase(name) ? this.#use(publicDatabaseOf(name), payer) : payer
-    if (typeof chargedTo === 'object' && !(chargedTo instanceof StreamDatabase)) return chargedTo
-    const refusal = chargedTo instanceof StreamDatabase ? undefined : (this.away ?? this.#checkRoom(payer))
+  #open(name: string, payer: string | undefined): StreamTenant | Refusal {
+    const chargedTo = isLeaseTenant(name) ? this.#use(publicTenantOf(name), payer) : payer
+    if (typeof chargedTo === 'object' && !(chargedTo instanceof StreamTenant)) return chargedTo
+    const refusal = chargedTo instanceof StreamTenant ? undefined : (this.away ?? this.#checkCapacity(payer))
     if (refusal) return refusal
-    const database = new StreamDatabase(detachString(name), this, this.context, chargedTo)
-    this.#databases.set(database.name, database)
-    if (chargedTo instanceof StreamDatabase) chargedTo.leases = database
-    database.reader.open()
-    return database
+    const tenant = new StreamTenant(detachString(name), this, this.context, chargedTo)
+    this.#tenants.set(tenant.name, tenant)
+    if (chargedTo instanceof StreamTenant) chargedTo.leases = tenant
+    tenant.reader.open()
+    return tenant
   }
 
-  #checkRoom(payer: string | undefined): Refusal | undefined {
-    const { open, openPerPayer } = databaseLimits
+  #checkCapacity(payer: string | undefined): Refusal | undefined {
+    const { open, openPerPayer } = tenantLimits
     if (payer !== undefined && this.#sum(({ chargedTo }) => Number(chargedTo === payer)) >= openPerPayer)
-      return overBudget(`a subject opens at most ${openPerPayer} databases at a node: unused ones close in two minutes`)
+      return overUserQuota(`a user opens at most ${openPerPayer} tenants at a node: unused ones close in two minutes`)
     if (this.#public.length < open) return undefined
-    return overloaded('databases', `a node has at most ${open} databases open: route them over more nodes`)
+    return overloaded('tenants', `a node has at most ${open} tenants open: route them over more nodes`)
   }
 
-  chargeStream(database: string, payer: string | undefined): Refusal | undefined {
-    const { createdPerPayer, creationMs } = databaseLimits
+  chargeStream(tenant: string, payer: string | undefined): Refusal | undefined {
+    const { createdPerPayer, creationMs } = tenantLimits
     if (payer === undefined) return undefined
     if (this.now.ms - this.#created.sinceMs > creationMs) this.#created = { sinceMs: this.now.ms, byPayer: new Map() }
     const created = this.#created.byPayer.get(payer) ?? new Set()
-    if (created.size >= createdPerPayer && !created.has(database))
-      return overBudget(`a subject creates at most ${createdPerPayer} databases a day: publish first with an API key`)
-    this.#created.byPayer.set(payer, created.add(database))
+    if (created.size >= createdPerPayer && !created.has(tenant))
+      return overUserQuota(`a user creates at most ${createdPerPayer} tenants a day: publish first with an API key`)
+    this.#created.byPayer.set(payer, created.add(tenant))
     return undefined
   }
 
-  /** The open databases, without the hidden ones for presence leases. */
-  get #public(): readonly StreamDatabase[] {
-    return [...this.#databases.values()].filter(({ name }) => !isLeaseDatabase(name))
+  /** The open tenants, without the hidden ones for presence leases. */
+  get #public(): readonly StreamTenant[] {
+    return [...this.#tenants.values()].filter(({ name }) => !isLeaseTenant(name))
   }
 
-  #sum(of: (database: StreamDatabase) => number): number {
+  #sum(of: (tenant: StreamTenant) => number): number {
     let sum = 0
-    for (const database of this.#databases.values()) sum += of(database)
+    for (const tenant of this.#tenants.values()) sum += of(tenant)
     return sum
   }
 
@@ -278,8 +278,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
         break
       case 'heard':
         this.#nodes.heard(event.announcement, this.now.ms)
-        for (const { name, hasStream } of event.announcement.databases) {
-          const reader = this.#databases.get(name)?.reader
+        for (const { name, hasStream } of event.announcement.tenants) {
+          const reader = this.#tenants.get(name)?.reader
           if (hasStream && reader?.state === 'absent') reader.check()
         }
         if (event.announcement.needsStandby) this.#standBy(event.announcement)
@@ -289,73 +289,73 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     }
   }
 
-  /** Opens the databases that another node's clients use, and keeps them open. */
-  #standBy({ id, databases }: Announcement): void {
+  /** Opens the tenants that another node's clients use, and keeps them open. */
+  #standBy({ id, tenants }: Announcement): void {
     if (id === this.context.self || this.#nodes.isRouted(this.#public)) return
-    for (const { name, isUsed, hasStream } of databases) {
-      const isNew = !this.#databases.has(name)
-      if (!isUsed || !hasStream || (isNew && this.#databases.size >= databaseLimits.standbyOpen)) continue
-      const database = this.#use(name)
-      if (!(database instanceof StreamDatabase)) continue
-      if (isNew) database.usedMs = Number.NEGATIVE_INFINITY
-      database.standbyMs = this.now.ms
-      if (this.isStarting && !database.reader.isLoaded) this.#awaited.add(database)
+    for (const { name, isUsed, hasStream } of tenants) {
+      const isNew = !this.#tenants.has(name)
+      if (!isUsed || !hasStream || (isNew && this.#tenants.size >= tenantLimits.standbyOpen)) continue
+      const tenant = this.#use(name)
+      if (!(tenant instanceof StreamTenant)) continue
+      if (isNew) tenant.usedMs = Number.NEGATIVE_INFINITY
+      tenant.standbyMs = this.now.ms
+      if (this.isStarting && !tenant.reader.isLoaded) this.#awaited.add(tenant)
     }
     // Refuse the requests that are already queued, so that their clients try another node.
-    for (const database of this.#awaited) database.changed()
+    for (const tenant of this.#awaited) tenant.changed()
   }
 
-  #pass(event: DatabaseEvent): void {
-    const database = this.#databases.get(event.database)
-    if (!database) return
-    const { creates } = database.reader
-    this.#touched.push(database)
-    database.heard(event)
+  #pass(event: TenantEvent): void {
+    const tenant = this.#tenants.get(event.tenant)
+    if (!tenant) return
+    const { creates } = tenant.reader
+    this.#touched.push(tenant)
+    tenant.heard(event)
     // Announce a newly created stream immediately, because subscribers at other nodes may be waiting for it.
-    if (creates && database.reader.stream) this.#nodes.announceSoon()
+    if (creates && tenant.reader.stream) this.#nodes.announceSoon()
   }
 
-  #touchAll(): readonly StreamDatabase[] {
-    this.#touched = [...this.#databases.values()]
+  #touchAll(): readonly StreamTenant[] {
+    this.#touched = [...this.#tenants.values()]
     return [...this.#touched]
   }
 
   tick(): void {
     this.#nodes.tick(this.now.ms)
     this.#nextMs = Number.POSITIVE_INFINITY
-    for (const database of this.#touchAll()) database.tick()
-    for (const database of this.#public) {
-      const idleMs = this.now.ms - Math.max(database.usedMs, database.standbyMs)
-      if (idleMs > databaseLimits.idleMs && database.publishing.size === 0) this.#close(database)
+    for (const tenant of this.#touchAll()) tenant.tick()
+    for (const tenant of this.#public) {
+      const idleMs = this.now.ms - Math.max(tenant.usedMs, tenant.standbyMs)
+      if (idleMs > tenantLimits.idleMs && tenant.publishing.size === 0) this.#close(tenant)
     }
     if (this.isStarting) this.#continueStart()
   }
 
   #continueStart(): void {
-    for (const database of this.#awaited) {
-      // A stream that no other node can read either must not keep this node from serving the other databases.
-      const isAbandoned = this.now.ms - database.standbyMs > this.context.options.suspectMs
-      if (database.reader.isSteady || (isAbandoned && database.reader.failure)) this.#awaited.delete(database)
+    for (const tenant of this.#awaited) {
+      // A stream that no other node can read either must not keep this node from serving the other tenants.
+      const isAbandoned = this.now.ms - tenant.standbyMs > this.context.options.suspectTimeoutMs
+      if (tenant.reader.isSteady || (isAbandoned && tenant.reader.failure)) this.#awaited.delete(tenant)
     }
-    const hasGreeted = !this.#away && this.now.ms >= this.#connectedMs + databaseLimits.greetingMs
+    const hasGreeted = !this.#away && this.now.ms >= this.#connectedMs + tenantLimits.greetingMs
     if (hasGreeted && this.#awaited.size === 0) this.isStarting = false
   }
 
-  #close(database: StreamDatabase): void {
-    if (database.leases) this.#close(database.leases)
-    database.publishing.expire(Number.POSITIVE_INFINITY)
-    database.reset()
-    this.#databases.delete(database.name)
-    this.#awaited.delete(database)
-    this.ask({ type: 'close', database: database.name })
+  #close(tenant: StreamTenant): void {
+    if (tenant.leases) this.#close(tenant.leases)
+    tenant.publishing.expire(Number.POSITIVE_INFINITY)
+    tenant.reset()
+    this.#tenants.delete(tenant.name)
+    this.#awaited.delete(tenant)
+    this.ask({ type: 'close', tenant: tenant.name })
   }
 
   drain(): void {
-    for (const database of this.#databases.values()) database.drain()
+    for (const tenant of this.#tenants.values()) tenant.drain()
   }
 
   leave(): void {
-    for (const { publishing } of this.#databases.values()) publishing.expire(Number.POSITIVE_INFINITY)
+    for (const { publishing } of this.#tenants.values()) publishing.expire(Number.POSITIVE_INFINITY)
     this.#leaving = true
     this.#nodes.announce(this.now.ms)
   }
@@ -369,35 +369,35 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     this.context.results.emit({ type: 'log', request })
   }
 
-  /** The announcement with which this node tells the other nodes its address, load and open databases. */
+  /** The announcement with which this node tells the other nodes its address, load and open tenants. */
   get announcement(): Announcement {
     const { self, options } = this.context
     const { name, url } = options
     const ready = this.unready === undefined
-    const isUsed = ({ usedMs }: StreamDatabase): boolean => this.now.ms - usedMs <= databaseLimits.idleMs
-    const databases = this.#public.map((database) => {
-      const { name, reader, knowsLeases } = database
+    const isUsed = ({ usedMs }: StreamTenant): boolean => this.now.ms - usedMs <= tenantLimits.idleMs
+    const tenants = this.#public.map((tenant) => {
+      const { name, reader, knowsLeases } = tenant
       return {
         name,
         hasStream: reader.stream !== undefined,
         knowsLeases,
-        isUsed: isUsed(database) && !database.failure,
+        isUsed: isUsed(tenant) && !tenant.failure,
       }
     })
-    const usedBytes = this.#sum((database) => (isUsed(database) ? (database.reader.stream?.bytes ?? 0) : 0))
+    const usedBytes = this.#sum((tenant) => (isUsed(tenant) ? (tenant.reader.stream?.bytes ?? 0) : 0))
     const isRouted = this.#nodes.isRouted(this.#public)
-    const needsStandby = !isRouted && usedBytes >= databaseLimits.standbyBytes
-    // If a proxy seems to route clients by database, announce a weight of 0. That takes this node out of load
+    const needsStandby = !isRouted && usedBytes >= tenantLimits.standbyBytes
+    // If a proxy seems to route clients by tenant, announce a weight of 0. That takes this node out of load
     // balancing, where a client that it disconnected would only come back.
     const info = isRouted ? { ...this.info, processes: 0, weight: 0 } : this.info
-    return { id: self, name, url, ready, leaving: this.#leaving, info, needsStandby, databases }
+    return { id: self, name, url, ready, leaving: this.#leaving, info, needsStandby, tenants }
   }
 
   status(now: Now): LogState {
     const { unready } = this
     const members = this.#nodes.statuses(now.ms)
-    const inView = members.filter((member) => member.inView).map(({ name }) => name)
-    const streams = [...this.#databases.values()].map((database) => database.status())
+    const inView = members.filter((member) => member.in_view).map(({ name }) => name)
+    const streams = [...this.#tenants.values()].map((tenant) => tenant.status())
     return {
       state: this.draining ? 'draining' : unready === undefined ? 'ready' : this.#wasConnected ? 'frozen' : 'joining',
       view: { id: 'jetstream', members: inView },
@@ -432,8 +432,8 @@ const othersMax = 4096
 
 interface Other {
   announcement: Announcement
-  /** The databases that the node had open when it last announced itself, by name. */
-  databases: ReadonlyMap<string, OpenDatabase>
+  /** The tenants that the node had open when it last announced itself, by name. */
+  tenants: ReadonlyMap<string, OpenTenant>
   heardMs: number
   /** True once this node has logged that the other node has gone silent. */
   isLost?: true
@@ -441,10 +441,10 @@ interface Other {
 
 /**
  * Tracks the other nodes that use the same NATS streams, by their announcements. The list is used to balance clients,
- * and to choose which node publishes each database's member lists.
+ * and to choose which node publishes each tenant's member lists.
  */
 class KnownNodes {
-  /** For each database, the time since which this node has continuously offered to publish the member lists. */
+  /** For each tenant, the time since which this node has continuously offered to publish the member lists. */
   candidateSinceMs: ReadonlyMap<string, number> = new Map()
   readonly #others = new Map<NodeId, Other>()
   #announcedMs = Number.NEGATIVE_INFINITY
@@ -457,7 +457,7 @@ class KnownNodes {
 
   announce(nowMs: number): void {
     const { announcement } = this.log
-    const offered = announcement.databases.filter(({ knowsLeases }) => knowsLeases && announcement.ready)
+    const offered = announcement.tenants.filter(({ knowsLeases }) => knowsLeases && announcement.ready)
     this.candidateSinceMs = new Map(offered.map(({ name }) => [name, this.candidateSinceMs.get(name) ?? nowMs]))
     this.#announcedMs = nowMs
     this.log.ask({ type: 'announce', announcement })
@@ -482,7 +482,7 @@ class KnownNodes {
   }
 
   #isAlive({ announcement, heardMs }: Other, nowMs: number): boolean {
-    return !announcement.leaving && nowMs - heardMs < this.log.context.options.suspectMs
+    return !announcement.leaving && nowMs - heardMs < this.log.context.options.suspectTimeoutMs
   }
 
   /**
@@ -504,10 +504,10 @@ class KnownNodes {
         this.#reportLoss(other)
         this.#others.delete(id)
       }
-    const databases = new Map(announcement.databases.map((database) => [database.name, database]))
+    const tenants = new Map(announcement.tenants.map((tenant) => [tenant.name, tenant]))
     const isNew = !this.#others.has(announcement.id)
     if (isNew && this.#others.size >= othersMax) return
-    this.#others.set(announcement.id, { announcement, databases, heardMs: nowMs })
+    this.#others.set(announcement.id, { announcement, tenants, heardMs: nowMs })
     // Answer a new node's announcement promptly. The oldest node publishes the presence member lists, and the new node
     // would assume that role until it learns that older nodes exist.
     if (isNew) this.announceSoon()
@@ -517,34 +517,34 @@ class KnownNodes {
     return ![...this.#others.values()].some((other) => this.#isAlive(other, nowMs))
   }
 
-  /** True if no older node is alive, ready, and up to date on the presence leases of this database. */
-  isOldest(database: string, nowMs: number): boolean {
+  /** True if no older node is alive, ready, and up to date on the presence leases of this tenant. */
+  isOldest(tenant: string, nowMs: number): boolean {
     for (const [id, other] of this.#others) {
-      const isAble = other.announcement.ready && other.databases.get(database)?.knowsLeases
+      const isAble = other.announcement.ready && other.tenants.get(tenant)?.knowsLeases
       if (id < this.log.context.self && isAble && this.#isAlive(other, nowMs)) return false
     }
     return true
   }
 
-  isInterrupted(database: string, nowMs: number): boolean {
+  isInterrupted(tenant: string, nowMs: number): boolean {
     const alive = [...this.#others.values()].filter((other) => this.#isAlive(other, nowMs))
-    const open = alive.flatMap(({ databases }) => databases.get(database) ?? [])
+    const open = alive.flatMap(({ tenants }) => tenants.get(tenant) ?? [])
     return open.length > 0 && !open.some(({ knowsLeases }) => knowsLeases)
   }
 
   /**
-   * True if a proxy seems to route clients by database. The sign is that other nodes have subscribers too, but most of
-   * this node's subscribers use databases that have no clients at those nodes. Disconnecting such a subscriber to
+   * True if a proxy seems to route clients by tenant. The sign is that other nodes have subscribers too, but most of
+   * this node's subscribers use tenants that have no clients at those nodes. Disconnecting such a subscriber to
    * balance load would only bring it straight back.
    */
-  isRouted(databases: readonly StreamDatabase[]): boolean {
+  isRouted(tenants: readonly StreamTenant[]): boolean {
     const others = [...this.#others.values()].filter(
       (other) => other.announcement.info.subscribers > 0 && this.#isAlive(other, this.log.now.ms),
     )
-    const isShared = (name: string): boolean => others.some((other) => other.databases.get(name)?.isUsed === true)
+    const isShared = (name: string): boolean => others.some((other) => other.tenants.get(name)?.isUsed === true)
     return (
       others.length > 0 &&
-      databases.reduce((sum, { name, waiting }) => sum + (isShared(name) ? -waiting : waiting), 0) > 0
+      tenants.reduce((sum, { name, waiting }) => sum + (isShared(name) ? -waiting : waiting), 0) > 0
     )
   }
 
@@ -555,7 +555,13 @@ class KnownNodes {
     const others = [...this.#others.values()].map((other): MemberStatus => {
       const inView = this.#isAlive(other, nowMs)
       const state = other.announcement.leaving ? 'left' : inView ? 'alive' : 'suspect'
-      return { ...describe(other.announcement), self: false, state, inView, heardMs: Math.round(nowMs - other.heardMs) }
+      return {
+        ...describe(other.announcement),
+        self: false,
+        state,
+        in_view: inView,
+        heard_ms: Math.round(nowMs - other.heardMs),
+      }
     })
     return [describe(this.log.announcement), ...others].sort(byName)
   }

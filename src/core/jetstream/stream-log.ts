@@ -1,4 +1,4 @@
-// Commits the messages of one JetStream stream to this node's in-memory store. `StreamDatabase` passes it each stream
+// Commits the messages of one JetStream stream to this node's in-memory store. `StreamTenant` passes it each stream
 // message in order. Every node derives the same ids from a message's position in the stream, so a cursor is valid at
 // any node.
 
@@ -27,7 +27,7 @@ import type { Poll } from '../step.js'
 const placesEach = 1024
 
 /**
- * A placeholder id for a database that has no stream yet. A cursor with this id continues at the beginning of the
+ * A placeholder id for a tenant that has no stream yet. A cursor with this id continues at the beginning of the
  * stream once it is created.
  */
 const noStream = makeStreamId(0, 0)
@@ -45,7 +45,7 @@ export interface CommittedMessage {
 }
 
 /**
- * The ordered log of one database: a JetStream stream, whose newest messages this node keeps in memory.
+ * The ordered log of one tenant: a JetStream stream, whose newest messages this node keeps in memory.
  * 1. A record's sequence number and Lamport time are both its position in the stream, so they are equal on all nodes.
  * 2. Duplicates are recognized from the stream's content alone (see `Claims`), so all nodes decide alike. For that,
  *    each batch says in `seen` how far its publishing node had read the stream.
@@ -70,7 +70,7 @@ export class StreamLog {
 
   constructor(readonly context: LogContext) {
     const originStatus = (id: NodeId): OriginStatus => {
-      if (!isStreamId(id)) return 'other_log'
+      if (!isStreamId(id)) return 'log_replaced'
       this.metNewer ||= id > this.origin.id
       return id === noStream ? 'known' : 'replaced'
     }
@@ -91,7 +91,7 @@ export class StreamLog {
   }
 
   /**
-   * Switches to the database's first stream when it is created. Subscribers that were already waiting keep waiting, and
+   * Switches to the tenant's first stream when it is created. Subscribers that were already waiting keep waiting, and
    * miss nothing.
    */
   adopt(stream: NodeId): void {
@@ -101,7 +101,7 @@ export class StreamLog {
     this.missed(0)
   }
 
-  /** Makes all waiting subscribers poll again, so that the database can refuse those that it can no longer serve. */
+  /** Makes all waiting subscribers poll again, so that the tenant can refuse those that it can no longer serve. */
   deferAll(): void {
     this.#defersAll = true
     this.store.channels.touchAll()

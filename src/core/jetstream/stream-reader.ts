@@ -1,16 +1,16 @@
-// Follows the stream of one database, and knows how current this node's copy of it is. `StreamDatabase` feeds it the events
+// Follows the stream of one tenant, and knows how current this node's copy of it is. `StreamTenant` feeds it the events
 // from NATS and asks it whether subscribers may be served. It passes on every stream message exactly once and in order,
 // or reports the message as deleted.
-import { describeDatabase, isLeaseDatabase } from '../channels/names.js'
+import { describeTenant, isLeaseTenant } from '../channels/names.js'
 import {
-  type DatabaseEvent,
   type Delivery,
   deletedUpTo,
   type LogRequest,
   type StreamDescription,
+  type TenantEvent,
 } from '../jetstream-messages.js'
 import type { StreamStatus } from '../status.js'
-import type { DatabaseContext } from './history.js'
+import type { TenantContext } from './history.js'
 
 /**
  * The NATS consumer is restarted if nothing has arrived from the server for this long. The server sends a message or a
@@ -40,12 +40,12 @@ export const outageMs = 15_000
  * of any duplicates among the retained messages.
  */
 const marginMs = 60_000
-/** A database whose initial load takes longer than this no longer counts as served when the node reports readiness. */
+/** A tenant whose initial load takes longer than this no longer counts as served when the node reports readiness. */
 export const slowLoadMs = 2000
 
 const missing = 'the stream does not exist'
 
-interface StreamListener extends DatabaseContext {
+interface StreamListener extends TenantContext {
   /** Called when the stream has been deleted, and possibly replaced by a new one. */
   reset(): void
   /** Called with each stream message in order. `ageMs` is the time since the stream stored it. */
@@ -60,7 +60,7 @@ interface StreamListener extends DatabaseContext {
  */
 export class StreamReader {
   state: StreamStatus['state'] = 'opening'
-  /** The stream's state at the last check. Undefined before the first check, and if the database has no stream. */
+  /** The stream's state at the last check. Undefined before the first check, and if the tenant has no stream. */
   stream: StreamDescription | undefined
   /** True while this node tries to create the stream. */
   creates = false
@@ -105,7 +105,7 @@ export class StreamReader {
   /** The last message that this node had read when it sent the latest `open` request. */
   #readAtOpen = 0
 
-  constructor(readonly database: StreamListener) {}
+  constructor(readonly tenant: StreamListener) {}
 
   /**
    * True if the stream exists and its initial load is complete, so that this node can recognize duplicate publishes.
@@ -125,12 +125,12 @@ export class StreamReader {
    */
   get failure(): string | undefined {
     if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
-    const { observerLagMs } = this.database.context.options
+    const { maxObserverLagMs } = this.tenant.context.options
     const behindMs = this.#nowMs - this.#currentMs
     // Only a node that was keeping up waits for a leader election, during which no messages are stored. If the node was
     // already lagging, the likelier cause of the silence is a congested line, and the stream keeps growing.
     const patienceMs = this.#lagMs < interruption.afterMs ? outageMs : 0
-    if (behindMs <= Math.max(patienceMs, observerLagMs) && this.#lagMs <= observerLagMs) return undefined
+    if (behindMs <= Math.max(patienceMs, maxObserverLagMs) && this.#lagMs <= maxObserverLagMs) return undefined
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
   }
 
@@ -150,11 +150,11 @@ export class StreamReader {
   }
 
   get #checkMs(): number {
-    return isLeaseDatabase(this.database.name) ? checkMs.leases : checkMs.messages
+    return isLeaseTenant(this.tenant.name) ? checkMs.leases : checkMs.messages
   }
 
   get #nowMs(): number {
-    return this.database.context.results.nowMs
+    return this.tenant.context.results.nowMs
   }
 
   get #isReading(): boolean {
@@ -177,7 +177,7 @@ export class StreamReader {
   open(): void {
     this.#readAtOpen = this.#openingMs === undefined ? this.next - 1 : this.#readAtOpen
     this.#openingMs = this.#nowMs
-    this.#ask({ type: 'open', database: this.database.name, creates: this.creates })
+    this.#ask({ type: 'open', tenant: this.tenant.name, creates: this.creates })
   }
 
   /** Requests the stream's state from NATS now, unless such a request is already in flight. */
@@ -186,12 +186,12 @@ export class StreamReader {
   }
 
   #ask(request: LogRequest): void {
-    this.database.context.results.emit({ type: 'log', request })
+    this.tenant.context.results.emit({ type: 'log', request })
   }
 
   lose(reason: string): void {
-    const { name, context } = this.database
-    if (this.state !== 'lost') context.results.report('stream_lost', { database: describeDatabase(name), why: reason })
+    const { name, context } = this.tenant
+    if (this.state !== 'lost') context.results.report('stream_lost', { tenant: describeTenant(name), why: reason })
     this.state = 'lost'
     this.reason = reason
     this.#openingMs = undefined
@@ -199,7 +199,7 @@ export class StreamReader {
     this.#epoch = 0
     this.#checkAtMs = this.#nowMs + this.#pauseMs
     this.#pauseMs = Math.min(pauseMs.most, 2 * this.#pauseMs)
-    this.database.changed()
+    this.tenant.changed()
   }
 
   /**
@@ -231,7 +231,7 @@ export class StreamReader {
     else if (nowMs >= this.#checkAtMs) this.open()
   }
 
-  heard(event: DatabaseEvent): void {
+  heard(event: TenantEvent): void {
     if ('epoch' in event && event.epoch !== this.#epoch) return
     switch (event.type) {
       case 'opened':
@@ -275,23 +275,23 @@ export class StreamReader {
       if (this.stream && (this.stream.id !== stream?.id || hasShrunk)) this.#forget(this.stream)
       if (stream) this.#follow(stream)
       else this.#awaitStream()
-      this.database.changed()
+      this.tenant.changed()
     }
   }
 
   #forget({ name }: StreamDescription): void {
-    this.database.context.results.report('stream_replaced', {
-      database: describeDatabase(this.database.name),
+    this.tenant.context.results.report('stream_replaced', {
+      tenant: describeTenant(this.tenant.name),
       stream: name,
     })
     this.stream = undefined
     this.isLoaded = false
     this.next = 0
-    this.database.reset()
+    this.tenant.reset()
   }
 
   /**
-   * Serves this database as empty, because NATS has no stream for it yet. When that stream is created, this
+   * Serves this tenant as empty, because NATS has no stream for it yet. When that stream is created, this
    * node reads the stream from its first message.
    */
   #awaitStream(): void {
@@ -309,7 +309,7 @@ export class StreamReader {
     this.creates = false
     if (isNew) {
       this.isLoaded = false
-      this.database.log.adopt(stream.id)
+      this.tenant.log.adopt(stream.id)
     } else if (this.#isReading) {
       // If the same message is unread at two checks in a row, assume that it was deleted before delivery. Restarting
       // the consumer shows which message comes next.
@@ -326,23 +326,23 @@ export class StreamReader {
     this.#delivery = 0
     this.#heardMs = this.#nowMs
     this.#readMs = this.#nowMs
-    this.#epoch = this.database.shared.takeNumber()
+    this.#epoch = this.tenant.shared.takeNumber()
     this.#pending = Number.POSITIVE_INFINITY
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
-    const { name, context } = this.database
+    const { name, context } = this.tenant
     // Compute the start time from the timestamp of the stream's last message, and not from this node's clock, which may
     // be wrong.
     const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - context.options.retentionMs - marginMs)
-    this.#ask({ type: 'read', database: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
+    this.#ask({ type: 'read', tenant: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
   }
 
   /** Starts a new consumer, because a message was lost between NATS and this node. */
   #again(): void {
-    this.database.shared.counters.stream_restarts++
+    this.tenant.shared.counters.stream_restarts++
     this.#read()
   }
 
-  #begin({ stream, from, pending, serverMs }: Extract<DatabaseEvent, { type: 'reading' }>): void {
+  #begin({ stream, from, pending, serverMs }: Extract<TenantEvent, { type: 'reading' }>): void {
     this.#pending = pending
     // The server read its clock just after the request was sent. Its response may have been queued behind many
     // messages, and counting from its arrival would make them all seem younger than they are.
@@ -354,7 +354,7 @@ export class StreamReader {
     this.#heardMs = this.#nowMs
     if (this.next === 0) {
       this.next = from
-      this.database.log.missed(from - 1)
+      this.tenant.log.missed(from - 1)
     } else this.#pass(from)
     this.#finishLoading()
   }
@@ -373,7 +373,7 @@ export class StreamReader {
       this.next = message.seq + 1
       const ageMs = this.#measureAge(message)
       this.#reach(ageMs)
-      this.database.take(message, ageMs)
+      this.tenant.take(message, ageMs)
     }
     this.#finishLoading()
   }
@@ -402,9 +402,9 @@ export class StreamReader {
   /** Skips ahead to `seq`, because the stream has deleted the unread messages before it. */
   #pass(seq: number): void {
     if (seq <= this.next) return
-    this.database.shared.counters.stream_holes += seq - this.next
+    this.tenant.shared.counters.stream_holes += seq - this.next
     this.next = seq
-    this.database.log.missed(seq - 1)
+    this.tenant.log.missed(seq - 1)
   }
 
   #finishLoading(): void {

@@ -9,9 +9,9 @@ import { missing } from './missing.js'
 import { Piece } from './record.js'
 
 const none = new Int32Array(0)
-const leastRoom = 4
+const leastCapacity = 4
 /** A ring buffer with more slots than this shrinks when less than a quarter of them are in use. */
-const keptRoom = 64
+const keptCapacity = 64
 
 /**
  * A double-ended queue of integers, in a ring buffer that grows and shrinks as needed. Its typed array is not scanned
@@ -33,7 +33,7 @@ export class Int32Ring {
   }
 
   push(cell: number): void {
-    if (this.length === this.#ring.length) this.#resize(Math.max(leastRoom, 2 * this.length))
+    if (this.length === this.#ring.length) this.#resize(Math.max(leastCapacity, 2 * this.length))
     this.put(this.length++, cell)
   }
 
@@ -45,7 +45,7 @@ export class Int32Ring {
   #shorten(): void {
     this.length--
     const { length } = this.#ring
-    if (length > keptRoom && this.length < length / 4) this.#resize(length / 2)
+    if (length > keptCapacity && this.length < length / 4) this.#resize(length / 2)
   }
 
   /** Inserts a number at this index, and moves all later numbers back by one. */
@@ -140,7 +140,7 @@ class Region {
 }
 
 /**
- * A pool of empty regions that all arenas share. A process can have many arenas, because on JetStream each database has
+ * A pool of empty regions that all arenas share. A process can have many arenas, because on JetStream each tenant has
  * its own.
  */
 const spare: Region[] = []

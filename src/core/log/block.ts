@@ -43,8 +43,8 @@ export const joinContent = (blocks: readonly Block[]): Buffer => {
   return content
 }
 
-const isJoinable = ({ head, tail, lasting }: NewMessage): boolean =>
-  head === '' && tail.length <= joinedBytesMax && !lasting
+const isJoinable = ({ head, tail, lastValue }: NewMessage): boolean =>
+  head === '' && tail.length <= joinedBytesMax && !lastValue
 
 /** True if two neighbours in one request differ only in their channel and payload. */
 const areAlike = (previous: NewMessage, message: NewMessage): boolean =>
@@ -106,8 +106,8 @@ export const blocksAfter = (blocks: readonly StampedBlock[], seq: number): reado
 }
 
 /**
- * V8 copies a substring that is shorter than this. A longer substring is a view, which keeps the whole original string
- * in memory.
+ * V8 replicas a substring that is shorter than this. A longer substring is a view, which keeps the whole original
+ * string in memory.
  */
 const pieceLength = 13
 

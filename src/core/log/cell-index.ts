@@ -6,7 +6,7 @@
 // into those arrays.
 import { missing } from './missing.js'
 
-const leastRoom = 16
+const leastCapacity = 16
 
 export class CellIndex {
   #seqs = new Float64Array(0)
@@ -53,7 +53,7 @@ export class CellIndex {
   delete(seq: number): void {
     this.#cells[this.#search(seq)] = -1
     this.#start = this.#skipRemoved(this.#start)
-    if (8 * (--this.#count + leastRoom) < this.#cells.length) this.compact()
+    if (8 * (--this.#count + leastCapacity) < this.#cells.length) this.compact()
   }
 
   /**
@@ -61,8 +61,8 @@ export class CellIndex {
    * may then be added again.
    */
   compact(): void {
-    const room = 2 * this.#count + leastRoom
-    const [seqs, cells] = [new Float64Array(room), new Int32Array(room)]
+    const capacity = 2 * this.#count + leastCapacity
+    const [seqs, cells] = [new Float64Array(capacity), new Int32Array(capacity)]
     // Usually the oldest records are removed first. The remaining ones then have no holes between them, and are copied
     // in one piece.
     let end = this.#end - this.#start === this.#count ? this.#count : 0

@@ -23,7 +23,7 @@ export interface Cursor extends Position {
    */
   readonly reported?: Position
   /**
-   * Of the lasting values with exactly the cursor's Lamport time, only those up to this origin have been passed. In the
+   * Of the last values with exactly the cursor's Lamport time, only those up to this origin have been passed. In the
    * text, it follows `reported` as a third position with this one origin.
    */
   readonly lastOrigin?: NodeId
@@ -53,8 +53,8 @@ const lengthMax = 6144
 const none: readonly NodeId[] = []
 
 /**
- * A reusable buffer in which cursors are formatted, with room for 4,096 origins. Concatenating strings instead would
- * take a tenth of a node's CPU time.
+ * A reusable buffer in which cursors are formatted, with capacity for 4,096 origins. Concatenating strings instead
+ * would take a tenth of a node's CPU time.
  */
 const scratch = Buffer.allocUnsafeSlow(2 ** 17)
 const digits = Buffer.from(alphabet)

@@ -23,8 +23,8 @@ export const earliestOf = (heads: readonly (Entry | undefined)[]): Entry | undef
 
 export const byOrder = (a: Entry, b: Entry): number => (precedes(a, b) ? -1 : a.is(b) ? 0 : 1)
 
-/** Returns where subscribers see a record in the order. A copy of a lasting value stands where its original stood. */
-export const placeOf = (entry: Entry): Place => entry.lasting?.original ?? entry
+/** Returns where subscribers see a record in the order. A copy of a last value stands where its original stood. */
+export const placeOf = (entry: Entry): Place => entry.lastValue?.original ?? entry
 
 export const comparePlaces = (a: Place, b: Place): number =>
   a.time - b.time || Number(a.origin.id > b.origin.id) - Number(a.origin.id < b.origin.id)

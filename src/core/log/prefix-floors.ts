@@ -2,14 +2,14 @@
 //
 // The floors of channels with similar names are merged into one floor for their common prefix, as a router aggregates
 // routes. So a flood of channels `job:…` causes false gaps only for old cursors on other channels `job:…`, and not for
-// the rest of its database or for other databases.
+// the rest of its tenant or for other tenants.
 import { missing } from './missing.js'
 
 /** The number of prefixes for one log. Beyond it, the two prefixes that have most in common are merged. */
 export const prefixFloorsMax = 32
 
-/** A prefix begins with the database, followed by a null character. */
-const keyOf = (database: string, name: string): string => `${database}\0${name}`
+/** A prefix begins with the tenant, followed by a null character. */
+const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
 
 export class PrefixFloors {
   /** Sorted by prefix. `common` is the number of characters that a prefix shares with the one before it. */
@@ -19,10 +19,10 @@ export class PrefixFloors {
 
   /**
    * Takes over the floor `seq` of a channel. Floors up to `evictedUpTo`, the log's floor for all channels, are no longer
-   * needed, and make room.
+   * needed, and make space.
    */
-  add(database: string, name: string, seq: number, evictedUpTo: number): void {
-    const prefix = keyOf(database, name)
+  add(tenant: string, name: string, seq: number, evictedUpTo: number): void {
+    const prefix = keyOf(tenant, name)
     const floors = this.#floors
     this.highest = Math.max(this.highest, seq)
     const index = floors.findLastIndex((floor) => floor.prefix < prefix) + 1
@@ -50,8 +50,8 @@ export class PrefixFloors {
    * Returns the sequence number up to which the channel `name` may have evicted messages. If `isPrefix` is true, the
    * answer covers all channels whose names begin with `name`.
    */
-  of(database: string, name: string, isPrefix: boolean): number {
-    const key = keyOf(database, name)
+  of(tenant: string, name: string, isPrefix: boolean): number {
+    const key = keyOf(tenant, name)
     let highest = 0
     for (const { prefix, seq } of this.#floors)
       if (seq > highest && (key.startsWith(prefix) || (isPrefix && prefix.startsWith(key)))) highest = seq

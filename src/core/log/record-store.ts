@@ -18,7 +18,7 @@ import {
   type Block,
   type Claim,
   isShared,
-  type Lasting,
+  type LastValue,
   type Mutable,
   Piece,
   type Position,
@@ -76,7 +76,7 @@ export class Slab {
    */
   numbers: Float64Array | undefined
   attributes: (string | undefined)[] | undefined
-  lasting: (Lasting | undefined)[] | undefined
+  lastValue: (LastValue | undefined)[] | undefined
   /** A stack of the indexes of free cells. The lowest indexes are used first. */
   readonly #free = allFree.slice()
   #freeCount = slabCells
@@ -113,7 +113,7 @@ export class Slab {
     this.claims[index] = undefined
     this.held[index] = 0
     if (this.attributes) this.attributes[index] = undefined
-    if (this.lasting) this.lasting[index] = undefined
+    if (this.lastValue) this.lastValue[index] = undefined
     this.#free[this.#freeCount++] = index
   }
 }
@@ -195,7 +195,7 @@ export class RecordStore {
 }
 
 export interface ChannelRef {
-  readonly database: string
+  readonly tenant: string
   readonly name: string
 }
 
@@ -302,8 +302,8 @@ export class Entry {
     this.slab.channelRefs[this.index] = channelRef
   }
 
-  get database(): string {
-    return this.channelRef?.database ?? ''
+  get tenant(): string {
+    return this.channelRef?.tenant ?? ''
   }
 
   get channel(): string {
@@ -328,7 +328,7 @@ export class Entry {
     return { time: this.time, origins, seqs }
   }
 
-  /** The subject that published this message, or the empty string. */
+  /** The user that published this message, or the empty string. */
   get publisher(): string {
     return this.slab.publishers[this.index] ?? ''
   }
@@ -337,13 +337,13 @@ export class Entry {
     this.slab.publishers[this.index] = publisher
   }
 
-  get lasting(): Lasting | undefined {
-    return this.slab.lasting?.[this.index]
+  get lastValue(): LastValue | undefined {
+    return this.slab.lastValue?.[this.index]
   }
 
-  set lasting(lasting: Lasting) {
-    this.slab.lasting ??= emptyColumn.slice()
-    this.slab.lasting[this.index] = lasting
+  set lastValue(lastValue: LastValue) {
+    this.slab.lastValue ??= emptyColumn.slice()
+    this.slab.lastValue[this.index] = lastValue
   }
 
   /** True while this retained message has not yet been charged to its publisher. See `Accounts`. */
@@ -511,7 +511,7 @@ export class Entry {
       slab.claims[index] === other.claims[at] &&
       // A committed record with a claim is a holder, which carries its own `since` and `preceding`.
       !(slab.claims[index] && slab.positionSources[index]) &&
-      slab.lasting?.[index] === other.lasting?.[at] &&
+      slab.lastValue?.[index] === other.lastValue?.[at] &&
       // The payloads must still lie side by side in one region.
       (slab.regions[index] as number) >= 0 &&
       slab.regions[index] === other.regions[at] &&
@@ -533,9 +533,9 @@ export class Entry {
 
   /** Returns this record, or the run that it begins, as a block. The payloads are not copied. */
   borrow(run?: Run): StampedBlock {
-    const { database, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining, slab, index } = this
+    const { tenant, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining, slab, index } = this
     const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
-    const record: Mutable<StampedBlock> = { database, channel, head, tail, seq, time }
+    const record: Mutable<StampedBlock> = { tenant, channel, head, tail, seq, time }
     if (run && run.length > 1 && tail !== '') {
       const lengths = run.map(lengthOf)
       const bytes = lengths.reduce((sum, length) => sum + length)
@@ -547,7 +547,7 @@ export class Entry {
     if (claim && claim.digest === undefined) record.number = this.number
     if (attributes !== undefined) record.attributes = attributes
     if (ttlMs !== undefined) record.ttlMs = ttlMs
-    if (this.lasting) record.lasting = this.lasting
+    if (this.lastValue) record.lastValue = this.lastValue
     if (batchRemaining > 0) record.batchRemaining = batchRemaining
     return record
   }
@@ -565,7 +565,7 @@ export class Entry {
 
 /** Finds the existing channels, so that their records share one object instead of each keeping the names. */
 interface ChannelFinder {
-  find(database: string, name: string): ChannelRef | undefined
+  find(tenant: string, name: string): ChannelRef | undefined
 }
 
 /**
@@ -606,8 +606,8 @@ export class OriginLog {
    * this time.
    */
   touchedMs = 0
-  /** The sequence numbers of the lasting values that channels keep in this log. */
-  readonly lastingSeqs = new Set<number>()
+  /** The sequence numbers of the last values that channels keep in this log. */
+  readonly lastValueSeqs = new Set<number>()
   readonly slabsWithSpace: Slab[] = []
   readonly #cells = new CellIndex()
   /** Where `oldest()` starts its search: no record with a smaller sequence number can be evicted from a channel. */
@@ -651,7 +651,7 @@ export class OriginLog {
     bornMs: number,
     channels?: ChannelFinder,
   ): Run {
-    const { database, channel, head, tail, columns, claim, number = 0, attributes, ttlMs = -1, publisher = '' } = block
+    const { tenant, channel, head, tail, columns, claim, number = 0, attributes, ttlMs = -1, publisher = '' } = block
     const entries = new Array<Entry>(countOf(block))
     for (let i = 0; i < entries.length; i++) {
       const entry = this.records.take(this)
@@ -663,7 +663,7 @@ export class OriginLog {
       slab.bornMs[index] = Math.floor(bornMs)
       slab.lengths[index] = length
       slab.sizes[index] = length + name.length + recordOverhead
-      slab.channelRefs[index] = channels?.find(database, name) ?? { database, name }
+      slab.channelRefs[index] = channels?.find(tenant, name) ?? { tenant, name }
       slab.headLengths[index] = head.length
       slab.ttls[index] = ttlMs
       slab.batchRemainders[index] = 0
@@ -679,7 +679,7 @@ export class OriginLog {
     first.batchRemaining = block.batchRemaining ?? 0
     first.since = block.since ?? number
     first.preceding = block.preceding ?? 0
-    if (block.lasting) first.lasting = block.lasting
+    if (block.lastValue) first.lastValue = block.lastValue
     this.received = seq + entries.length - 1
     this.time = time + entries.length - 1
     this.touchedMs = first.bornMs

@@ -51,8 +51,8 @@ export class Piece {
  * messages). A producer's messages in one request share one such object. See `Claims`.
  */
 export interface Claim {
-  /** The subject of the publisher's token, or the empty string. Each subject has its own keys and producers. */
-  readonly subject: string
+  /** The `sub` of the publisher's token, or the empty string. Each user has its own keys and producers. */
+  readonly user: string
   /** The idempotency key, or the id of the producer. */
   readonly key: string
   /**
@@ -64,7 +64,7 @@ export interface Claim {
    * The producer has received the results for all its messages with a sequence number below this value, and will never
    * send them again.
    */
-  readonly settled?: number | undefined
+  readonly ackedBelow?: number | undefined
   /**
    * The node that accepted the message had checked all records up to this Lamport time, and found none with the same
    * key.
@@ -81,7 +81,7 @@ export interface Claim {
  * A message that a client has published. The front end has checked its names, and that its payload is one JSON object.
  */
 export interface NewMessage {
-  readonly database: string
+  readonly tenant: string
   /** The name of the channel, or several names that `joinNames` has joined into one string. */
   readonly channel: string
   /**
@@ -91,7 +91,7 @@ export interface NewMessage {
   readonly head: string
   readonly tail: string | Piece
   /**
-   * The subject of the publisher's token or API key, by which every node knows whose messages fill its memory. Messages
+   * The user of the publisher's token or API key, by which every node knows whose messages fill its memory. Messages
    * without one count as those of a single publisher.
    */
   readonly publisher?: string
@@ -106,8 +106,8 @@ export interface NewMessage {
   readonly attributes?: string
   /** The time to live in milliseconds. An expired message is skipped, and no gap is reported. */
   readonly ttlMs?: number
-  /** Set for a lasting value, by the member that accepts it. */
-  readonly lasting?: Lasting
+  /** Set for a last value, by the member that accepts it. */
+  readonly lastValue?: LastValue
 }
 
 /** Where a record stands in the total order, and in the log of its origin. */
@@ -117,8 +117,8 @@ export interface Place {
   readonly seq: number
 }
 
-/** What makes a record a lasting value. See `LastingValues`. */
-export interface Lasting {
+/** What makes a record a last value. See `LastValues`. */
+export interface LastValue {
   /** When the value ends, in integer milliseconds of the cluster's clock. */
   readonly untilMs: number
   /** Set if the record is a copy that has carried the value out of a dead node's log: where it was first published. */
@@ -133,7 +133,7 @@ export interface Lasting {
 export interface Block extends NewMessage {
   /**
    * The channel and the length of the payload of each message, if there are several. Such a block has no `head`, no
-   * idempotency key and no lasting value.
+   * idempotency key and no last value.
    */
   readonly columns?: { readonly channels: readonly string[]; readonly lengths: readonly number[] }
 }

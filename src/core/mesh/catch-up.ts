@@ -44,7 +44,7 @@ export interface Decision {
  * have merged by then.
  */
 const graceMs = 1000
-/** A lagging node waits this many times `suspectMs` for a silent leader, if no other node is ready. */
+/** A lagging node waits this many times `suspectTimeoutMs` for a silent leader, if no other node is ready. */
 const leaderSilences = 10
 
 type CatchUpContext = MemberContext & {
@@ -137,7 +137,8 @@ export class CatchUp {
   /** True if this node keeps waiting for a leader that it cannot reach. */
   #awaits(leader: PeerState): boolean {
     const { isCaughtUp, viewChange, detector, options, now } = this.#mesh
-    if (!leader.state.ready || !detector.showsLife(leader, now.ms, leaderSilences * options.suspectMs)) return false
+    if (!leader.state.ready || !detector.showsLife(leader, now.ms, leaderSilences * options.suspectTimeoutMs))
+      return false
     // A node without `--join` cannot drop its first copy. If it went on alone, it would have to report a gap, which
     // would reach every subscriber of the cluster when the connection returns.
     if (isCaughtUp && viewChange.view.id.ballot === 0) return true

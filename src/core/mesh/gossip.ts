@@ -183,9 +183,9 @@ export class Clocks {
       return
     }
     this.#differsSince ??= now.ms
-    // Report the clock difference only once it has lasted for `suspectMs`. A single heartbeat that was delayed in a
-    // socket buffer would also look like a wrong clock.
-    if (now.ms - this.#differsSince < options.suspectMs) return
+    // Report the clock difference only once it has lasted for `suspectTimeoutMs`. A single heartbeat that was delayed
+    // in a socket buffer would also look like a wrong clock.
+    if (now.ms - this.#differsSince < options.suspectTimeoutMs) return
     this.aheadSeconds = Math.round(-medianOf(far) / 1000)
     if (this.#isReported) return
     this.#isReported = true

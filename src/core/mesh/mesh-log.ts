@@ -76,7 +76,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   #pulses = 0
 
   constructor(context: LogContext) {
-    super(context, context.options.suspectMs)
+    super(context, context.options.suspectTimeoutMs)
     const { self, options, now } = context
     this.#startedMs = now.ms
     this.isCaughtUp = options.founder
@@ -95,14 +95,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       // Rule R4: queue publishes while the membership is changing. A record that is appended during the change could be
       // missing from the set of records that the new members agree on.
       isOpen: () => !this.viewChange.frozen,
-      copies: () => this.viewChange.view.members.length,
+      replicas: () => this.viewChange.view.members.length,
       unconfirmedBytes: () => this.own.uncommittedBytes + this.publishing.queue.bytes,
     })
     this.replication = new Replication(this)
     this.catchUp = new CatchUp(this)
     this.gossip = new Gossip(this)
     this.store.listener = this.followers
-    if (options.minMembers > 1) this.setUnavailable(tooFewMembers(1, options))
+    if (options.quorum > 1) this.setUnavailable(tooFewMembers(1, options))
   }
 
   get viewSinceMs(): number {
@@ -213,9 +213,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.followers.flush(this.now.ms)
   }
 
-  forwarded(from: NodeId, { observer, number, messages, ack, minCopies }: Forward): void {
+  forwarded(from: NodeId, { observer, number, messages, ack, minReplicas }: Forward): void {
     const publisher = new ForwardedPublisher(from, { observer, number })
-    this.publish({ type: 'publish', publisher, messages, ack, minCopies })
+    this.publish({ type: 'publish', publisher, messages, ack, minReplicas })
   }
 
   receive(input: LogInput): void {
@@ -377,9 +377,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     detector.noteOtherViews(viewChange.view.members, nowMs)
     this.#checkDepartures(nowMs)
     this.tombstones.findLaterRecords(nowMs)
-    const late = replication.findLate(nowMs - this.options.suspectMs / 2)
+    const late = replication.findLate(nowMs - this.options.suspectTimeoutMs / 2)
     for (const peer of detector.all()) if (late.includes(peer.id)) peer.lateMs = nowMs
-    viewChange.stalled(replicator.stalled(nowMs, this.options.suspectMs))
+    viewChange.stalled(replicator.stalled(nowMs, this.options.suspectTimeoutMs))
     this.catchUp.check()
     this.gossip.checkProgress()
     viewChange.tick()
@@ -415,11 +415,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       const why = peer.refused || peer.superseded ? 'its process ended unexpectedly' : 'it is silent'
       if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
         results.report('member_lost', { name: state.name, why })
-      // Stop dialling a node only if an operator has removed it, or if it left cleanly more than `--gone-timeout` ago.
-      // A silent node is dialled indefinitely, so that even a long network split heals. A node that has left is dialled
-      // for a while, because it may restart when the nodes in its `--join` are gone, and would then found a second
-      // cluster.
-      if (!peer.isRemoved && !(state.leaving && nowMs - peer.aliveMs >= this.options.goneMs)) continue
+      // Stop dialling a node only if an operator has removed it, or if it left cleanly more than `--dead-node-timeout`
+      // ago. A silent node is dialled indefinitely, so that even a long network split heals. A node that has left is
+      // dialled for a while, because it may restart when the nodes in its `--join` are gone, and would then found a
+      // second cluster.
+      if (!peer.isRemoved && !(state.leaving && nowMs - peer.aliveMs >= this.options.deadNodeTimeoutMs)) continue
       peer.reported = 'forgotten'
       results.emit({ type: 'forget', peer: id, address: state.address })
     }
@@ -506,8 +506,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       view: { id: viewText(id), members: members.map((member) => this.#nameOf(member)) },
       members: this.#memberStatuses(now.ms),
       ...(refusals.length > 0 && { refusals }),
-      ...(aheadSeconds !== undefined && { clockAheadSeconds: aheadSeconds }),
-      ...(!this.serves && { catchUp: this.receiver.describe() }),
+      ...(aheadSeconds !== undefined && { clock_ahead_seconds: aheadSeconds }),
+      ...(!this.serves && { catch_up: this.receiver.describe() }),
       log: { kind: 'mesh' },
       ...(allObservers.length > 0 && { observers: allObservers.map(flattenInfo) }),
       counters: { views: viewChange.installs },
@@ -535,10 +535,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
         self: false,
         state: this.#stateOf(peer, nowMs),
         ready: peer.state.ready,
-        inView: viewChange.view.members.includes(peer.id),
+        in_view: viewChange.view.members.includes(peer.id),
         lag: replication.replicator.lag(peer.id),
         ...peer.state.info,
-        heardMs: Math.round(nowMs - peer.aliveMs),
+        heard_ms: Math.round(nowMs - peer.aliveMs),
         unheard: unheardBy(peer.id, peer.state.hears),
       }),
     )
@@ -547,7 +547,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     // Also list the voting nodes that this node has never heard from, such as a node that crashed before this one
     // started. Operators need to see such a node in order to remove it.
     const all: MemberStatus[] = [own, ...statuses]
-    const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, inView: false } as const
+    const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, in_view: false } as const
     for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes])
       if (!detector.isGone(id, nowMs) && all.every((known) => known.name !== name))
         all.push({ id, name, address: '', url: '', ...absent })
@@ -556,7 +556,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   #stateOf(peer: PeerState, nowMs: number): MemberStatus['state'] {
     if (this.detector.isAlive(peer, nowMs))
-      return sameView(peer.state.view, this.viewChange.view.id) ? 'alive' : 'apart'
+      return sameView(peer.state.view, this.viewChange.view.id) ? 'alive' : 'partitioned'
     return peer.state.leaving ? 'left' : peer.refused ? 'down' : 'suspect'
   }
 

@@ -128,13 +128,17 @@ export class Proposal {
 
   /**
    * Returns the members that have not answered the proposal in time. A member of the current view that is known to be
-   * alive gets the longer timeout `suspectMs` (rule R9).
+   * alive gets the longer timeout `suspectTimeoutMs` (rule R9).
    */
-  overdue(nowMs: number, { proposeMs, suspectMs }: CoreOptions, isLivingMember: (id: NodeId) => boolean): NodeId[] {
-    if (nowMs - this.startedMs > Math.max(10 * proposeMs, 2 * suspectMs)) return this.silent
+  overdue(
+    nowMs: number,
+    { proposeMs, suspectTimeoutMs }: CoreOptions,
+    isLivingMember: (id: NodeId) => boolean,
+  ): NodeId[] {
+    if (nowMs - this.startedMs > Math.max(10 * proposeMs, 2 * suspectTimeoutMs)) return this.silent
     const waitedMs = nowMs - this.movedMs
     if (waitedMs <= (this.sync ? 3 * proposeMs : proposeMs)) return []
-    return this.silent.filter((id) => waitedMs > suspectMs || !isLivingMember(id))
+    return this.silent.filter((id) => waitedMs > suspectTimeoutMs || !isLivingMember(id))
   }
 
   /**
@@ -217,7 +221,7 @@ export class Proposal {
 
   /**
    * Returns the logs that are "closed", which means cut off at a fixed sequence number (rule R10, only with
-   * `--min-members`). A node that was disconnected may hold records that the majority never received, and these are
+   * `--quorum`). A node that was disconnected may hold records that the majority never received, and these are
    * dropped instead of being delivered late.
    *
    * As in Paxos (Lamport, 1998), the cut-off points come from the latest view that any member has accepted, because

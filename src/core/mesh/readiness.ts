@@ -8,14 +8,14 @@ import type { Dialled } from '../step.js'
 import type { CatchUp } from './catch-up.js'
 
 /**
- * If a ready peer falls silent, a starting node waits this many times `suspectMs` for the peer before it founds a
- * cluster of its own.
+ * If a ready peer falls silent, a starting node waits this many times `suspectTimeoutMs` for the peer before it founds
+ * a cluster of its own.
  */
 const silences = 10
 
-export const tooFewMembers = (count: number, { minMembers }: CoreOptions): Refusal => ({
+export const tooFewMembers = (count: number, { quorum }: CoreOptions): Refusal => ({
   code: 'not_ready',
-  reason: `this node has ${count} of the ${minMembers} members that --min-members demands`,
+  reason: `this node has ${count} of the ${quorum} members that --quorum demands`,
 })
 
 const lagging: Refusal = { code: 'not_ready', reason: 'this node has fallen behind its cluster' }
@@ -23,7 +23,7 @@ const lagging: Refusal = { code: 'not_ready', reason: 'this node has fallen behi
 const awaiting = (nodes: readonly NamedNode[]): Refusal => {
   const names = nodes.map(({ name }) => name)
   const reason =
-    `too few members remember the latest messages (--min-members), so this node waits for ${names.join(' and ')}. ` +
+    `too few members remember the latest messages (--quorum), so this node waits for ${names.join(' and ')}. ` +
     `To go on without ${nodes.length > 1 ? 'them' : 'that node'}, run: carillon remove ${names.join(' ')}`
   return { code: 'not_ready', reason }
 }
@@ -59,7 +59,7 @@ export class Readiness {
   }
 
   /**
-   * Stops or resumes serving clients. The node stops while its view has fewer members than `--min-members`, or while
+   * Stops or resumes serving clients. The node stops while its view has fewer members than `--quorum`, or while
    * it is refused by the nodes that it should work with.
    */
   checkService(): void {
@@ -67,7 +67,7 @@ export class Readiness {
     const { length } = viewChange.view.members
     const members = Math.min(length, viewChange.tooFew ?? length)
     this.#hadPeer ||= length > 1
-    const lack = members < options.minMembers ? this.#explainLack(members) : undefined
+    const lack = members < options.quorum ? this.#explainLack(members) : undefined
     if (!lack) this.awaited = []
     // A node that has stepped out of its view serves nobody until it is in a new one, even if its leader has gone.
     const outside = viewChange.hasSteppedOut ? (isCaughtUp ? lagging : notCaughtUp) : undefined
@@ -89,7 +89,7 @@ export class Readiness {
   #explainLack(count: number): Refusal {
     const { viewChange, detector, options, now, self } = this.#mesh
     const reachable = [self, ...detector.reachable(now.ms).map(({ id }) => id)]
-    this.awaited = reachable.length < options.minMembers ? [] : viewChange.quorumWith(reachable).awaited
+    this.awaited = reachable.length < options.quorum ? [] : viewChange.quorumWith(reachable).awaited
     return this.awaited.length > 0 ? awaiting(this.awaited) : tooFewMembers(count, options)
   }
 
@@ -116,7 +116,8 @@ export class Readiness {
     // A ready node that has fallen silent may still be running. Founding a cluster without it could create a second
     // one.
     const mayReturn = [...detector.all()].some(
-      (peer) => peer.state.ready && !peer.superseded && detector.showsLife(peer, now.ms, silences * options.suspectMs),
+      (peer) =>
+        peer.state.ready && !peer.superseded && detector.showsLife(peer, now.ms, silences * options.suspectTimeoutMs),
     )
     return !mayReturn && !this.#isNew && this.#isAlone && detector.living(now.ms).every(({ id }) => id > self)
   }

@@ -8,7 +8,7 @@
 import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
 import { Channel } from '../channels/channel.js'
 import { completeClaims, type Repeat } from '../channels/claims.js'
-import { copyValues } from '../channels/lasting.js'
+import { copyValues } from '../channels/last-values.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { blocksAfter, countOf, lastSeqOf, lastTimeOf } from '../log/block.js'
 import { formatPosition } from '../log/cursor.js'
@@ -21,7 +21,7 @@ import type { RecordBatch } from '../peer-messages.js'
 import type { Outcome, Publish } from '../step.js'
 import { Replicator } from './replicator.js'
 
-/** How long each member in turn carries lasting values over. If two turns overlap, a few values are copied twice. */
+/** How long each member in turn carries last values over. If two turns overlap, a few values are copied twice. */
 const carryTurnMs = 2000
 
 const timedOut: Outcome = {
@@ -43,7 +43,7 @@ export class OwnLog implements PublishLog {
    */
   uncommittedBytes = 0
   readonly #mesh: MemberContext
-  /** The sequence number of the last copy of a lasting value in this log. */
+  /** The sequence number of the last copy of a last value in this log. */
   #carriedSeq = 0
 
   constructor(mesh: MemberContext) {
@@ -64,9 +64,9 @@ export class OwnLog implements PublishLog {
     }
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.batchRemaining = count - 1
-    // Acknowledge `ack: 'local'` immediately, unless `--min-members` is set. With that option, a node that turns out to
+    // Acknowledge `ack: 'local'` immediately, unless `--quorum` is set. With that option, a node that turns out to
     // be cut off drops the messages that only it holds, so the publish must wait for the other members.
-    if (ack === 'local' && this.#mesh.options.minMembers === 1) this.#confirmAtOnce(publish)
+    if (ack === 'local' && this.#mesh.options.quorum === 1) this.#confirmAtOnce(publish)
     else this.pending.add(publish)
   }
 
@@ -76,22 +76,22 @@ export class OwnLog implements PublishLog {
     const run = origin.append(block, origin.received + 1, lamport.stamp(nowMs, countOf(block)), nowMs, store.channels)
     for (const entry of run) {
       const { channelRef: channel } = entry
-      if (channel instanceof Channel && channel.isLasting && !block.lasting)
-        store.channels.lasting.accept(entry, channel)
+      if (channel instanceof Channel && channel.isLastValue && !block.lastValue)
+        store.channels.lastValues.accept(entry, channel)
       this.uncommittedBytes += entry.size
     }
     return run
   }
 
   /**
-   * Appends copies of the lasting values that keep dead origins from being forgotten, if it is this member's turn. It
+   * Appends copies of the last values that keep dead origins from being forgotten, if it is this member's turn. It
    * appends one frame's worth, and the next only when those are committed, so that publishes wait behind few copies.
    */
   carryValues(): void {
     const { origin, viewChange, tombstones, detector, lamport, options, store, now } = this.#mesh
     const { members } = viewChange.view
     const carrier = members[Math.floor(lamport.clockMs(now.ms) / carryTurnMs) % members.length]
-    if (carrier !== origin.id || origin.committed < this.#carriedSeq || store.channels.lasting.count === 0) return
+    if (carrier !== origin.id || origin.committed < this.#carriedSeq || store.channels.lastValues.count === 0) return
     let bytes = 0
     for (const copy of copyValues(tombstones.due(detector, members, members, now.ms), now.ms)) {
       bytes += sizeOfRun(this.#stamp(copy))
@@ -111,7 +111,7 @@ export class OwnLog implements PublishLog {
       const own = seqs.map((seq, slot) => (slot === origin.slot ? firstSeq + i : seq))
       ids[message] = formatPosition({ time, origins, seqs: own })
     })
-    results.published(publisher, { ok: true, ids: ids as string[], copies: 1, duplicates })
+    results.published(publisher, { ok: true, ids: ids as string[], replicas: 1, duplicates })
   }
 
   /**

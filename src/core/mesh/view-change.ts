@@ -84,7 +84,7 @@ export class ViewChange {
   pausedTooLong = false
   /**
    * Set while this node cannot propose a view because it reaches too few members, or too few voting members. The value
-   * is the number that it reaches, capped at `minMembers - 1`.
+   * is the number that it reaches, capped at `quorum - 1`.
    */
   tooFew: number | undefined
   #accepted: AcceptedView
@@ -163,9 +163,9 @@ export class ViewChange {
 
   get #wanted(): NodeId[] {
     const { catchUp, serves, isCaughtUp, readiness, options, self } = this.#mesh
-    // With `--min-members`, the first view creates a roster, and so founds a cluster. Joining nodes therefore form no
+    // With `--quorum`, the first view creates a roster, and so founds a cluster. Joining nodes therefore form no
     // view among themselves: when they reached their real cluster, it would take them for another one and report a gap.
-    if (options.minMembers > 1 && !isCaughtUp && !readiness.mayFound) return [self]
+    if (options.quorum > 1 && !isCaughtUp && !readiness.mayFound) return [self]
     return this.#targetView.now(this.view, catchUp.currentWith, this.#nowMs, serves)
   }
 
@@ -242,8 +242,8 @@ export class ViewChange {
 
   #propose(members: readonly NodeId[]): void {
     const mesh = this.#mesh
-    if (members.length < mesh.options.minMembers || this.quorumWith(members).awaited.length > 0) {
-      this.tooFew = Math.min(members.length, mesh.options.minMembers - 1)
+    if (members.length < mesh.options.quorum || this.quorumWith(members).awaited.length > 0) {
+      this.tooFew = Math.min(members.length, mesh.options.quorum - 1)
       return
     }
     this.#attempts++
@@ -282,8 +282,8 @@ export class ViewChange {
       return (known?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
     return assessQuorum([{ id: self, name: options.name, view: view.id, roster }, ...others], {
-      minMembers: options.minMembers,
-      isHandedOver: view.members.length >= options.minMembers && view.members.every(staysInView),
+      quorum: options.quorum,
+      isHandedOver: view.members.length >= options.quorum && view.members.every(staysInView),
       isGone: (id) => detector.isGone(id, this.#nowMs),
       silentMs: (id) => detector.silentMs(id, this.#nowMs),
     })
@@ -336,7 +336,7 @@ export class ViewChange {
     const peer = this.#mesh.detector.get(from)
     if (peer && this.#nowMs < peer.excludedUntilMs && this.tooFew === undefined) return true
     const isJoining = !peer?.state.ready && !this.view.members.includes(from)
-    const recentMs = Math.max(this.#nowMs - this.#mesh.options.suspectMs, peer?.lateMs ?? this.#nowMs)
+    const recentMs = Math.max(this.#nowMs - this.#mesh.options.suspectTimeoutMs, peer?.lateMs ?? this.#nowMs)
     return this.view.members.some((id) => {
       const member = this.#mesh.detector.get(id)
       const isLate = member !== undefined && member.lateMs > recentMs
@@ -369,7 +369,7 @@ export class ViewChange {
     // Abandon the proposal if the members' answers show that there is no quorum after all. Unlike gossip, the answers
     // can reveal that absent nodes may have formed a later view.
     if (awaited.length > 0) {
-      this.tooFew = options.minMembers - 1
+      this.tooFew = options.quorum - 1
       this.#abandon(holdMs)
       return
     }

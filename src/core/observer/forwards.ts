@@ -90,9 +90,9 @@ export class Forwards {
   }
 
   /** Forwards the publish of one of this observer's own clients. */
-  append({ publisher, messages, ack, minCopies, payer }: Publish): void {
+  append({ publisher, messages, ack, minReplicas, payer }: Publish): void {
     const { self, results } = this.#observer
-    const plain = { type: 'forward', observer: self, number: ++this.#number, ageMs: 0, ack, minCopies } as const
+    const plain = { type: 'forward', observer: self, number: ++this.#number, ageMs: 0, ack, minReplicas } as const
     this.#add({ ...plain, messages: messages.map(detachBlock), more: false }, publisher, results.nowMs, payer)
   }
 

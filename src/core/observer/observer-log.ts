@@ -3,7 +3,7 @@
 // An observer follows one source, which is a member or another observer. It applies the commits of that source, and
 // forwards publishes to it. `Engine` calls this class as it would call `MeshLog`. Members never wait for an observer.
 // An observer shows only committed messages, with the same ids as the members, and refuses clients when it lags by more
-// than `--observer-lag`.
+// than `--max-observer-lag`.
 
 import { ClusterLog } from '../cluster/cluster-log.js'
 import { withoutClaim } from '../cluster/followers.js'
@@ -67,7 +67,10 @@ const pauseMs = 1000
  */
 export const collectedMax = 100
 
-const behind: Refusal = { code: 'not_ready', reason: 'this observer is more than --observer-lag behind the members' }
+const behind: Refusal = {
+  code: 'not_ready',
+  reason: 'this observer is more than --max-observer-lag behind the members',
+}
 
 /**
  * The log of an observer. It receives commits from one member or from another observer, and forwards publishes to that
@@ -104,7 +107,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   #collected = { commits: [] as Committed[], records: 0 }
 
   constructor(context: LogContext) {
-    super(context, 2 * context.options.suspectMs)
+    super(context, 2 * context.options.suspectTimeoutMs)
     const { ms, wall } = context.now
     this.#clocks = { clusterMs: wall, viewSinceMs: wall, latestMs: wall }
     this.#clocksMs = ms
@@ -151,11 +154,11 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * When to ping the followed node next. The interval is at most a tenth of `--observer-lag`, because each observer in
-   * a chain adds up to one interval to the measured lag.
+   * When to ping the followed node next. The interval is at most a tenth of `--max-observer-lag`, because each observer
+   * in a chain adds up to one interval to the measured lag.
    */
   get #nextPingMs(): number {
-    return this.#pingedMs + Math.min(this.options.heartbeatMs, this.options.observerLagMs / 10)
+    return this.#pingedMs + Math.min(this.options.heartbeatMs, this.options.maxObserverLagMs / 10)
   }
 
   get currentMs(): number {
@@ -167,7 +170,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   get rank(): number {
-    return this.behindMs > this.options.suspectMs ? 1 : 2 * this.viewMembers.length
+    return this.behindMs > this.options.suspectTimeoutMs ? 1 : 2 * this.viewMembers.length
   }
 
   get #ownState(): ObserverState {
@@ -185,10 +188,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
    * suspended.
    */
   override begin(now: Now): void {
-    const { retentionMs, observerLagMs } = this.options
+    const { retentionMs, maxObserverLagMs } = this.options
     const lostMs = Math.max(now.ms - this.now.ms, now.wall - this.now.wall)
     super.begin(now)
-    if (lostMs > Math.min(retentionMs + pauseMs, observerLagMs)) {
+    if (lostMs > Math.min(retentionMs + pauseMs, maxObserverLagMs)) {
       this.#completeMs = Number.NEGATIVE_INFINITY
       this.#leaveSource()
     }
@@ -196,7 +199,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   #checkLag(): void {
-    this.setUnavailable(this.isCaughtUp && this.behindMs > this.options.observerLagMs ? behind : undefined)
+    this.setUnavailable(this.isCaughtUp && this.behindMs > this.options.maxObserverLagMs ? behind : undefined)
   }
 
   /**
@@ -430,10 +433,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   status(now: Now): LogState {
     const { self, options, store, forwards, viewMembers, source, staging, serves: ready, refusals } = this
-    const own = { ...knownMember(self, options), ...ownStatus, ready, inView: false, ...this.info }
+    const own = { ...knownMember(self, options), ...ownStatus, ready, in_view: false, ...this.info }
     const behindMs = Math.round(now.ms - this.#completeMs)
-    const state = behindMs > options.suspectMs ? 'suspect' : 'alive'
-    const member = { ...ownStatus, self: false, ready: true, state, heardMs: behindMs } as const
+    const state = behindMs > options.suspectTimeoutMs ? 'suspect' : 'alive'
+    const member = { ...ownStatus, self: false, ready: true, state, heard_ms: behindMs } as const
     const others = viewMembers.map((known) => ({ ...known, ...member }))
     return {
       state: this.draining ? 'draining' : ready ? 'ready' : 'joining',
@@ -441,12 +444,12 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       members: [own, ...others].sort(byName),
       observer: {
         source: viewMembers.find(({ id }) => id === source.id)?.name ?? source.id ?? '',
-        isCaughtUp: source.isComplete,
-        ...(Number.isFinite(behindMs) && { behindMs }),
+        caught_up: source.isComplete,
+        ...(Number.isFinite(behindMs) && { behind_ms: behindMs }),
       },
       observers: this.allObservers.map(flattenInfo),
       ...(refusals.length > 0 && { refusals }),
-      ...(!ready && { catchUp: this.receiver.describe() }),
+      ...(!ready && { catch_up: this.receiver.describe() }),
       log: { kind: 'mesh' },
       counters: {},
       gauges: {
@@ -485,7 +488,7 @@ class FollowedSource {
   }
 
   get nextMs(): number {
-    if (this.id) return this.#heardMs + this.#context.options.suspectMs
+    if (this.id) return this.#heardMs + this.#context.options.suspectTimeoutMs
     return Math.min(...[...this.candidates.values()].map(({ avoidUntilMs }) => avoidUntilMs))
   }
 
@@ -519,7 +522,7 @@ class FollowedSource {
   choose(nowMs: number): NodeId | undefined {
     const { options, random } = this.#context
     const rankOf = ({ rank, rankedMs }: Candidate): number =>
-      nowMs - rankedMs <= pingOthersMs + options.suspectMs ? rank : 0
+      nowMs - rankedMs <= pingOthersMs + options.suspectTimeoutMs ? rank : 0
     const able = [...this.candidates].filter(([, { avoidUntilMs }]) => avoidUntilMs <= nowMs)
     const top = Math.max(...able.map(([, candidate]) => rankOf(candidate)))
     const best = able.filter(([, candidate]) => rankOf(candidate) === top)

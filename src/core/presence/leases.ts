@@ -4,7 +4,7 @@
 // `Engine` calls this file when a subscriber comes or goes, and several times a second. A user's lease is renewed for
 // as long as any node serves the user, and expires within a bounded time after that, even if that node dies.
 import type { Channel } from '../channels/channel.js'
-import { leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from '../channels/names.js'
+import { leaseName, leaseTenantOf, siblingName, splitPresenceName } from '../channels/names.js'
 import { detachString } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
 import type { CoreOptions } from '../options.js'
@@ -22,18 +22,18 @@ const renewedBelow = 0.75
 export const recoveryMs = 1500
 
 /**
- * One user's visit to one presence room, with the subscribers that the visit has on this node. This node renews the
- * visit's lease.
+ * One user's session to one presence room, with the subscribers that the session has on this node. This node renews the
+ * session's lease.
  */
 interface Seat extends Writer {
   readonly key: string
-  /** The database and the name of the channel that holds the visit's lease. */
-  readonly database: string
+  /** The tenant and the name of the channel that holds the session's lease. */
+  readonly tenant: string
   readonly name: string
   entry: string
   readonly subscribers: Set<Subscriber>
   /**
-   * The latest event that the lease does not reflect yet: a subscriber of the visit has polled or connected
+   * The latest event that the lease does not reflect yet: a subscriber of the session has polled or connected
    * (`asked`), or has disconnected (`closed`). `shortened` means that the shorter lease for a disconnect was sent, and
    * may need to be sent again.
    */
@@ -44,7 +44,7 @@ interface Seat extends Writer {
 
 /**
  * The leases that this node renews. A lease is a message with a time to live, on a channel of its own. It belongs to a
- * visit and not to a node or connection, so it needs no cleanup after a crash, and follows its client to another
+ * session and not to a node or connection, so it needs no cleanup after a crash, and follows its client to another
  * node. If several nodes write it, the last write in the total order counts.
  */
 export class Leases {
@@ -55,7 +55,7 @@ export class Leases {
 
   constructor(
     private readonly options: CoreOptions,
-    private readonly find: (database: string, name: string) => Channel | undefined,
+    private readonly find: (tenant: string, name: string) => Channel | undefined,
   ) {}
 
   /**
@@ -76,11 +76,11 @@ export class Leases {
   }
 
   /**
-   * True if a leave has ended the visit of this lease. Leaving is final, even if a renewal of the lease is ordered
+   * True if a leave has ended the session of this lease. Leaving is final, even if a renewal of the lease is ordered
    * after it.
    */
-  hasLeft({ database, name }: Pick<Channel, 'database' | 'name'>): boolean {
-    return (this.find(database, siblingName(name, 'left'))?.ring.length ?? 0) > 0
+  hasLeft({ tenant, name }: Pick<Channel, 'tenant' | 'name'>): boolean {
+    return (this.find(tenant, siblingName(name, 'left'))?.ring.length ?? 0) > 0
   }
 
   /**
@@ -89,8 +89,8 @@ export class Leases {
    * returns a message with that copy's content. Otherwise it returns `message` unchanged.
    */
   keepLaterCopy(message: NewMessage): NewMessage {
-    const { database, channel, tail } = message
-    const record = splitPresenceName(channel)[3] === 'copy' ? this.find(database, channel)?.ring.at(0) : undefined
+    const { tenant, channel, tail } = message
+    const record = splitPresenceName(channel)[3] === 'copy' ? this.find(tenant, channel)?.ring.at(0) : undefined
     const kept = record && readState(record, true)
     // Let the client's state through if it is at least as new as the stored copy, or if the copy was erased when the
     // user left. A returning user may restore any earlier state.
@@ -100,10 +100,10 @@ export class Leases {
 
   /**
    * Called when any node has written this presence lease, or the lease has expired. If this node serves the lease's
-   * visit, it schedules a new check of the lease.
+   * session, it schedules a new check of the lease.
    */
-  changed({ database, name }: Channel): void {
-    const seat = this.#seats.get(`${database}\0${name}`)
+  changed({ tenant, name }: Channel): void {
+    const seat = this.#seats.get(`${tenant}\0${name}`)
     if (seat) seat.dueMs = 0
   }
 
@@ -111,18 +111,18 @@ export class Leases {
    * Returns how many of these room memberships are new, meaning that no unexpired lease exists for them and none is
    * about to be written.
    */
-  countJoins(database: string, memberships: readonly Membership[], nowMs: number): number {
+  countJoins(tenant: string, memberships: readonly Membership[], nowMs: number): number {
     return memberships.filter((membership) => {
-      const lease = this.find(leaseDatabaseOf(database), leaseName(membership))
+      const lease = this.find(leaseTenantOf(tenant), leaseName(membership))
       return (lease?.ring.at(0)?.expiresMs ?? lease?.reservedUntilMs ?? 0) <= nowMs
     }).length
   }
 
   /** Records that a subscriber is now a member of the rooms in its poll, and of no others. */
-  hold({ subscriber, database, memberships = [] }: Poll): void {
+  hold({ subscriber, tenant, memberships = [] }: Poll): void {
     this.release(subscriber, true)
     if (memberships.length === 0) return
-    const seats = memberships.map((membership) => this.#openSeat(leaseDatabaseOf(database), membership))
+    const seats = memberships.map((membership) => this.#openSeat(leaseTenantOf(tenant), membership))
     this.#bySubscriber.set(subscriber, seats)
     for (const seat of seats) {
       seat.subscribers.add(subscriber)
@@ -130,13 +130,13 @@ export class Leases {
     }
   }
 
-  #openSeat(database: string, membership: Membership): Seat {
+  #openSeat(tenant: string, membership: Membership): Seat {
     const { entry } = membership
-    const key = detachString(`${database}\0${leaseName(membership)}`)
+    const key = detachString(`${tenant}\0${leaseName(membership)}`)
     const seat = this.#seats.get(key) ?? {
       key,
-      database: key.slice(0, database.length),
-      name: key.slice(database.length + 1),
+      tenant: key.slice(0, tenant.length),
+      name: key.slice(tenant.length + 1),
       entry,
       subscribers: new Set<Subscriber>(),
       news: undefined,
@@ -176,22 +176,22 @@ export class Leases {
 
   #check(seat: Seat, nowMs: number, out: OwnPublishes): void {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
-    const { database, name, subscribers } = seat
+    const { tenant, name, subscribers } = seat
     const news = seat.news === 'shortened' && seat.hasFailed ? 'closed' : seat.news
     // Remove the subscribers whose polls have been answered. Unlike a disconnect, an answered poll causes no `cancel`
     // input that would remove it.
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
-    const lease = this.find(database, name)?.ring.at(0)
+    const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
     const write = (ttlMs: number): void =>
-      out.add(seat, { database, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) })
+      out.add(seat, { tenant, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) })
     seat.news = undefined
     if (this.mayBeOutdated(nowMs)) {
       if (subscribers.size === 0) this.#seats.delete(seat.key)
     } else if (this.hasLeft(seat)) {
-      // A leave has ended the visit, although a proxy may still hold its connection open. Overwrite its lease with one
-      // that expires immediately. After a network split, the old lease could otherwise outlast the record that says the
-      // visit has ended.
+      // A leave has ended the session, although a proxy may still hold its connection open. Overwrite its lease with
+      // one that expires immediately. After a network split, the old lease could otherwise outlast the record that says
+      // the session has ended.
       if (leftMs > 0) write(1)
       this.#seats.delete(seat.key)
     } else if (subscribers.size > 0 || news === 'asked') {
@@ -202,7 +202,7 @@ export class Leases {
       if (news === 'asked' && lease?.tail !== seat.entry) seat.dueMs = nowMs
       if (seat.dueMs <= nowMs) write(ttlMs)
     } else if (news === 'closed' && leftMs > presenceGraceMs) {
-      // A disconnect shortens the lease to the grace period instead of ending it. If the visit is still connected to
+      // A disconnect shortens the lease to the grace period instead of ending it. If the session is still connected to
       // another node, that node renews it.
       write(presenceGraceMs)
       seat.news = 'shortened'

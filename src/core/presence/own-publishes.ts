@@ -35,10 +35,10 @@ export class OwnPublishes {
 
   add(writer: Writer, message: NewMessage): void {
     const bytes = sizeOf(message)
-    let batch = this.#open.get(message.database)
+    let batch = this.#open.get(message.tenant)
     if (!batch || batch.messages.length >= messagesMax || batch.bytes + bytes > bytesMax) {
       batch = { messages: [], writers: [], bytes: 0 }
-      this.#open.set(message.database, batch)
+      this.#open.set(message.tenant, batch)
       this.#batches.push(batch)
     }
     batch.messages.push(message)
@@ -58,7 +58,7 @@ export class OwnPublishes {
           writer.hasFailed = !isStored
         }
       })
-      return { type: 'publish', publisher, messages, ack: 'all', minCopies: 1 }
+      return { type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }
     })
   }
 }

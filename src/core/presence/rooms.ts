@@ -2,7 +2,7 @@
 // calls `announce` several times a second. All nodes track the rooms, but only one of them, the announcer, publishes
 // lists. A member with a running lease is always listed, and no series of faults can keep a member listed for ever.
 import type { Channel } from '../channels/channel.js'
-import { isLeaseDatabase, publicDatabaseOf, siblingName, splitPresenceName } from '../channels/names.js'
+import { isLeaseTenant, publicTenantOf, siblingName, splitPresenceName } from '../channels/names.js'
 import type { Entry } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
@@ -29,10 +29,10 @@ const never = Number.NEGATIVE_INFINITY
 
 /** One room: the channel of its member list, and the channels of its members' leases, leaves and states. */
 interface RoomState extends Writer {
-  readonly database: string
+  readonly tenant: string
   readonly name: string
   list: Channel | undefined
-  /** The room's channels in the lease database, each with its lease's content if that was valid at the last check. */
+  /** The room's channels in the lease tenant, each with its lease's content if that was valid at the last check. */
   readonly records: Map<Channel, string | undefined>
   /** The earliest time at which the room's published list may be out of date, so that the room must be checked. */
   dueMs: number
@@ -86,8 +86,8 @@ export class Rooms {
     private readonly options: CoreOptions,
     private readonly results: Pick<Results, 'contain'>,
     private readonly leases: Pick<Leases, 'hasLeft'>,
-    /** True if this node is the announcer of this database. Only JetStream has one for each database. */
-    private readonly announces: (database: string) => boolean,
+    /** True if this node is the announcer of this tenant. Only JetStream has one for each tenant. */
+    private readonly announces: (tenant: string) => boolean,
   ) {}
 
   /**
@@ -100,12 +100,12 @@ export class Rooms {
   }
 
   changed(channel: Channel, isKept: boolean): void {
-    const isLease = isLeaseDatabase(channel.database)
-    const database = publicDatabaseOf(channel.database)
+    const isLease = isLeaseTenant(channel.tenant)
+    const tenant = publicTenantOf(channel.tenant)
     const name = isLease ? channel.name.slice(0, channel.name.indexOf('\0')) : channel.name
-    const key = `${database}\0${name}`
+    const key = `${tenant}\0${name}`
     const room = this.#rooms.get(key) ?? {
-      database,
+      tenant,
       name,
       list: undefined,
       records: new Map<Channel, string | undefined>(),
@@ -153,7 +153,7 @@ export class Rooms {
         return
       }
       if (room.isWriting || nowMs < room.dueMs || nowMs < room.listedMs + listPauseMs) continue
-      if (!this.announces(room.database)) continue
+      if (!this.announces(room.tenant)) continue
       try {
         this.#check(room, nowMs, out)
       } catch (error) {
@@ -198,7 +198,7 @@ export class Rooms {
       if (isPresent(id)) this.#keepState(room, state, 'present', out)
       else this.#keepState(room, state, before.members?.has(id) ? 'left' : 'absent', out)
     const { count, ids } = chooseMembers(census, before, isPresent)
-    const hasNames = count === ids.length && count <= this.options.presenceMembersMax
+    const hasNames = count === ids.length && count <= this.options.maxPresenceMembers
     const members = hasNames ? formatMembers(ids.sort(), census, before) : undefined
     const content = members ? `"count":${count},"members":${members},` : `"count":${count}}`
     const isSame = last ? last.tail.startsWith(content) : count === 0
@@ -207,7 +207,7 @@ export class Rooms {
     room.dueMs = Math.min(room.dueMs, refreshAtMs)
     if (isSame && !isStale) return
     const tail = members ? content + formatChanges(ids, before) : content
-    out.add(room, { database: room.database, channel: room.name, head: '', tail })
+    out.add(room, { tenant: room.tenant, channel: room.name, head: '', tail })
     room.listedMs = nowMs
     room.dueMs = nowMs
   }
@@ -255,7 +255,7 @@ export class Rooms {
    */
   #keepState(room: RoomState, state: PresenceState, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
     const { version, text, record } = state
-    const { database, channel, bornMs, ttlMs = 0 } = record
+    const { tenant, channel, bornMs, ttlMs = 0 } = record
     if (text === '') return
     // Decide when the state is next written. The state of a user who is not in the room (`absent`) is erased only after
     // the grace period, because a state update can arrive before the user's first lease.
@@ -263,7 +263,7 @@ export class Rooms {
     room.dueMs = Math.min(room.dueMs, dueMs)
     if (dueMs > this.#announcedMs) return
     const tail = `${version} ${member === 'present' ? text : ''}`
-    out.add(room, { database, channel: siblingName(channel, 'copy'), head: '', tail, ttlMs })
+    out.add(room, { tenant, channel: siblingName(channel, 'copy'), head: '', tail, ttlMs })
   }
 }
 

@@ -25,7 +25,7 @@ const hostOf = (url: string): string => (URL.canParse(url) ? parseHostName(new U
  */
 export class AllowedHosts {
   constructor(
-    private readonly options: Pick<HttpOptions, 'allowedHosts' | 'corsOrigins'>,
+    private readonly options: Pick<HttpOptions, 'allowHost' | 'corsOrigins'>,
 
     /** Returns true if some node of this cluster serves clients at this host and port. */
     private readonly isNodeAt: (host: string) => boolean,
@@ -39,11 +39,11 @@ export class AllowedHosts {
 
   /** True if requests with this `Host` may read the node's status and metrics. */
   isSafe(host = ''): boolean {
-    const { allowedHosts } = this.options
+    const { allowHost } = this.options
     return (
       isSafeHost(host) ||
-      allowedHosts.includes('*') ||
-      allowedHosts.includes(parseHostName(host).replace(/\.$/, '')) ||
+      allowHost.includes('*') ||
+      allowHost.includes(parseHostName(host).replace(/\.$/, '')) ||
       this.isNodeAt(host)
     )
   }

@@ -3,16 +3,16 @@ import type { IncomingHttpHeaders } from 'node:http'
 
 /**
  * The permission that a request needs. A client has `connect` if it may either subscribe or publish. `admin` applies to
- * the node as a whole, not to a database.
+ * the node as a whole, not to a tenant.
  */
 export type Right = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'admin'
 
 /** A request to be authenticated. Its body may not have arrived yet. */
 export interface AuthRequest {
   readonly right: Right
-  /** The path pattern of the route that the request matched, such as `/{database}/bus`. */
+  /** The path pattern of the route that the request matched, such as `/{tenant}/bus`. */
   readonly path?: string | undefined
-  readonly database: string
+  readonly tenant: string
   readonly headers: IncomingHttpHeaders
   /** The remote address of the socket. Behind proxies, this is the address of the nearest proxy. */
   readonly address: string
@@ -48,17 +48,17 @@ export interface Identity {
   /** When the client's access ends, on the clock of `performance.now()`. */
   readonly untilMs?: number
   /** The `sub` claim of the client's token, which identifies the user. */
-  readonly subject?: string | undefined
+  readonly user?: string | undefined
   /**
-   * The name under which all nodes keep this client's messages and idempotency keys: its subject, if it has one. Tokens
-   * without a subject share a name if they may publish to the same channels. Their address would not do, because a
+   * The name under which all nodes keep this client's messages and idempotency keys: its user, if it has one. Tokens
+   * without a user share a name if they may publish to the same channels. Their address would not do, because a
    * retry may come from another one.
    */
   readonly publisher?: string
-  /** True if the client's `subject` is shown to subscribers as the `sender` of the messages that it publishes. */
+  /** True if the client's `user` is shown to subscribers as the `sender` of the messages that it publishes. */
   readonly isSender?: boolean
   /**
-   * The name under which this user's CPU time and memory are charged. It combines the subject with the databases that
+   * The name under which this user's CPU time and memory are charged. It combines the user with the tenants that
    * the credential is valid for.
    */
   readonly payer?: string | undefined
@@ -107,7 +107,7 @@ export interface Authenticator {
    * Checks a connected client again after secrets, keys or revocations have changed. Throws or rejects with a BusError
    * if the client may not stay.
    */
-  confirm?(identity: Identity, database: string): void | Promise<void>
+  confirm?(identity: Identity, tenant: string): void | Promise<void>
   /**
    * Registers a callback for when rights may have been withdrawn. The caller then calls `confirm` for each connected
    * client.

@@ -14,19 +14,19 @@ export interface Origin {
 /** The proxies whose `X-Forwarded-For` is trusted. The options give either their addresses or their number. */
 export class TrustedProxies {
   /**
-   * The value of `trustedProxies` from which `#networks` was built. Comparing it with the current value detects a
+   * The value of `trustProxy` from which `#networks` was built. Comparing it with the current value detects a
    * configuration reload.
    */
   #named: readonly string[] = []
   #networks = new Networks([])
 
-  constructor(private readonly options: Pick<HttpOptions, 'trustedProxies' | 'proxyCount'>) {}
+  constructor(private readonly options: Pick<HttpOptions, 'trustProxy' | 'proxyHops'>) {}
 
   has(address: string): boolean {
-    const { trustedProxies, proxyCount } = this.options
-    if (this.#named !== trustedProxies) this.#networks = new Networks(trustedProxies)
-    this.#named = trustedProxies
-    return proxyCount > 0 || this.#networks.has(address)
+    const { trustProxy, proxyHops } = this.options
+    if (this.#named !== trustProxy) this.#networks = new Networks(trustProxy)
+    this.#named = trustProxy
+    return proxyHops > 0 || this.#networks.has(address)
   }
 
   /**
@@ -39,10 +39,10 @@ export class TrustedProxies {
     const forwarded = headers['x-forwarded-for']
     if (forwarded === undefined || !this.has(own)) return own
     const hops = String(forwarded).split(',').map(bareAddress)
-    const { proxyCount } = this.options
+    const { proxyHops } = this.options
     // If the list has fewer entries than there are proxies, the client has bypassed the outermost proxy, and the first
     // entry is its address.
-    if (proxyCount > 0) return (hops.at(-proxyCount) ?? hops[0]) || own
+    if (proxyHops > 0) return (hops.at(-proxyHops) ?? hops[0]) || own
     let client = own
     for (let hop = hops.pop(); hop; hop = hops.pop()) {
       client = hop

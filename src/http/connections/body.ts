@@ -5,7 +5,7 @@ import type { Identity } from '../access/authenticator.js'
 import type { HttpOptions } from '../limits.js'
 
 interface Sender {
-  readonly database: string
+  readonly tenant: string
   readonly identity: Identity
   readonly payer: string
 }
@@ -23,12 +23,12 @@ export class Inbound {
 
   /**
    * Returns a function that the caller uses to report how many bytes it currently buffers for this sender. That
-   * function throws BusError if the bytes exceed the sender's quota. Quotas are per database, but per address for a
-   * client without a token subject, because such a client could name any database. `stop` is called if the sender has
+   * function throws BusError if the bytes exceed the sender's quota. Quotas are per tenant, but per address for a
+   * client without a token user, because such a client could name any tenant. `stop` is called if the sender has
    * to give way to another, and must release the bytes.
    */
-  openAccount({ database, identity, payer }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
-    const group = identity.subject === undefined ? `\0${payer}` : database
+  openAccount({ tenant, identity, payer }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
+    const group = identity.user === undefined ? `\0${payer}` : tenant
     const quota = this.#quota
     let held = 0
     return (bytes) => {
@@ -44,9 +44,9 @@ export class Inbound {
 
   #admits(group: string, bytes: number, payer: string): boolean {
     const quota = this.#quota
-    const { batchBytes, headerBytes } = this.options
+    const { maxBatchBytes, maxHeaderBytes } = this.options
     // One request of the largest allowed size must always fit, even if it exceeds the sender's share.
-    if (quota.used + bytes <= quota.max && quota.usedBy(group) + bytes <= batchBytes + headerBytes) return true
+    if (quota.used + bytes <= quota.max && quota.usedBy(group) + bytes <= maxBatchBytes + maxHeaderBytes) return true
     return quota.admits(group, bytes, payer)
   }
 }

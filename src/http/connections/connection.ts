@@ -219,7 +219,7 @@ export class Connection {
     const { requestMemory } = this.all
     const customer = addressKey(this.address)
     const more = bytes - this.#heapBytes
-    if (more > 0 && more > requestMemory.roomFor(customer)) return false
+    if (more > 0 && more > requestMemory.capacityFor(customer)) return false
     requestMemory.add(customer, more)
     this.#heapBytes = bytes
     return true
@@ -365,7 +365,7 @@ export class Connections {
 
   /** True if this client has left more bytes unread than its share of the node's limit. */
   isBacklogged(payer: string): boolean {
-    return this.unsent.usedBy(payer) > smallUnsentBytes && this.unsent.roomFor(payer) < 0
+    return this.unsent.usedBy(payer) > smallUnsentBytes && this.unsent.capacityFor(payer) < 0
   }
 
   [Symbol.iterator](): Iterator<Connection> {
@@ -377,9 +377,9 @@ export class Connections {
    * the name of that limit is returned.
    */
   admit(address: string): Limit | undefined {
-    if (this.#accepted.used >= this.options.connectionsMax) return 'connections'
+    if (this.#accepted.used >= this.options.maxConnections) return 'connections'
     const customer = addressKey(address)
-    const isAtLimit = this.#accepted.usedBy(customer) >= this.options.connectionsPerAddressMax
+    const isAtLimit = this.#accepted.usedBy(customer) >= this.options.maxConnectionsPerAddress
     // A trusted proxy is exempt from the limit per address, because all of its clients share that address.
     if (isAtLimit && !this.proxies.has(address)) return 'connections_per_address'
     this.#accepted.add(customer, 1)

@@ -138,7 +138,7 @@ export class Handshakes {
   #start({ socket, address, queuedMs }: Waiting): boolean {
     if (socket.destroyed) return false
     if (performance.now() - queuedMs < sheddingLimits.delayMaxMs) return this.#server.emit('connection', socket)
-    this.context.counters.refuse(shedding, { address, database: '' })
+    this.context.counters.refuse(shedding, { address, tenant: '' })
     socket.destroy()
     return false
   }

@@ -106,13 +106,13 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
     queueMicrotask(() => tell({ type: 'frames', io, texts: bytes.toString().split(separator).slice(0, -1) })),
   )
   const request = new InProcessRequest(context, connection, effect, tell)
-  request.database = context.router.find(new URL(url).pathname)?.database ?? ''
+  request.tenant = context.router.find(new URL(url).pathname)?.tenant ?? ''
   const transport: StreamTransport = {
     format: frames.createFormat(undefined),
     counts: { open: 0, delivered: 0 },
     started() {},
     caughtUp() {},
-    end: () => queueMicrotask(() => tell({ type: 'failed', io, failure: { why: 'the stream ended' } })),
+    end: () => queueMicrotask(() => tell({ type: 'failed', io, failure: { reason: 'the stream ended' } })),
   }
   const stream = new Stream(server.streams, request, transport)
   const subscriptions = new Subscriptions(server.streams, stream, frames)

@@ -1,6 +1,6 @@
 // A room member's new state, and its notice that it leaves the room. Both arrive as publishes, and so share the rights,
-// budgets and retries of messages. They are stored in the hidden database that records who is present.
-import { isPresenceName, joinPresenceName, leaseDatabaseOf } from '../../core/channels/names.js'
+// quotas and retries of messages. They are stored in the hidden tenant that records who is present.
+import { isPresenceName, joinPresenceName, leaseTenantOf } from '../../core/channels/names.js'
 import { parseCursor } from '../../core/log/cursor.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { computeVersion } from '../../core/presence/states.js'
@@ -14,7 +14,7 @@ import { checkMember, interestReaders, readObjectText } from '../subscribing.js'
 /** The parsers for the fields that a member sends instead of `message`. */
 export const memberReaders = {
   member: interestReaders.member,
-  visit: interestReaders.visit,
+  presence_session: interestReaders.presence_session,
   state: (reader: JsonReader) => readObjectText(reader, 'state'),
   state_version: (reader: JsonReader) => readInteger(reader, 'state_version', { min: 0, max: Number.MAX_SAFE_INTEGER }),
   leave: (reader: JsonReader): true => {
@@ -28,20 +28,29 @@ export type MemberFields = {
   [Name in keyof typeof memberReaders]?: ReturnType<(typeof memberReaders)[Name]> | undefined
 }
 
-/** Converts an item with `state` or `leave` to a message for the hidden database. Throws BusError if it is invalid. */
+/** Converts an item with `state` or `leave` to a message for the hidden tenant. Throws BusError if it is invalid. */
 export const toMemberUpdate = (
   item: PublishItem & MemberFields,
   source: ClaimSource,
   defaults: Defaults,
 ): NewMessage => {
-  const { channel: room = '', member, visit, state, state_version: version, leave, key } = item
-  const { options, subject } = source
+  const {
+    channel: room = '',
+    member,
+    presence_session: presenceSession,
+    state,
+    state_version: version,
+    leave,
+    key,
+  } = item
+  const { options, user } = source
   if (member === undefined || !isPresenceName(room))
     return refuse('state and leave need member, and a channel that begins with presence:')
   if (item.message || item.channels || item.ttl || (state && leave))
     refuse('give one of state, leave and message; state and leave take neither channels nor ttl')
-  if (leave && visit === undefined) refuse('leave needs the visit with which the member has subscribed')
-  checkMember(member, visit, options)
+  if (leave && presenceSession === undefined)
+    refuse('leave needs the presence_session with which the member has subscribed')
+  checkMember(member, presenceSession, options)
   // Normalize the JSON of the member's state. Member lists are later parsed and serialized again, and must then come
   // out unchanged.
   const tail = state === undefined ? 'left' : toByteString(JSON.stringify(JSON.parse(state)))
@@ -49,10 +58,10 @@ export const toMemberUpdate = (
   // If the request has a `state_version`, the client is resending an earlier state. Store it as kind `copy`, which
   // cannot overwrite a newer state.
   const [kind, prefix] = version === undefined ? (['update', ''] as const) : (['copy', `${version} `] as const)
-  const channel = joinPresenceName(room, member, leave ? (visit ?? '') : '', leave ? 'left' : kind)
+  const channel = joinPresenceName(room, member, leave ? (presenceSession ?? '') : '', leave ? 'left' : kind)
   const ttl = (2 * options.presenceTimeoutMs) / 1000
   const record = { channel, key, message: { head: '', tail: prefix + tail, ownId: undefined }, ttl }
-  return toNewMessage(record, { options, subject, database: leaseDatabaseOf(source.database) }, defaults)
+  return toNewMessage(record, { options, user, tenant: leaseTenantOf(source.tenant) }, defaults)
 }
 
 /**

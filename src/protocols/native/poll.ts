@@ -1,4 +1,4 @@
-// The long poll of the native API: parses the body of `POST /{database}/bus/poll`, and formats the response.
+// The long poll of the native API: parses the body of `POST /{tenant}/bus/poll`, and formats the response.
 import type { Answer } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
@@ -43,7 +43,7 @@ const pageBody = ({ messages, cursor, gap, more }: Answer): Output => {
   return body.end()
 }
 
-/** Handles the long poll at `POST /{database}/bus/poll`, for one list of channels or for many subscriptions. */
+/** Handles the long poll at `POST /{tenant}/bus/poll`, for one list of channels or for many subscriptions. */
 export const poll: Route['handle'] = (request, body) => {
   const { context, headers, identity } = request
   const { pollLimit, pollLimitMax, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options

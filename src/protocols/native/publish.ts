@@ -1,8 +1,8 @@
 // Parses a publish request of the native API, which holds one message or a batch. A room member may send a state or a
 // leave in place of a message: see member-updates.ts.
 import type { IncomingHttpHeaders } from 'node:http'
-import { isLeaseDatabase, namesIn } from '../../core/channels/names.js'
-import { BusError, type MessageFault } from '../../core/errors.js'
+import { isLeaseTenant, namesIn } from '../../core/channels/names.js'
+import { BusError, type MessageError } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
 import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
@@ -16,7 +16,7 @@ import {
   itemReaders,
   type PublishItem,
   publishedOne,
-  readMinCopies,
+  readMinReplicas,
   toNewMessage,
 } from '../publishing.js'
 import { parseTraceparent } from '../traceparent.js'
@@ -55,11 +55,11 @@ const readItems = (reader: JsonReader, source: ClaimSource): readonly BatchItem[
 }
 
 /** Checks each message of a refused batch alone, so that the client can send all good ones in its next request. */
-const findFaults = (items: readonly BatchItem[], source: ClaimSource, { identity }: BusRequest): MessageFault[] =>
+const findErrors = (items: readonly BatchItem[], source: ClaimSource, { identity }: BusRequest): MessageError[] =>
   items.flatMap((item, index) => {
     try {
-      const { database, channel } = toMessage(item, source, {})
-      if (!isLeaseDatabase(database)) for (const name of namesIn(channel)) identity.checkPublish?.(name)
+      const { tenant, channel } = toMessage(item, source, {})
+      if (!isLeaseTenant(tenant)) for (const name of namesIn(channel)) identity.checkPublish?.(name)
       return []
     } catch (error) {
       if (!(error instanceof BusError)) throw error
@@ -88,19 +88,19 @@ export const publishFields = new Fields({
   messages: readItems,
   producer: readProducer,
   sequence: (reader: JsonReader) => readInteger(reader, 'sequence', numbers),
-  settled: (reader: JsonReader) => readInteger(reader, 'settled', numbers),
+  acked_below: (reader: JsonReader) => readInteger(reader, 'acked_below', numbers),
   ack: readAck,
-  min_copies: readMinCopies,
+  min_replicas: readMinReplicas,
 })
 
-const publishedMany: PublishFormat = ({ ids, copies, duplicates }) => {
-  const known = `"message_ids":["${ids.join('","')}"],"copies":${copies}`
+const publishedMany: PublishFormat = ({ ids, replicas, duplicates }) => {
+  const known = `"message_ids":["${ids.join('","')}"],"replicas":${replicas}`
   if (!duplicates.includes(true)) return `{${known}}`
   return `{${known},"duplicates":[${duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))}]}`
 }
 
 /**
- * Handles `POST /{database}/bus/publish`, and a `publish` frame on a WebSocket. The response is sent later, when the
+ * Handles `POST /{tenant}/bus/publish`, and a `publish` frame on a WebSocket. The response is sent later, when the
  * engine reports the outcome.
  */
 export const publish = (
@@ -113,8 +113,8 @@ export const publish = (
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
   const defaults: Defaults = { traceparent, producer: createProducer(item, source) }
   const key = headerKey(headers)
-  if (item.ack === 'local' && (item.min_copies ?? 1) > 1)
-    refuse('ack "local" waits for one copy only: leave out ack or min_copies')
+  if (item.ack === 'local' && (item.min_replicas ?? 1) > 1)
+    refuse('ack "local" waits for one replica only: leave out ack or min_replicas')
   const parsed = { request, item, source, defaults, key }
   if (item.messages) publishBatch(parsed, item.messages)
   else publishOne(parsed)
@@ -130,10 +130,10 @@ interface ParsedPublish {
 }
 
 const createProducer = (item: ParsedPublish['item'], source: ClaimSource): Defaults['producer'] => {
-  const { producer, sequence: number = 0, settled = number } = item
+  const { producer, sequence: number = 0, acked_below: ackedBelow = number } = item
   if ((producer === undefined) !== (item.sequence === undefined)) refuse('give both producer and sequence, or neither')
-  if (settled > number) refuse('settled must not be greater than sequence')
-  return producer ? { claim: createClaim(source, producer, undefined, settled), number } : undefined
+  if (ackedBelow > number) refuse('acked_below must not be greater than sequence')
+  return producer ? { claim: createClaim(source, producer, undefined, ackedBelow), number } : undefined
 }
 
 const publishOne = (parsed: ParsedPublish): void => {
@@ -153,7 +153,7 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
   const { messagesPerRequest } = source.options
   try {
     const messages = items.map((each) => toMessage(each, source, defaults))
-    if (messages.some(({ database }) => database !== messages[0]?.database))
+    if (messages.some(({ tenant }) => tenant !== messages[0]?.tenant))
       refuse('send states and leaves in a request of their own, without other messages')
     if (countNames(messages) > messagesPerRequest)
       refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
@@ -162,13 +162,13 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
     // A batch with too many channels must be split anyway, and could make the node check half a million permissions.
     const names = items.reduce((sum, each) => sum + (('channels' in each && each.channels?.length) || 1), 0)
     if (error instanceof BusError && !error.limit && names <= messagesPerRequest)
-      error.faults = findFaults(items, source, request)
+      error.errors = findErrors(items, source, request)
     throw error
   }
 }
 
 const send = ({ request, item }: ParsedPublish, messages: NewMessage[], format: PublishFormat): void => {
-  const { ack = 'all', min_copies: minCopies = 1 } = item
-  const isPresence = isLeaseDatabase(messages[0]?.database ?? '')
-  request.publish({ messages, ack, minCopies, format: isPresence ? withVersions(format) : format })
+  const { ack = 'all', min_replicas: minReplicas = 1 } = item
+  const isPresence = isLeaseTenant(messages[0]?.tenant ?? '')
+  request.publish({ messages, ack, minReplicas, format: isPresence ? withVersions(format) : format })
 }

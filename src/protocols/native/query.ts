@@ -22,13 +22,14 @@ const decodeQueryValue = (part: string): string => decoded(part.replaceAll('+', 
 const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
 
 /**
- * Parses a query of the form `channel=a&channel=b&pattern=c*&member=ann&visit=x&info={}&from=now|earliest|last|id`. A
- * parameter with the last event id takes priority over `from`. Other parameters are ignored.
+ * Parses a query of the form
+ * `channel=a&channel=b&pattern=c*&member=ann&presence_session=x&info={}&from=now|earliest|last|id`. A parameter with
+ * the last event id takes priority over `from`. Other parameters are ignored.
  */
 export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
   const channels = new Set<string>()
   const patterns: string[] = []
-  const once: { from?: string; member?: string; visit?: string; info?: string } = {}
+  const once: { from?: string; member?: string; presence_session?: string; info?: string } = {}
   let lastEventId = ''
   for (const pair of query.split('&')) {
     const [name = '', ...rest] = pair.split('=')
@@ -37,7 +38,7 @@ export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
       channels.add(checkChannel(decodeQueryValue(value), options))
       if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
     } else if (name === 'pattern') patterns.push(decodeQueryValue(value))
-    else if (name === 'from' || name === 'member' || name === 'visit' || name === 'info') {
+    else if (name === 'from' || name === 'member' || name === 'presence_session' || name === 'info') {
       if (once[name] !== undefined) refuse(`${name} is given twice`)
       once[name] = decodeQueryValue(value)
     } else if (value !== '' && isLastEventId(name)) {

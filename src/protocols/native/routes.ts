@@ -1,4 +1,4 @@
-// The routes of the native API below `/{database}/bus`.
+// The routes of the native API below `/{tenant}/bus`.
 import { BusError } from '../../core/errors.js'
 import type { Directory } from '../../http/directory.js'
 import type { HttpRequest, Route } from '../../http/request.js'
@@ -24,10 +24,10 @@ const methods = ['POST']
 
 /** Returns the routes of Carillon's own protocol: publish, long poll, event stream and WebSocket. */
 export const nativeRoutes = (streams: Streams, directory: Directory): readonly Route[] => [
-  { path: '/{database}/bus/publish', methods, right: 'publish', bodyLimit: 'batchBytes', handle: publish },
-  { path: '/{database}/bus/poll', methods, right: 'subscribe', bodyLimit: 'bodyBytes', handle: poll },
+  { path: '/{tenant}/bus/publish', methods, right: 'publish', bodyLimit: 'maxBatchBytes', handle: publish },
+  { path: '/{tenant}/bus/poll', methods, right: 'subscribe', bodyLimit: 'maxMessageBytes', handle: poll },
   {
-    path: '/{database}/bus/ticket',
+    path: '/{tenant}/bus/ticket',
     methods,
     handle: (request) => void issueTicket(request).catch((error) => request.fail(error)),
   },

@@ -1,4 +1,4 @@
-// Server-sent events (HTML Standard, section 9.2) at `/{database}/bus/events`. Each event's id is a cursor, so a plain
+// Server-sent events (HTML Standard, section 9.2) at `/{tenant}/bus/events`. Each event's id is a cursor, so a plain
 // `EventSource` resumes at any node without losing a message.
 import type { Answer } from '../../core/step.js'
 import type { Directory } from '../../http/directory.js'
@@ -170,5 +170,12 @@ export const eventsRoute = (streams: Streams, directory: Directory): Route => {
     }
   }
   const methods = ['GET', 'HEAD', 'POST']
-  return { path: '/{database}/bus/events', methods, right: 'subscribe', bodyLimit: 'bodyBytes', handle, formatRefusal }
+  return {
+    path: '/{tenant}/bus/events',
+    methods,
+    right: 'subscribe',
+    bodyLimit: 'maxMessageBytes',
+    handle,
+    formatRefusal,
+  }
 }

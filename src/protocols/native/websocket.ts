@@ -1,4 +1,4 @@
-// The WebSocket protocol at `/{database}/bus/socket`: the upgrade, and one `WebSocketProtocol` for each socket. A
+// The WebSocket protocol at `/{tenant}/bus/socket`: the upgrade, and one `WebSocketProtocol` for each socket. A
 // socket carries subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order
 // in which they arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
 import { hash } from 'node:crypto'
@@ -115,8 +115,8 @@ class WebSocketPublish extends BusRequest {
     private readonly protocol: WebSocketProtocol,
     private readonly id: RequestId,
   ) {
-    const { context, connection, headers, database } = protocol.request
-    super(context, connection, headers, database)
+    const { context, connection, headers, tenant } = protocol.request
+    super(context, connection, headers, tenant)
     this.identity = protocol.request.identity
   }
 
@@ -447,7 +447,7 @@ export const socketRoute = (streams: Streams, directory: Directory): Route => {
   const handle = (request: HttpRequest): void => {
     if (!asksForWebSocket(request)) throw new BusError('upgrade_required', 'this path speaks WebSocket only')
     checkOrigin(request)
-    streams.checkRoom(request)
+    streams.checkCapacity(request)
     const query = readQuery(request.query, streams.options)
     const { 'sec-websocket-key': key = '', 'sec-websocket-version': version } = request.headers
     if (!/^[+/\dA-Za-z]{22}==$/.test(key)) refuse('Missing or invalid Sec-WebSocket-Key header')
@@ -466,5 +466,5 @@ export const socketRoute = (streams: Streams, directory: Directory): Route => {
       connection.socket.uncork()
     }
   }
-  return { path: '/{database}/bus/socket', methods: ['GET'], right: 'connect', handle, formatRefusal }
+  return { path: '/{tenant}/bus/socket', methods: ['GET'], right: 'connect', handle, formatRefusal }
 }

@@ -17,7 +17,7 @@ import { type Credentials, readCredentials, type SessionQuestion, Trytond } from
 
 /** The node's options for checking Tryton sessions. Times are in seconds; `src/config` describes each option. */
 export interface TrytondOptions {
-  readonly authCache: number
+  readonly authCacheTtl: number
   readonly authTimeout: number
   readonly maxSessionChecks: number
 }
@@ -58,7 +58,7 @@ export class TrytondAuthenticator implements Authenticator {
     private readonly isTls: boolean,
     private readonly report: (report: Report) => void,
   ) {
-    this.validMs = options.authCache * 1000
+    this.validMs = options.authCacheTtl * 1000
     this.#trytond = new Trytond(url)
     this.#sessions = new SessionCheck(this.#trytond)
     this.#queue = new FairQueue(options.maxSessionChecks, checksMax)
@@ -66,7 +66,7 @@ export class TrytondAuthenticator implements Authenticator {
   }
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
-    const { database, right } = caller
+    const { tenant: database, right } = caller
     const headers = withOwnCookies(caller, this.isTls)
     if (right === 'admin') throw tokenNeeded()
     const credentials = readCredentials(headers)
@@ -111,10 +111,10 @@ export class TrytondAuthenticator implements Authenticator {
   async #awaitVerdict(check: Promise<SessionVerdict>, session: Credentials, caller: AuthRequest): Promise<Identity> {
     const verdict = await check.catch((error) => {
       if (error instanceof BusError) throw error
-      this.#outage.failed(caller.database, error)
+      this.#outage.failed(caller.tenant, error)
       throw new BusError('auth_unavailable', 'trytond cannot be asked about this session')
     })
-    this.#outage.answered(caller.database)
+    this.#outage.answered(caller.tenant)
     if (verdict === 'invalid') this.#adviseOnProxy(caller)
     return this.#identityFor(verdict, session, caller)
   }
@@ -134,7 +134,7 @@ export class TrytondAuthenticator implements Authenticator {
 
   #identityFor(verdict: SessionVerdict, { user }: Credentials, caller: AuthRequest): Identity {
     if (verdict === 'invalid') throw this.#unauthorized(caller)
-    return createIdentity(caller.database, user)
+    return createIdentity(caller.tenant, user)
   }
 
   #unauthorized({ path, headers }: AuthRequest): BusError {

@@ -58,7 +58,7 @@ const parseDatabase = (url: string): string => decodeURIComponent(new URL(url).p
 
 /** Parses a notification's JSON payload, which has the form of a publish with one channel and one message. */
 export const readNewMessage = (body: Buffer, database: string, options: HttpOptions): NewMessage => {
-  const source = { options, database }
+  const source = { options, tenant: database }
   return toNewMessage(itemFields.readBody(new JsonReader(body, options), source), source)
 }
 
@@ -106,7 +106,7 @@ export class DatabaseBridge {
   get status(): FeedStatus {
     const { published, duplicates, dropped, size: waiting } = this.#queue
     const counts = { heard: this.#received, refused: this.#refused, published, duplicates, dropped, waiting }
-    const lost = this.#lastLoss === undefined ? {} : { lastLoss: this.#lastLoss }
+    const lost = this.#lastLoss === undefined ? {} : { last_loss: this.#lastLoss }
     return { database: this.database, state: this.#state, losses: this.#losses, ...counts, ...lost }
   }
 

@@ -115,7 +115,7 @@ export class PublishQueue implements ResultHandler {
     const messages = this.#waiting.slice(0, this.#batch).map(({ message }) => message)
     if (messages.length === 0) return
     this.#inProgress = messages.length
-    this.#dependencies.bus.step({ type: 'publish', publisher: this, messages, ack: 'all', minCopies: 1 })
+    this.#dependencies.bus.step({ type: 'publish', publisher: this, messages, ack: 'all', minReplicas: 1 })
   }
 
   #expire(): void {

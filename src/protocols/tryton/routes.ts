@@ -7,7 +7,7 @@ import type { Route } from '../../http/request.js'
 import { Fields, isNull, readInteger, readString, readStringOrNone, refuse, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
-import { createClaimSource, headerKey, publishedOne, readMinCopies, toNewMessage } from '../publishing.js'
+import { createClaimSource, headerKey, publishedOne, readMinReplicas, toNewMessage } from '../publishing.js'
 import { headText, readChannels, waitWithin } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
@@ -29,7 +29,7 @@ const trytonBody = ({ messages, gap }: Answer): Output => {
 }
 
 /**
- * Handles the long poll of Tryton's clients at `POST /{database}/bus`. An invalid message id is ignored, because these
+ * Handles the long poll of Tryton's clients at `POST /{tenant}/bus`. An invalid message id is ignored, because these
  * clients cannot show an error. A poll without channels is refused, because an immediate empty response would make the
  * client poll in a tight loop.
  */
@@ -65,14 +65,14 @@ export const notifyFields = new Fields({
   priority: (reader: JsonReader) => (isNull(reader) ? 1 : readInteger(reader, 'priority', { min: 0, max: 3 })),
   user: (reader: JsonReader) => (isNull(reader) ? undefined : readId(reader, 'user')),
   client: (reader: JsonReader) => (isNull(reader) ? undefined : readId(reader, 'client')),
-  min_copies: (reader: JsonReader) => (isNull(reader) ? 1 : readMinCopies(reader)),
+  min_replicas: (reader: JsonReader) => (isNull(reader) ? 1 : readMinReplicas(reader)),
 })
 
-/** Handles `POST /{database}/bus/notify`, which publishes a notification that Tryton's clients show to the user. */
+/** Handles `POST /{tenant}/bus/notify`, which publishes a notification that Tryton's clients show to the user. */
 export const notify: Route['handle'] = (request, body) => {
   const source = createClaimSource(request)
   const fields = notifyFields.readBody(body, source)
-  const { title, body: text = 'null', priority = 1, user, client, min_copies: minCopies = 1 } = fields
+  const { title, body: text = 'null', priority = 1, user, client, min_replicas: minReplicas = 1 } = fields
   if (title === undefined) return refuse('title is needed')
   if (client === undefined && user === undefined) return refuse('user or client is needed')
   const channel = checkChannel(client === undefined ? `user:${user}` : `client:${client}`, source.options)
@@ -81,10 +81,10 @@ export const notify: Route['handle'] = (request, body) => {
   const newMessage = toNewMessage({ channel, message, key: headerKey(request.headers) }, source, {
     traceparent: parseTraceparent(request.headers.traceparent),
   })
-  request.publish({ messages: [newMessage], ack: 'all', minCopies, format: publishedOne })
+  request.publish({ messages: [newMessage], ack: 'all', minReplicas, format: publishedOne })
 }
 
-export const busPath = '/{database}/bus'
+export const busPath = '/{tenant}/bus'
 
 /**
  * The path of the bus as trytond accepts it: with repeated slashes and percent-encoded letters. Tryton's desktop
@@ -96,6 +96,6 @@ const methods = ['POST']
 
 /** The routes for Tryton's clients and servers. */
 export const trytonRoutes: readonly Route[] = [
-  { path: busPath, alias: busAlias, methods, right: 'subscribe', bodyLimit: 'bodyBytes', handle: pollForTryton },
-  { path: '/{database}/bus/notify', methods, right: 'publish', bodyLimit: 'bodyBytes', handle: notify },
+  { path: busPath, alias: busAlias, methods, right: 'subscribe', bodyLimit: 'maxMessageBytes', handle: pollForTryton },
+  { path: '/{tenant}/bus/notify', methods, right: 'publish', bodyLimit: 'maxMessageBytes', handle: notify },
 ]

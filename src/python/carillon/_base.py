@@ -24,19 +24,19 @@ CONFIRMATION_SECONDS = 8
 
 
 class BaseClient:
-    def __init__(self, servers: Names, database: str = 'main',
+    def __init__(self, servers: Names, tenant: str = 'main',
                  token: str | Callable[[], str | Awaitable[str]] | None = None, *, attempt_timeout: float = 5,
-                 poll_wait: float = 10, ssl_context: ssl.SSLContext | None = None, dumps: Dumps = default_dumps) -> None:
+                 poll_timeout: float = 10, ssl_context: ssl.SSLContext | None = None, dumps: Dumps = default_dumps) -> None:
         """Create a client.
 
         `servers` are URLs of nodes or proxies. `token` is a token, an API key, or a function that returns one. The client
-        tries another server if one is silent for `attempt_timeout`. A long poll waits up to `poll_wait` for a message.
+        tries another server if one is silent for `attempt_timeout`. A long poll waits up to `poll_timeout` for a message.
         `dumps` turns a message into JSON, as str or bytes. Raises ValueError for an invalid URL. No connection is opened
         until the first call.
         """
         self._servers, self._tokens = Servers(servers, attempt_timeout), Tokens(token)
-        self._path = f'/{quote(database, safe="")}/bus'
-        self._poll_wait, self._ssl_context, self._dumps = poll_wait, ssl_context, dumps
+        self._path = f'/{quote(tenant, safe="")}/bus'
+        self._poll_timeout, self._ssl_context, self._dumps = poll_timeout, ssl_context, dumps
         # The producer ids that no publish is using now, each with its next sequence number. They are kept per process,
         # because parent and child would otherwise send the same numbers after a fork.
         self._producers: dict[object, list[Producer]] = {}
@@ -46,7 +46,7 @@ class BaseClient:
     def _call(self, path: str, body: bytes, expect: Sequence[str], timeout: float, **terms: Any) -> Call:
         return Call(self._servers, self._tokens, self._path + path, body, expect, timeout, **terms)
 
-    def _prepare_publish(self, messages: Iterable[BatchItem], timeout: float, min_copies: int, ttl: float | None,
+    def _prepare_publish(self, messages: Iterable[BatchItem], timeout: float, min_replicas: int, ttl: float | None,
                          traceparent: str | None, field: bytes = b'message', **member: object) -> PublishCall | None:
         """Return the call that publishes `messages`, or None if there are none.
 
@@ -65,8 +65,9 @@ class BaseClient:
             return None
         self._servers.rotate()
         idle = self._producers.setdefault((identify_process(), bool(member)), [])
-        return PublishCall(items, omit_none(min_copies=min_copies, traceparent=traceparent), idle, self._servers, self._tokens,
-                           self._path + '/publish', b'', ['versions' if member else 'message_ids', 'copies'], timeout)
+        return PublishCall(items, omit_none(min_replicas=min_replicas, traceparent=traceparent), idle,
+                           self._servers, self._tokens, self._path + '/publish', b'',
+                           ['versions' if member else 'message_ids', 'replicas'], timeout)
 
     def _prepare_poll(self, interest: JsonObject, cursor: str, timeout: float, wait: float = 0, **terms: Any) -> Call:
         # Rotate to the next server only for a long poll. An immediate read stays at the server that was used last, which is
@@ -80,10 +81,10 @@ class BaseClient:
         if 'member' not in room:
             raise ValueError('only a member has a state: pass `member` to presence()')
         return self._prepare_publish([(room['channels'][0], value)], timeout, 1, None, None, field,
-                                     member=room['member'], visit=room['visit'], state_version=version)
+                                     member=room['member'], presence_session=room['presence_session'], state_version=version)
 
-    def _prepare_revoke(self, subject: str, ban: Ban, timeout: float) -> Call:
-        body = encode(omit_none(subject=subject, ban=ban.astimezone().isoformat() if isinstance(ban, datetime) else ban))
+    def _prepare_revoke(self, user: str, ban: Ban, timeout: float) -> Call:
+        body = encode(omit_none(user=user, ban=ban.astimezone().isoformat() if isinstance(ban, datetime) else ban))
         return self._call('/revoke', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
 
     def _to_plain(self, value: object) -> object:
@@ -92,7 +93,8 @@ class BaseClient:
 
     def _describe_room(self, room: str, member: str | None, info: object) -> JsonObject:
         plain_info = None if info is None else self._to_plain(info)
-        return omit_none(channels=[f'presence:{room}'], member=member, visit=member and uuid.uuid4().hex, info=plain_info)
+        return omit_none(channels=[f'presence:{room}'], member=member,
+                         presence_session=member and uuid.uuid4().hex, info=plain_info)
 
 
 def describe_channels(channels: Names, patterns: Names) -> JsonObject:

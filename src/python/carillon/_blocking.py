@@ -21,24 +21,24 @@ _Self = TypeVar('_Self', bound='_Iterator[Any]')
 class Client(BaseClient):
     """A blocking client. All threads of a process can share it, and it keeps working after a fork."""
 
-    def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30, min_copies: int = 1,
+    def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30, min_replicas: int = 1,
                 *, ttl: float | None = None, traceparent: str | None = None) -> Published:
-        """Publish a message, and return once at least `min_copies` nodes hold it.
+        """Publish a message, and return once at least `min_replicas` nodes hold it.
 
         The message is delivered once, even if it is published again with the same idempotency `key`. A message on several
         channels reaches each subscription once. It expires after `ttl` seconds. Raises RefusedError, UnreachableError or
         UnknownOutcomeError. Raises TypeError or ValueError if the message cannot be encoded as a JSON object.
         """
-        return self.publish_batch([(channel, message, key)], timeout, min_copies, ttl=ttl, traceparent=traceparent)[0]
+        return self.publish_batch([(channel, message, key)], timeout, min_replicas, ttl=ttl, traceparent=traceparent)[0]
 
-    def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_copies: int = 1, *,
+    def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_replicas: int = 1, *,
                       ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
         """Publish up to 1,000 messages in one request. If it is refused, none of them is stored.
 
         Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish(), or
         PartialBatchError if a concurrent request takes one of the keys for another message.
         """
-        call = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent)
+        call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
         return call.read_results(self._run(call)) if call else []
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
@@ -67,21 +67,21 @@ class Client(BaseClient):
         """
         return Presence(self._describe_room(room, member, info))._open(self, timeout)
 
-    def revoke(self, subject: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
-        """End a user's connections to this database at all nodes, and refuse the tokens that were issued so far.
+    def revoke(self, user: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
+        """End a user's connections to this tenant at all nodes, and refuse the tokens that were issued so far.
 
         `ban` is a datetime or 'forever', and refuses new tokens too. The client needs the right `admin`. Raises
         RefusedError or UnreachableError. After the latter the revocation may have been stored, and it is safe to repeat.
         """
-        response = self._run(self._prepare_revoke(subject, ban, timeout))
+        response = self._run(self._prepare_revoke(user, ban, timeout))
         return Revoked(response['answered'], response['missing'])
 
-    def lift_ban(self, subject: str, timeout: float = 30) -> Revoked:
-        """End the ban of a user in this database. Tokens that were revoked stay revoked."""
-        return self.revoke(subject, timeout, ban='lift')
+    def lift_ban(self, user: str, timeout: float = 30) -> Revoked:
+        """End the ban of a user in this tenant. Tokens that were revoked stay revoked."""
+        return self.revoke(user, timeout, ban='lift')
 
     def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0) -> JsonObject:
-        """POST `body` to `/{database}/bus{path}`, and retry until a response has all the JSON fields named in `expect`.
+        """POST `body` to `/{tenant}/bus{path}`, and retry until a response has all the JSON fields named in `expect`.
 
         A `timeout` of 0 tries each server once. `wait` is how long a node may delay its response, as in a long poll.
         """
@@ -176,7 +176,7 @@ class _Iterator(Reader[Item]):
             self._poller.start()
 
     def _poll(self) -> None:
-        wait = 0 if self._is_behind else self._client._poll_wait
+        wait = 0 if self._is_behind else self._client._poll_timeout
         call = self._client._prepare_poll(self._interest, self._position, math.inf, wait, is_closed=lambda: self._closed)
         try:
             self._outcome = self._client._run(call)

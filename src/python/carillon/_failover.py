@@ -32,7 +32,7 @@ _DENIALS = {'unauthorized': 4, 'forbidden': 2, 'wrong_host': 2}
 # denials, and pauses before it asks a server again, which gives a proxy's health check time to take the node out.
 _SERVED_DENIALS, _DENIAL_PAUSE_SECONDS = 12, 0.1
 # Error codes with which a node says that it is temporarily unable to serve, and has stored nothing.
-_UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_copies', 'auth_unavailable')
+_UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_replicas', 'auth_unavailable')
 # Statuses with which a proxy rejects or permanently redirects a request. They are final if every server gives one.
 _REJECTIONS = (301, 308, 400, 413, 431)
 # A server that has failed is tried last for this long, because trying a hung server wastes a whole timeout each time.
@@ -136,12 +136,12 @@ class Call:
             return body
         details = body['error'] if isinstance(body.get('error'), dict) else {}
         code, delay = str(details.get('code', '')), headers.get('Retry-After', '')
-        why = details.get('message', 'the response is not from a node')
+        reason = details.get('message', 'the response is not from a node')
         if 300 <= status < 400:  # Report a redirect instead of following it, which could leak the token to another host.
-            why = f'the server redirects to {headers.get("Location")}: correct its URL in `servers`'
+            reason = f'the server redirects to {headers.get("Location")}: correct its URL in `servers`'
         self._in_doubt |= body.get('outcome') == 'unknown' or not (300 <= status < 500 or code in _UNAVAILABLE)
         retry_after = int(delay) if re.fullmatch('[0-9]{1,4}', delay) else 0
-        self._record(_Failure(f'{why} (status {status})', status, code, details.get('faults', ())), retry_after)
+        self._record(_Failure(f'{reason} (status {status})', status, code, details.get('errors', ())), retry_after)
         if code == 'overloaded':
             self._reserve_retry()
         return None
@@ -153,11 +153,11 @@ class Call:
             return
         if not self.url:
             self.url = self._servers.urls[0]
-            why = f'there is no token: {error!r}' if self.time_left() else 'other calls or the token took all the time'
-            self._record(_Failure(why, code='no_token'))
+            reason = f'there is no token: {error!r}' if self.time_left() else 'other calls or the token took all the time'
+            self._record(_Failure(reason, code='no_token'))
         else:  # Remove credentials from the error's text, which may quote a proxy's URL with its password.
-            why = re.sub(r'//[^/\s]*@', '//', str(error) or repr(error)) if self.time_left() else 'no response in time'
-            self._record(_Failure(why))
+            reason = re.sub(r'//[^/\s]*@', '//', str(error) or repr(error)) if self.time_left() else 'no response in time'
+            self._record(_Failure(reason))
             # Leaving a hung server for a healthy one needs no budget, however many calls that server has held up.
             if not self.time_left() and min(self._servers.avoid_until.values()) > time.monotonic():
                 self._reserve_retry()
@@ -178,7 +178,7 @@ class Call:
         """
         self._failures[self.url] = failure
         if self._servers.proxies[self.url] and not failure.code:
-            failure.why += ', through the proxy in HTTP_PROXY or HTTPS_PROXY (NO_PROXY can exempt this server)'
+            failure.reason += ', through the proxy in HTTP_PROXY or HTTPS_PROXY (NO_PROXY can exempt this server)'
         if failure.code in ('unauthorized', 'forbidden') and self._tokens.can_renew and not self._has_renewed:
             # Retry with a new token only once. A token that expired during the request does not use up that one retry.
             self._has_renewed = not self._started_at < read_expiry(self._token) <= time.time()
@@ -191,7 +191,7 @@ class Call:
         if failure.code in _REFUSALS or rejections == len(self._retry_at):
             self._is_refused, self._refusal = True, (self.url, failure)
             return
-        logger.warning('an attempt at %s failed: %s', self.url, failure.why)
+        logger.warning('an attempt at %s failed: %s', self.url, failure.reason)
         # Spread out the clients of a busy node, but do not slow down a restart.
         jitter = 0 if failure.code in ('not_ready', 'draining') else random.uniform(0, min(retry_after, 10))
         resume_at = time.monotonic() + retry_after + jitter + self._backoff * random.uniform(0.5, 1)
@@ -216,26 +216,27 @@ class Call:
             self._tokens.was_accepted = False
 
     def error(self) -> CarillonError:
-        why = '; '.join(f'{url}: {failure.why}' for url, failure in self._failures.items())
-        why = 'the client was closed' if self.is_closed() else why or 'other calls or the token took too much of the time'
-        status, faults = (self._refusal[1].status, self._refusal[1].faults) if self._refusal else (0, ())
+        reason = '; '.join(f'{url}: {failure.reason}' for url, failure in self._failures.items())
+        reason = reason or 'other calls or the token took too much of the time'
+        reason = 'the client was closed' if self.is_closed() else reason
+        status, errors = (self._refusal[1].status, self._refusal[1].errors) if self._refusal else (0, ())
         if self._in_doubt and self._keys:
-            return UnknownOutcomeError(f'the outcome is unknown: {why}', 'outcome_unknown', status, self._keys, faults)
+            return UnknownOutcomeError(f'the outcome is unknown: {reason}', 'outcome_unknown', status, self._keys, errors)
         if self._refusal:
             url, failure = self._refusal
-            return RefusedError(f'{url} refused: {failure.why}', failure.code or 'refused', status, self._keys, faults)
-        lacks_copies = any(each.code == 'too_few_copies' for each in self._failures.values())
-        code = 'too_few_copies' if lacks_copies else 'unreachable'
-        return UnreachableError(f'no node took the request: {why}', code, keys=self._keys)
+            return RefusedError(f'{url} refused: {failure.reason}', failure.code or 'refused', status, self._keys, errors)
+        lacks_replicas = any(each.code == 'too_few_replicas' for each in self._failures.values())
+        code = 'too_few_replicas' if lacks_replicas else 'unreachable'
+        return UnreachableError(f'no node took the request: {reason}', code, keys=self._keys)
 
 
 @dataclass
 class _Failure:
     """Why one attempt failed. `status` is the HTTP status, or 0 if there was no response."""
-    why: str
+    reason: str
     status: int = 0
     code: str = ''
-    faults: Sequence[JsonObject] = ()
+    errors: Sequence[JsonObject] = ()
 
 
 class Servers:

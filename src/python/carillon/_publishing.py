@@ -53,12 +53,12 @@ class PublishCall(Call):
 
     def read_results(self, response: JsonObject) -> list[Published]:
         if error := response.get('error'):
-            refused = {fault['index'] for fault in error['faults']}
+            refused = {each['index'] for each in error['errors']}
             ids = [None if i in refused else each for i, each in enumerate(response['message_ids'])]
-            raise PartialBatchError(error['message'], error['code'], 409, self._keys, error['faults'], ids)
+            raise PartialBatchError(error['message'], error['code'], 409, self._keys, error['errors'], ids)
         # Report a duplicate only if the application gave an idempotency key. Any other comes from a retry.
         duplicates = {i for i in response.get('duplicates', ()) if self._items[i][1] is not None}
-        return [Published(each, response['copies'], i in duplicates) for i, each in enumerate(response['message_ids'])]
+        return [Published(each, response['replicas'], i in duplicates) for i, each in enumerate(response['message_ids'])]
 
 
 class Producer:

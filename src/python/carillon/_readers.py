@@ -84,8 +84,8 @@ class EventReader(Reader[Event]):
 class RoomReader(Reader[Change]):
     """Tracks who is in a room.
 
-    `members` maps each member's id to its info, or to None. It is empty if `count` exceeds the server's `--presence-members`
-    limit. `states` maps a member's id to its state, if the member has set one.
+    `members` maps each member's id to its info, or to None. It is empty if `count` exceeds the server's
+    `--max-presence-members` limit. `states` maps a member's id to its state, if the member has set one.
     """
 
     def __init__(self, interest: JsonObject) -> None:

@@ -7,9 +7,9 @@ from typing import Any, Sequence
 
 @dataclass(frozen=True)
 class Published:
-    """The result of a publish. `copies` nodes hold the message. `duplicate` is true if your `key` was used before."""
+    """The result of a publish. `replicas` nodes hold the message. `duplicate` is true if your `key` was used before."""
     id: str
-    copies: int
+    replicas: int
     duplicate: bool
 
 
@@ -19,7 +19,7 @@ class Message:
 
     `late` is true if the message arrives out of order, because it was published on the other side of a network split. If the
     subscription includes several of the message's channels, `channels` lists them and `channel` is the first; otherwise
-    `channels` is empty. `sender` is the verified subject of the publisher's token, if that token has the claim `sender`.
+    `channels` is empty. `sender` is the verified user of the publisher's token, if that token has the claim `sender`.
     """
     channel: str
     message: dict[str, Any]
@@ -34,8 +34,8 @@ class Message:
 class Gap:
     """An event that says that messages are missing at this point of a subscription.
 
-    `reason` is `evicted` (they are no longer retained), `unknown_origin` (the cursor refers to nodes that this cluster does
-    not know) or `other_log` (the cursor comes from another cluster or stream).
+    `reason` is `evicted` (they are no longer retained), `unknown_cursor` (the cursor refers to nodes that this cluster does
+    not know) or `log_replaced` (the cursor comes from another cluster or stream).
     """
     reason: str
 
@@ -70,15 +70,15 @@ class CarillonError(Exception):
     """Base class of the client's errors. `code` is a stable identifier that programs can rely on.
 
     `status` is the HTTP status if a server refused the request. `keys` are the idempotency keys of a failed publish.
-    `faults` lists the bad messages of a batch, each as a dict with `index` (from 0), `code`, `message` and `status`.
+    `errors` lists the bad messages of a batch, each as a dict with `index` (from 0), `code`, `message` and `status`.
     """
 
     def __init__(self, text: str, code: str = '', status: int = 0, keys: Sequence[str] = (),
-                 faults: Sequence[dict[str, Any]] = (), ids: Sequence[str | None] = ()) -> None:
+                 errors: Sequence[dict[str, Any]] = (), ids: Sequence[str | None] = ()) -> None:
         # Pass all fields to Exception, because task queues such as Celery rebuild an error in another process from `args`
         # alone.
-        super().__init__(text, code, status, keys, faults, ids)
-        self.faults, self.ids = faults, ids
+        super().__init__(text, code, status, keys, errors, ids)
+        self.errors, self.ids = errors, ids
         self.code, self.status, self.keys, self.key = code, status, keys, keys[0] if keys else None
 
     def __str__(self) -> str:
@@ -90,14 +90,14 @@ class RefusedError(CarillonError):
 
 
 class PartialBatchError(CarillonError):
-    """A batch is stored except for its `faults`, whose keys a concurrent request has taken for other messages.
+    """A batch is stored except for its `errors`, whose keys a concurrent request has taken for other messages.
 
     `ids` has the id of each stored message, and None for the others. Do not publish the stored ones again.
     """
 
 
 class UnreachableError(CarillonError):
-    """No node took the request in time, and nothing was stored. `code` is `unreachable` or `too_few_copies`."""
+    """No node took the request in time, and nothing was stored. `code` is `unreachable` or `too_few_replicas`."""
 
 
 class UnknownOutcomeError(CarillonError):

@@ -37,14 +37,15 @@ class AsyncClient(BaseClient):
     """An asyncio client that all tasks can share. Its methods have the same arguments, results and errors as Client's."""
 
     async def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30,
-                      min_copies: int = 1, *, ttl: float | None = None, traceparent: str | None = None) -> Published:
+                      min_replicas: int = 1, *, ttl: float | None = None, traceparent: str | None = None) -> Published:
         """Publish a message, like Client.publish(). If the task is cancelled, the message may or may not be stored."""
         batch = [(channel, message, key)]
-        return (await self.publish_batch(batch, timeout, min_copies, ttl=ttl, traceparent=traceparent))[0]
+        return (await self.publish_batch(batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent))[0]
 
-    async def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_copies: int = 1, *,
+    async def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_replicas: int = 1, *,
                             ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
-        call, loop_state = self._prepare_publish(messages, timeout, min_copies, ttl, traceparent), await self._get_loop_state()
+        call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
+        loop_state = await self._get_loop_state()
         return call.read_results(await loop_state.run(call, loop_state.publish_turns)) if call else []
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
@@ -64,13 +65,13 @@ class AsyncClient(BaseClient):
         """Watch or join a room. Use the result with `async with` or `await`, which wait for the first member list."""
         return AsyncPresence(self._describe_room(room, member, info))._bind(self, timeout)
 
-    async def revoke(self, subject: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
+    async def revoke(self, user: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
         loop_state = await self._get_loop_state()
-        response = await loop_state.run(self._prepare_revoke(subject, ban, timeout))
+        response = await loop_state.run(self._prepare_revoke(user, ban, timeout))
         return Revoked(response['answered'], response['missing'])
 
-    async def lift_ban(self, subject: str, timeout: float = 30) -> Revoked:
-        return await self.revoke(subject, timeout, ban='lift')
+    async def lift_ban(self, user: str, timeout: float = 30) -> Revoked:
+        return await self.revoke(user, timeout, ban='lift')
 
     async def close(self) -> None:
         """End the subscriptions of this event loop, leave its rooms, and close its connections.
@@ -187,10 +188,10 @@ class _Iterator(Reader[Item]):
         elif source:
             source.cancel()
         if 'member' in self._interest:
-            loop_state.leaving[self._interest['visit']] = self._interest
+            loop_state.leaving[self._interest['presence_session']] = self._interest
             loop_state.spawn(loop_state.leave(self._interest))
-            # A leave is final for its visit id, so joining again needs another one.
-            self._interest = {**self._interest, 'visit': uuid.uuid4().hex}
+            # A leave is final for its presence session id, so joining again needs another one.
+            self._interest = {**self._interest, 'presence_session': uuid.uuid4().hex}
 
     def _deliver(self, page: JsonObject) -> None:
         self._receive(page)
@@ -207,7 +208,7 @@ class _Iterator(Reader[Item]):
         """Start a poll for this reader alone, so that its retries and token renewal do not delay other subscriptions."""
         async def poll() -> None:
             timeout = math.inf if self._is_open else self._timeout
-            wait = self._client._poll_wait if self._is_open and not self._is_behind else 0
+            wait = self._client._poll_timeout if self._is_open and not self._is_behind else 0
             try:
                 self._deliver(await loop_state.run(self._client._prepare_poll(self._interest, self._position, timeout, wait)))
                 loop_state.join(self)
@@ -299,7 +300,7 @@ class _LoopState:
         self.client, self.loop, self._token_lock = client, asyncio.get_running_loop(), asyncio.Lock()
         self.publish_turns, self._turns = asyncio.Semaphore(_CONCURRENT_REQUESTS), asyncio.Semaphore(_CONCURRENT_REQUESTS)
         self.lifetime, self._is_closed = self._live(), False
-        # The rooms that a member still has to leave, by the member's visit id.
+        # The rooms that a member still has to leave, by the member's presence session id.
         self.leaving: dict[str, JsonObject] = {}
         self.readers: set[_Iterator[Any]] = set()
         self.feeds: list[_Feed] = []
@@ -328,7 +329,7 @@ class _LoopState:
         with contextlib.suppress(CarillonError):
             call = self.client._prepare_presence(room, b'leave', True, LEAVE_SECONDS, None)
             call.read_results(await self._retry(call, self._turns))
-        del self.leaving[room['visit']]
+        del self.leaving[room['presence_session']]
 
     async def run(self, call: Call, turns: asyncio.Semaphore | None = None) -> JsonObject:
         """Return the response to a call, or fail on closing. Each attempt waits for one of the `turns`."""
@@ -432,7 +433,7 @@ class _Feed:
         client = self._loop_state.client
         while readers := list(self.sizes):
             self._is_waiting = not self._has_changed and not any(each._is_behind for each in readers)
-            self._has_changed, wait = False, client._poll_wait if self._is_waiting else 0
+            self._has_changed, wait = False, client._poll_timeout if self._is_waiting else 0
             wanted = [{**each._interest, 'subscription': i, 'from': each._position} for i, each in enumerate(readers)]
             body = encode({'subscriptions': wanted, 'timeout': wait, 'limit': PAGE_MESSAGES})
             call = client._call('/poll', body, ['frames'], math.inf, wait=wait)

@@ -66,7 +66,7 @@ export interface PublishEvent extends Timed {
   readonly sequence?: number
   /** Digest of the content. */
   readonly sum: string
-  readonly minCopies?: number
+  readonly minReplicas?: number
 }
 
 /** The result of one attempt to publish. `refused` means that this attempt certainly did not store the message. */
@@ -76,7 +76,7 @@ export interface ResultEvent extends Timed {
   readonly try: number
   readonly outcome: 'acknowledged' | 'refused' | 'unknown'
   readonly id?: string
-  readonly copies?: number
+  readonly replicas?: number
   readonly duplicate?: true
   readonly why?: string
 }

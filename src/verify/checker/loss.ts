@@ -93,8 +93,8 @@ class SubscriberProgress {
 }
 
 /**
- * True if all copies of this acknowledged message may have been destroyed: before the cluster recovered, at least as
- * many nodes were killed as there were copies, including the node that accepted the message.
+ * True if all replicas of this acknowledged message may have been destroyed: before the cluster recovered, at least as
+ * many nodes were killed as there were replicas, including the node that accepted the message.
  */
 export const diedWithAll = (index: HistoryIndex, message: CheckedMessage): boolean => {
   const { acknowledged } = message
@@ -102,12 +102,12 @@ export const diedWithAll = (index: HistoryIndex, message: CheckedMessage): boole
     acknowledged.length > 0 &&
     acknowledged.every(({ sent, result }) => {
       const dead = index.periods.dead(sent.at, index.periods.connectedAfter(result.at))
-      return dead.has(sent.node) && dead.size >= (result.copies ?? 1)
+      return dead.has(sent.node) && dead.size >= (result.replicas ?? 1)
     })
   )
 }
 
-/** True if every node that delivered this message was killed afterwards. They may have held the only copies. */
+/** True if every node that delivered this message was killed afterwards. They may have held the only replicas. */
 const diedWithItsNodes = (index: HistoryIndex, delivered: readonly Deliver[]): boolean =>
   delivered.every(({ node, at }) => index.periods.dead(at, index.periods.connectedAfter(at)).has(node))
 
@@ -121,7 +121,7 @@ const describeLoss = (
   const others = first ? `, which ${first.subscriber} got from ${first.node} at ${formatSeconds(first.at)}` : ''
   const [attempt] = message.acknowledged
   const acknowledged = attempt
-    ? `, acknowledged by ${attempt.sent.node} at ${formatSeconds(attempt.result.at)} (${attempt.result.copies} copies)`
+    ? `, acknowledged by ${attempt.sent.node} at ${formatSeconds(attempt.result.at)} (${attempt.result.replicas} replicas)`
     : ''
   return {
     kind: first ? 'unsignalled gap' : 'lost',
@@ -176,7 +176,7 @@ export const losses = (index: HistoryIndex): Finding => {
 
 /**
  * How long a node may lack an acknowledged message before the checker reports it. This is the sum of the default
- * `--observer-lag`, the time to detect a fault, and a poll's timeout.
+ * `--max-observer-lag`, the time to detect a fault, and a poll's timeout.
  */
 const deafMs = 10_000 + 4000 + 2500
 

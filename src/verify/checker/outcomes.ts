@@ -21,8 +21,8 @@ const wrongIn = (
   takenAt: number,
 ): string | undefined => {
   if (result?.outcome !== 'acknowledged') return undefined
-  const { copies = 1, duplicate, id } = result
-  if (copies < (sent.minCopies ?? 1)) return `with ${copies} copies, though ${sent.minCopies} were requested`
+  const { replicas = 1, duplicate, id } = result
+  if (replicas < (sent.minReplicas ?? 1)) return `with ${replicas} replicas, though ${sent.minReplicas} were requested`
   if (id === undefined) return 'without an id'
   const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
   if (duplicate && others.length === 0) return 'as a duplicate, though its key or number was new'

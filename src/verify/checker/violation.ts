@@ -11,7 +11,7 @@ export const meanings = {
   phantom: 'delivered although refused or never published',
   altered: 'content differs from the published message',
   'another id': 'ids differ between subscribers',
-  'wrong outcome': 'a repeat was not recognised, or too few copies',
+  'wrong outcome': 'a repeat was not recognised, or too few replicas',
   'ready and deaf': 'a node served polls, but lacked an old message',
   ghost: 'a room member was listed long after it had left',
   'false leave': 'a room member was present, but missing from a list',
@@ -48,8 +48,8 @@ const linesMax = 12
 
 const describeOutcome = ({ result }: PublishAttempt): string => {
   if (!result) return 'no outcome'
-  const { outcome, at, id, copies, duplicate, why } = result
-  const words = outcome === 'acknowledged' ? `${copies} copies${duplicate ? ', duplicate' : ''}, id ${id}` : why
+  const { outcome, at, id, replicas, duplicate, why } = result
+  const words = outcome === 'acknowledged' ? `${replicas} replicas${duplicate ? ', duplicate' : ''}, id ${id}` : why
   return `${outcome} at ${formatSeconds(at)}${words ? ` (${words})` : ''}`
 }
 

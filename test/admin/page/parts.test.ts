@@ -75,13 +75,13 @@ test('shortens names as far as they stay different', (t) => {
 })
 
 test('how a node is, and how the cluster is', (t) => {
-  const member = { state: 'alive', ready: true, inView: true } as const
+  const member = { state: 'alive', ready: true, in_view: true } as const
   t.equal(describePhase(member, undefined), 'ready')
   t.equal(describePhase(member, 'frozen'), 'changing')
   t.equal(describePhase({ ...member, ready: false }, 'draining'), 'draining')
-  t.equal(describePhase({ ...member, inView: false }, 'ready'), 'joining')
-  t.equal(describePhase({ ...member, state: 'apart' }, 'ready'), 'apart')
-  t.equal(describePhase({ ...member, state: 'apart', ready: false }, undefined), 'joining')
+  t.equal(describePhase({ ...member, in_view: false }, 'ready'), 'joining')
+  t.equal(describePhase({ ...member, state: 'partitioned' }, 'ready'), 'partitioned')
+  t.equal(describePhase({ ...member, state: 'partitioned', ready: false }, undefined), 'joining')
   const told = (...all: readonly NodePhase[]): string =>
     sentence(all.map((phase, i) => ({ name: `n${i + 1}`, phase }))).text
   t.equal(told('ready'), 'The node is ready.')
@@ -89,12 +89,12 @@ test('how a node is, and how the cluster is', (t) => {
   const observed = [false, false, true].map((isObserver) => ({ name: 'a', phase: 'ready', isObserver }) as const)
   t.equal(sentence(observed).text, 'All 2 nodes and 1 observer are ready.')
   t.equal(told('ready', 'down', 'joining'), 'n3 is joining; n2 is down.')
-  t.equal(told('apart', 'ready', 'apart', 'apart'), 'n1, n3 and n4 are separated from the others.')
+  t.equal(told('partitioned', 'ready', 'partitioned', 'partitioned'), 'n1, n3 and n4 are separated from the others.')
   t.equal(told(...Array<NodePhase>(9).fill('draining')), '9 nodes are stopping.')
   t.equal(jetstreamState({ log: { kind: 'mesh' } }), '')
   t.equal(jetstreamState({ log: { kind: 'jetstream', state: 'connected', streams: [] } }), 'on JetStream')
   const stream = {
-    database: 'main',
+    tenant: 'main',
     stream: 's',
     state: 'following',
     first: 1,

@@ -15,7 +15,7 @@ const modelFor = (changes: readonly object[], publishing = 'ab', sources: readon
       url: name,
       state: 'alive',
       ready: true,
-      inView: true,
+      in_view: true,
       unheard: [],
       subscribers: 5,
       ...change,
@@ -38,7 +38,7 @@ test('a link shows trouble at either of its ends, and messages flow only over a 
   const cases = [
     [{ state: 'suspect' }, 'doubtful'],
     [{ unheard: ['a', 'b'] }, 'broken'],
-    [{ inView: false }, 'up'],
+    [{ in_view: false }, 'up'],
     [{ state: 'down' }, ''],
     [{ state: 'left' }, ''],
   ] as const
@@ -86,7 +86,7 @@ test('the worst node sets the tone', (t) => {
   t.strictSame(sentence(nodes), { text: 'a is joining; b is down.', tone: 'bad' })
   t.equal(sentence([]).text, 'The node responds.')
   for (const ready of [true, false])
-    t.equal(describePhase({ state: 'alive', ready, inView: !ready }, 'ready'), 'joining')
+    t.equal(describePhase({ state: 'alive', ready, in_view: !ready }, 'ready'), 'joining')
   t.end()
 })
 

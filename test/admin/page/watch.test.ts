@@ -70,7 +70,7 @@ const memberOf = (name: string, self: string, down: readonly string[]): MemberSt
     lag: 0,
     subscribers: 0,
   },
-  ...{ state: down.includes(name) ? 'down' : 'alive', inView: !down.includes(name), heardMs: 0, unheard: [] },
+  ...{ state: down.includes(name) ? 'down' : 'alive', in_view: !down.includes(name), heard_ms: 0, unheard: [] },
 })
 
 const empty = { bounds: [], counts: [], sum: 0 }
@@ -153,7 +153,7 @@ test('refusals, tokens and limited access', async (t) => {
   const watch = world.watch(urlOf('a'))
   await world.pass(500)
   t.strictSame(watch.listening.refused, { status: 401, ...error })
-  const member = { url: urlOf('a'), state: 'alive', ready: true, inView: true, subscribers: 2 }
+  const member = { url: urlOf('a'), state: 'alive', ready: true, in_view: true, subscribers: 2 }
   world.answers.set(urlOf('a'), { body: { ready: true, members: [member, { ...member, url: urlOf('b') }] } })
   world.token = 'x'
   watch.wake()

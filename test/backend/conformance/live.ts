@@ -22,7 +22,7 @@ export const ofAStream = (): string => {
 
 interface PublishBody {
   readonly message_ids?: readonly string[]
-  readonly copies?: number
+  readonly replicas?: number
   readonly duplicates?: readonly number[]
   readonly error?: { readonly code: string }
   readonly outcome?: string
@@ -40,15 +40,15 @@ const post = async (url: string, path: string, body: object): Promise<Reply> => 
 
 export const publishTo = async (
   { url }: NodeRuntime,
-  database: string,
+  tenant: string,
   wishes: readonly PublishRequest[],
-  minCopies = 1,
+  minReplicas = 1,
 ): Promise<Published> => {
   const messages = wishes.map(({ channel, text, key }) => ({ channel, message: { text }, ...(key && { key }) }))
-  const reply = await post(url, `/${database}/bus/publish`, { messages, min_copies: minCopies })
-  const { message_ids: ids, copies, duplicates = [], error, outcome }: PublishBody = JSON.parse(reply.text)
-  if (!ids || copies === undefined) return { code: error?.code ?? reply.text, unknown: outcome === 'unknown' }
-  return { ids, copies, duplicates: ids.map((_, i) => duplicates.includes(i)) }
+  const reply = await post(url, `/${tenant}/bus/publish`, { messages, min_replicas: minReplicas })
+  const { message_ids: ids, replicas, duplicates = [], error, outcome }: PublishBody = JSON.parse(reply.text)
+  if (!ids || replicas === undefined) return { code: error?.code ?? reply.text, unknown: outcome === 'unknown' }
+  return { ids, replicas, duplicates: ids.map((_, i) => duplicates.includes(i)) }
 }
 
 interface ToldPage {
@@ -61,13 +61,13 @@ interface ToldPage {
 
 export const pollAt = async (
   { url }: NodeRuntime,
-  database: string,
+  tenant: string,
   channels: readonly string[],
   cursor: string,
   limit = 1000,
 ): Promise<Page | Refused> => {
   const wanted = { channels, cursor, limit, timeout: 0 }
-  const reply = await post(url, `/${database}/bus/poll`, wanted)
+  const reply = await post(url, `/${tenant}/bus/poll`, wanted)
   const told: ToldPage = JSON.parse(reply.text)
   if (!told.messages) return { code: told.error?.code ?? reply.text }
   const texts = told.messages.map(({ message }) => message.text)

@@ -25,6 +25,6 @@ test('a mesh, live', async (t) => {
     poll: (place, ...wanted) => pollAt(nodeOf(place), ...wanted),
     restart,
     lose: () => restart(0),
-    foreign: { cursor: ofAStream(), reason: 'other_log' },
+    foreign: { cursor: ofAStream(), reason: 'log_replaced' },
   })
 })

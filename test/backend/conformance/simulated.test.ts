@@ -28,24 +28,24 @@ const mesh = (): World => {
   return {
     nodes: names.length,
     keepsHistory: false,
-    publish: async (node, database, wishes, minCopies = 1) => {
+    publish: async (node, tenant, wishes, minReplicas = 1) => {
       await turn()
       const simulated = findNode(node)
-      const publisher = simulated.publish(toNewMessages(database, wishes), { minCopies })
+      const publisher = simulated.publish(toNewMessages(tenant, wishes), { minReplicas })
       net.until(() => simulated.outcomes.has(publisher))
       return publishedOf(simulated, publisher)
     },
-    poll: async (node, database, channels, from, limit = 1000) => {
+    poll: async (node, tenant, channels, from, limit = 1000) => {
       await turn()
       const simulated = findNode(node)
-      const subscriber = simulated.poll(fromOf(from), channels, { database, limit })
+      const subscriber = simulated.poll(fromOf(from), channels, { tenant, limit })
       net.pass(1)
       const answer = simulated.answers.get(subscriber)
       return answer ? pageOf(answer) : refused(simulated.refusals.get(subscriber))
     },
     restart,
     lose: () => restart(0),
-    foreign: { cursor: ofAStream(), reason: 'other_log' },
+    foreign: { cursor: ofAStream(), reason: 'log_replaced' },
   }
 }
 
@@ -57,17 +57,17 @@ const streams = (): World => {
   return {
     nodes: names.length,
     keepsHistory: true,
-    publish: async (node, database, wishes, minCopies = 1) => {
+    publish: async (node, tenant, wishes, minReplicas = 1) => {
       await turn()
       const seat = seatOf(node)
-      const publisher = seat.publish(toNewMessages(database, wishes), { minCopies })
+      const publisher = seat.publish(toNewMessages(tenant, wishes), { minReplicas })
       for (let i = 0; i < 200 && !seat.outcomes.has(publisher); i++) site.pass(100)
       return publishedOf(seat, publisher)
     },
-    poll: async (node, database, channels, from, limit = 1000) => {
+    poll: async (node, tenant, channels, from, limit = 1000) => {
       await turn()
       const seat = seatOf(node)
-      const subscriber = seat.poll(fromOf(from), channels, { database, limit })
+      const subscriber = seat.poll(fromOf(from), channels, { tenant, limit })
       for (let i = 0; i < 50 && !seat.answers.has(subscriber) && !seat.refusals.has(subscriber); i++) site.pass(100)
       const answer = seat.answers.get(subscriber)
       return answer ? pageOf(answer) : refused(seat.refusals.get(subscriber)?.code)
@@ -85,11 +85,11 @@ const streams = (): World => {
       for (const seat of seats) seat.mend()
       site.pass(1000)
     },
-    forget: async (database) => {
+    forget: async (tenant) => {
       await turn()
-      site.log.stream(database).purge(Number.POSITIVE_INFINITY)
+      site.log.stream(tenant).purge(Number.POSITIVE_INFINITY)
     },
-    foreign: { cursor: ofAnotherMesh(), reason: 'other_log' },
+    foreign: { cursor: ofAnotherMesh(), reason: 'log_replaced' },
   }
 }
 

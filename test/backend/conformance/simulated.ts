@@ -4,10 +4,10 @@ import { message, textsOf } from '../../support/single-node.js'
 import type { Page, Published, PublishRequest, Refused } from './world.js'
 
 /** A request in the form that the core takes. */
-export const toNewMessages = (database: string, wishes: readonly PublishRequest[]): NewMessage[] =>
+export const toNewMessages = (tenant: string, wishes: readonly PublishRequest[]): NewMessage[] =>
   wishes.map(({ channel, text, key }) => {
     const keyed = key === undefined ? {} : { key, digest: JSON.stringify([channel, text]) }
-    return message(channel, text, { database, ...keyed })
+    return message(channel, text, { tenant, ...keyed })
   })
 
 export const fromOf = (text: string): From => (text === 'now' || text === 'earliest' ? text : { cursor: text })

@@ -13,15 +13,15 @@ const isPage = (page: Page | Refused): page is Page => 'cursor' in page
 /** On a busy machine, servers may take this long to elect a leader after a kill. */
 const electionMs = 60_000
 
-/** One database of a world and its client. */
+/** One tenant of a world and its client. */
 class Desk {
   constructor(
     readonly world: World,
-    readonly database: string,
+    readonly tenant: string,
   ) {}
 
   async publish(node: number, ...wishes: readonly PublishRequest[]): Promise<readonly string[]> {
-    const published = await this.world.publish(node, this.database, wishes)
+    const published = await this.world.publish(node, this.tenant, wishes)
     if (!isDone(published)) throw new Error(`refused: ${published.code}`)
     return published.ids
   }
@@ -29,14 +29,14 @@ class Desk {
   /** Repeats the publish until it is accepted, as clients do. */
   insist(node: number, wanted: PublishRequest): Promise<string> {
     const ask = async () => {
-      const published = await this.world.publish(node, this.database, [wanted])
+      const published = await this.world.publish(node, this.tenant, [wanted])
       return isDone(published) && published.ids[0]
     }
     return until('it is published', ask, electionMs)
   }
 
   async poll(node: number, from: string, channels: readonly string[] = ['a'], limit = 1000): Promise<Page> {
-    const page = await this.world.poll(node, this.database, channels, from, limit)
+    const page = await this.world.poll(node, this.tenant, channels, from, limit)
     if (!isPage(page)) throw new Error(`refused: ${page.code}`)
     return page
   }
@@ -48,7 +48,7 @@ class Desk {
     let cursor = from
     let hop = 0
     await until(`${count} messages`, async () => {
-      const page = await this.world.poll(nodes[hop++ % nodes.length] ?? 0, this.database, channels, cursor, limit)
+      const page = await this.world.poll(nodes[hop++ % nodes.length] ?? 0, this.tenant, channels, cursor, limit)
       if (!isPage(page)) return false
       if (page.gap) throw new Error(`a gap after ${texts.length}: ${page.gap}`)
       texts.push(...page.texts)
@@ -105,15 +105,15 @@ const order: Scenario = async (t, desk) => {
 }
 
 const keys: Scenario = async (t, desk) => {
-  const { world, database } = desk
+  const { world, tenant } = desk
   const last = world.nodes - 1
   const [first] = await desk.publish(0, request(1, 'a', 'k'))
   await desk.chain([last], 'earliest', 1)
-  const again = await world.publish(last, database, [request(1, 'a', 'k')])
+  const again = await world.publish(last, tenant, [request(1, 'a', 'k')])
   t.match(again, { ids: [first], duplicates: [true] }, 'again, on another node')
-  t.match(await world.publish(last, database, [request(2, 'a', 'k')]), { code: 'key_conflict', unknown: false })
-  t.match(await world.publish(0, database, [request(1, 'b', 'k')]), { code: 'key_conflict' }, 'another channel')
-  const mixed = await world.publish(last, database, [
+  t.match(await world.publish(last, tenant, [request(2, 'a', 'k')]), { code: 'key_conflict', unknown: false })
+  t.match(await world.publish(0, tenant, [request(1, 'b', 'k')]), { code: 'key_conflict' }, 'another channel')
+  const mixed = await world.publish(last, tenant, [
     request(3),
     request(1, 'a', 'k'),
     request(4, 'a', 'l'),
@@ -123,7 +123,7 @@ const keys: Scenario = async (t, desk) => {
   if (isDone(mixed)) t.equal(mixed.ids[3], mixed.ids[2])
   // Publishes on all nodes at once. The first one in the order wins.
   const racing = await Promise.all(
-    range(world.nodes * 3).map((n) => world.publish(n % world.nodes, database, [request('r', 'a', 'race')])),
+    range(world.nodes * 3).map((n) => world.publish(n % world.nodes, tenant, [request('r', 'a', 'race')])),
   )
   const ids = new Set(racing.flatMap((published) => (isDone(published) ? published.ids : [published.code])))
   t.equal(ids.size, 1, `one message, by one id: ${[...ids]}`)
@@ -168,7 +168,7 @@ const gaps: Scenario = async (t, desk) => {
   const [first = ''] = await desk.publish(0, request(0))
   if (world.forget) {
     for (const n of range(3, 1)) await desk.publish(0, request(n))
-    await world.forget(desk.database)
+    await world.forget(desk.tenant)
     await desk.insist(0, request('after'))
     const page = await until('the gap is told', async () => {
       const told = await desk.poll(last, first)
@@ -185,7 +185,7 @@ const gaps: Scenario = async (t, desk) => {
   compare(t, told.texts.length, '>', 0, 'from the oldest')
   const [next = ''] = await desk.publish(last, request('foreign'))
   t.strictSame((await desk.chain([last, 0], told.cursor, 1)).ids, [next], 'and goes on, wherever')
-  t.match(await world.poll(0, desk.database, ['a'], `${next}x`), { code: 'bad_cursor' })
+  t.match(await world.poll(0, desk.tenant, ['a'], `${next}x`), { code: 'bad_cursor' })
 }
 
 const restart: Scenario = async (t, desk) => {
@@ -198,7 +198,7 @@ const restart: Scenario = async (t, desk) => {
     const page = await desk.chain([node], before[0] ?? '', 4 + node)
     t.strictSame(page.texts.slice(0, 4), [1, 2, 3, 4], `node ${node} goes on where it was, in another life`)
     t.strictSame(page.ids.slice(0, 4), before.slice(1))
-    const again = await desk.world.publish(node, desk.database, [request(2, 'a', 'key 2')])
+    const again = await desk.world.publish(node, desk.tenant, [request(2, 'a', 'key 2')])
     t.match(again, { ids: [before[2]], duplicates: [true] }, 'and knows the keys')
     await desk.publish(node, request(`after ${node}`))
   }
@@ -250,13 +250,13 @@ const hopping: Scenario = async (t, desk) => {
   }
 }
 
-const copies: Scenario = async (t, desk) => {
-  const { world, database } = desk
-  t.match(await world.publish(0, database, [request(1)], 99), { code: 'too_few_copies', unknown: false })
-  const published = await world.publish(0, database, [request(2)])
-  const sure = isDone(published) ? published.copies : 0
-  t.match(await world.publish(0, database, [request(3)], sure), { copies: sure })
-  t.match(await world.publish(0, database, [request(4)], sure + 1), { code: 'too_few_copies' })
+const replicas: Scenario = async (t, desk) => {
+  const { world, tenant } = desk
+  t.match(await world.publish(0, tenant, [request(1)], 99), { code: 'too_few_replicas', unknown: false })
+  const published = await world.publish(0, tenant, [request(2)])
+  const sure = isDone(published) ? published.replicas : 0
+  t.match(await world.publish(0, tenant, [request(3)], sure), { replicas: sure })
+  t.match(await world.publish(0, tenant, [request(4)], sure + 1), { code: 'too_few_replicas' })
   t.strictSame((await desk.chain([0], 'earliest', 2)).texts, [2, 3], 'what was refused is not there')
 }
 
@@ -269,10 +269,10 @@ const scenarios: { readonly [name: string]: Scenario } = {
   restart,
   'loss of one that holds messages': loss,
   'resume from any node': hopping,
-  copies,
+  replicas,
 }
 
-/** Runs the same scenarios on any log, each in a database of its own. */
+/** Runs the same scenarios on any log, each in a tenant of its own. */
 export const conforms = async (t: Test, world: World): Promise<void> => {
   let number = 0
   for (const [name, scenario] of Object.entries(scenarios))

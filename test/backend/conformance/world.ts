@@ -6,7 +6,7 @@ export interface PublishRequest {
 }
 
 export type Published =
-  | { readonly ids: readonly string[]; readonly copies: number; readonly duplicates: readonly boolean[] }
+  | { readonly ids: readonly string[]; readonly replicas: number; readonly duplicates: readonly boolean[] }
   | { readonly code: string; readonly unknown: boolean }
 
 export interface Page {
@@ -28,21 +28,15 @@ export interface World {
   readonly nodes: number
   /** True if subscribers also get messages that the log keeps and the nodes' rings don't. */
   readonly keepsHistory: boolean
-  publish(node: number, database: string, wishes: readonly PublishRequest[], minCopies?: number): Promise<Published>
+  publish(node: number, tenant: string, wishes: readonly PublishRequest[], minReplicas?: number): Promise<Published>
   /** A poll that does not wait. */
-  poll(
-    node: number,
-    database: string,
-    channels: readonly string[],
-    from: string,
-    limit?: number,
-  ): Promise<Page | Refused>
+  poll(node: number, tenant: string, channels: readonly string[], from: string, limit?: number): Promise<Page | Refused>
   /** Restarts a node. Resolves when it serves again. */
   restart(node: number): Promise<void>
   /** Breaks a part that holds messages and repairs it. Resolves when the log accepts messages again. */
   lose(): Promise<void>
-  /** Evicts all messages of the database. */
-  forget?(database: string): Promise<void>
+  /** Evicts all messages of the tenant. */
+  forget?(tenant: string): Promise<void>
   /** A cursor of a log that these nodes don't know. */
   readonly foreign: { readonly cursor: string; readonly reason: string }
 }

@@ -6,7 +6,7 @@ import { message } from '../../support/single-node.js'
 
 const batch = { token: 'first', seen: 7, messages: [message('a', 1), message('b', 2)] }
 
-test('a batch is read back, but only from the stream of its own database', (t) => {
+test('a batch is read back, but only from the stream of its own tenant', (t) => {
   t.match(decodeBatch(encodeBatch(batch), 'main'), batch)
   t.equal(decodeBatch(encodeBatch(batch), 'other'), undefined)
   t.end()

@@ -151,7 +151,7 @@ test('there are so many strangers at a time, and a peer is none', async (t) => {
   t.match(
     side.reports('peer_rejected'),
     [{ detail: { reason: 'too many unauthenticated peers' } }],
-    'the oldest made room',
+    'the oldest made space',
   )
   for (const each of waiting) each.terminate()
   await until('they are forgotten', () => side.links.status().unauthenticated === 0)

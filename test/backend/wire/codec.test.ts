@@ -32,8 +32,8 @@ test('every message is decoded as it was encoded', (t) => {
 test('names keep a byte order mark, however long they are', (t) => {
   for (const length of [1, 40, 200]) {
     const channel = `\ufeff${'a'.repeat(length)}`
-    const claim = { subject: channel, key: channel, digest: 7, keyCheckedUpTo: 1, holdMs: 1 }
-    const record = { time: 5, seq: 1, head: '', tail: '}', channel, database: channel, claim }
+    const claim = { user: channel, key: channel, digest: 7, keyCheckedUpTo: 1, holdMs: 1 }
+    const record = { time: 5, seq: 1, head: '', tail: '}', channel, tenant: channel, claim }
     const batch: RecordBatch = {
       type: 'batch',
       view: { ballot: 1, proposer: idOf(1) },
@@ -41,7 +41,7 @@ test('names keep a byte order mark, however long they are', (t) => {
       first: 1,
       records: [record],
     }
-    t.match(decode(encode(batch)), { records: [{ channel, database: channel, claim }] }, `${length} letters`)
+    t.match(decode(encode(batch)), { records: [{ channel, tenant: channel, claim }] }, `${length} letters`)
   }
   t.end()
 })
@@ -170,7 +170,7 @@ const batchOf = (dataBytes: number, count: number): RecordBatch => ({
   row: [123_456, 234_567, 345_678],
   first: 123_457,
   records: Array.from({ length: count }, (_, i) => ({
-    database: 'main',
+    tenant: 'main',
     channel: `user:${i % 10}`,
     head: '',
     tail: 'x'.repeat(dataBytes),
@@ -195,7 +195,7 @@ test('a batch is held to its layout and ranges, also inside a relay', (t) => {
   const row = encode(batchOf(0, 0))
   const withRecords = (change: object, first = good.first): Uint8Array =>
     encode({ ...good, first, records: good.records.map((each, i) => ({ ...each, seq: first + i, ...change })) })
-  const invalid = 'a record with an invalid time, number or database'
+  const invalid = 'a record with an invalid time, number or tenant'
   const cases: readonly (readonly [what: string, bytes: Uint8Array, reason: string])[] = [
     ['a byte too many', Buffer.concat([row, hex('00')]), 'bytes after the end'],
     ['a byte too few', encode(good).subarray(0, -1), 'cut off'],
@@ -205,11 +205,11 @@ test('a batch is held to its layout and ranges, also inside a relay', (t) => {
     ['a row too long', encode({ ...good, row: new Array(4097).fill(1) }), 'expected an integer up to 4096'],
     ['a row beyond exact', encode({ ...good, row: [2 ** 53] }), `expected an integer up to ${2 ** 53 - 1}`],
     ['a hole', encode({ ...good, first: 1 }), 'records with a hole'],
-    ['a name too long', withRecords({ database: 'x'.repeat(258) }), 'expected an integer up to 257'],
-    ['a name too long in UTF-8', withRecords({ database: 'é'.repeat(129) }), 'expected an integer up to 257'],
+    ['a name too long', withRecords({ tenant: 'x'.repeat(258) }), 'expected an integer up to 257'],
+    ['a name too long in UTF-8', withRecords({ tenant: 'é'.repeat(129) }), 'expected an integer up to 257'],
     ['too many channels', withRecords({ channel: 'x'.repeat(257_001) }), 'expected an integer up to 257000'],
     ['an empty name', withRecords({ channel: '' }), 'a string that is empty or cut off'],
-    ['no database', withRecords({ database: '' }), invalid],
+    ['no tenant', withRecords({ tenant: '' }), invalid],
     ['times that stand still', withRecords({ time: 5 }), invalid],
     ['times beyond exact', withRecords({ time: 2 ** 53 }), `expected an integer up to ${2 ** 53 - 1}`],
     ['sequence numbers beyond exact', withRecords({}, Number.MAX_SAFE_INTEGER), invalid],
@@ -223,9 +223,9 @@ test('a batch is held to its layout and ranges, also inside a relay', (t) => {
   t.end()
 })
 
-test('the outcome of a forwarded batch keeps the faults of its messages', (t) => {
-  const faults = [{ index: 1, code: 'key_conflict', message: 'another message has this key' }] as const
-  const outcome = { ok: true, ids: ['a', 'b'], copies: 1, duplicates: [false, true], faults } as const
+test('the outcome of a forwarded batch keeps the errors of its messages', (t) => {
+  const errors = [{ index: 1, code: 'key_conflict', message: 'another message has this key' }] as const
+  const outcome = { ok: true, ids: ['a', 'b'], replicas: 1, duplicates: [false, true], errors } as const
   const message = { type: 'forwarded', observer: idOf(1), number: 1, outcome } as const
   t.strictSame(decode(encode(message)), message)
   t.end()

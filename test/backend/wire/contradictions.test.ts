@@ -23,7 +23,7 @@ const judge = (message: object): string => {
 }
 
 const id = idOf(1)
-const record = { database: 'main', channel: 'a', head: '', tail: '}', seq: 1, time: 100 }
+const record = { tenant: 'main', channel: 'a', head: '', tail: '}', seq: 1, time: 100 }
 
 test('lists that belong together must have the same length', (t) => {
   const view = { ballot: 1, proposer: id }
@@ -57,7 +57,7 @@ test('a relay carries neither a relay nor a message of an observer', (t) => {
 
 test('the details of a record must fit each other', (t) => {
   const transfer = (more: object) => parseRecords(packRecords([{ ...record, ...more }], 0), 0)[0]
-  const claim = { subject: '', key: 'p', holdMs: 5000 }
+  const claim = { user: '', key: 'p', holdMs: 5000 }
   const details = { number: 5, since: 2, preceding: 3, publisher: 'ann' }
   t.hasStrict(transfer({ claim, ...details }), details)
   t.throws(() => transfer({ claim, ...details, preceding: 4 }), /contradict each other/)
@@ -81,9 +81,9 @@ test('each kind of field refuses what lies just outside its range', (t) => {
 test('a block of several messages must be consistent to its last record', (t) => {
   const block = { ...record, tail: '}}}', columns: { channels: ['a', 'b'], lengths: [1, 2] } }
   const transfer = (more: object) => parseRecords(packRecords([{ ...block, ...more }], 0), 0)[0]
-  const claim = { subject: '', key: 'p' }
+  const claim = { user: '', key: 'p' }
   t.strictSame(transfer({})?.columns, block.columns)
-  const ofOne = [{ head: '{' }, { lasting: { untilMs: 1 } }, { claim: { ...claim, digest: 1 } }]
+  const ofOne = [{ head: '{' }, { lastValue: { untilMs: 1 } }, { claim: { ...claim, digest: 1 } }]
   for (const more of [...ofOne, { claim, number: 5, since: 1 }, { claim, number: 5, preceding: 1 }])
     t.throws(() => transfer(more), /details of a single one/)
   for (const length of [0, 3, 4])

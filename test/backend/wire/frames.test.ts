@@ -14,19 +14,19 @@ const id = { ballot: 7, proposer: a }
 const view = { ballot: 6, proposer: b }
 const have = [[a, 3] as const]
 const member = { id: a, name: 'one', address: 'one:7500', url: 'http://one' }
-const plain = { database: 'main', channel: 'news', head: '', tail: '"n":1}' }
+const plain = { tenant: 'main', channel: 'news', head: '', tail: '"n":1}' }
 const attributes = ',"traceparent":"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"'
 const keyed = {
   ...plain,
   head: '"a":1,',
-  claim: { subject: 'alice', key: 'k', digest: 7, keyCheckedUpTo: 90, holdMs: 5000 },
+  claim: { user: 'alice', key: 'k', digest: 7, keyCheckedUpTo: 90, holdMs: 5000 },
   attributes,
 }
 const records = [
   { ...keyed, seq: 4, time: 100, batchRemaining: 1 },
   {
     ...plain,
-    claim: { subject: '', key: 'p', settled: 2, keyCheckedUpTo: 90, holdMs: 5000 },
+    claim: { user: '', key: 'p', ackedBelow: 2, keyCheckedUpTo: 90, holdMs: 5000 },
     number: 3,
     seq: 5,
     time: 101,
@@ -34,15 +34,15 @@ const records = [
     preceding: 2,
   },
   { ...plain, seq: 6, time: 110, publisher: 'alice', columns: { channels: ['news', 'sport'], lengths: [2, 4] } },
-  { ...plain, seq: 8, time: 120, lasting: { untilMs: 9, original: { seq: 1, time: 2, origin: { id: b } } } },
+  { ...plain, seq: 8, time: 120, lastValue: { untilMs: 9, original: { seq: 1, time: 2, origin: { id: b } } } },
 ]
 const deadEnds = [{ id: b, seq: 2, after: have }]
 const pulse = { member: a, counter: 9 }
 const closed = [{ origin: b, seq: 2, view }]
 const roster = { founder: a, nodes: [{ id: b, name: 'two', silentMs: 7 }], hasLoss: true }
-const rates = { publishedPerSecond: 5, deliveredPerSecond: 6, catchUp: 'far' }
-const load = { subscribers: 2, polls: 1, room: 5, processes: 3, weight: 1 }
-const info = { version: '1.2.3', uptimeSeconds: 9, ...load, ...rates, settings: [7], removed: [b] }
+const rates = { published_per_second: 5, delivered_per_second: 6, catch_up: 'far' }
+const load = { subscribers: 2, polls: 1, capacity: 5, processes: 3, weight: 1 }
+const info = { version: '1.2.3', uptime_seconds: 9, ...load, ...rates, settings: [7], removed: [b] }
 const observers = [{ id: b, name: 'two', url: 'http://two', ready: true, info }]
 const forwardId = { observer: b, number: 8 }
 
@@ -119,7 +119,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
         to: 7,
         time: 103,
         lost: 2,
-        floors: [{ database: 'main', channel: 'news', seq: 4 }],
+        floors: [{ tenant: 'main', channel: 'news', seq: 4 }],
         records: [
           { ...plain, seq: 5, time: 101, ageMs: 20, position: { time: 101, origins: [a, b], seqs: [5, 2] } },
           { ...plain, seq: 6, time: 102, ageMs: 19, position: [[a, b], 6, 2], ttlMs: 500 },
@@ -147,7 +147,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
   pong: { sentMs: 9, behindMs: 7, isFollowed: true, rank: 5 },
   committed: { pulse, before: have, runs: [{ origin: a, first: 4, records }] },
   unfollowed: { ready: true },
-  forward: { ...forwardId, ageMs: 3, ack: 'local', minCopies: 2, messages: [keyed], more: false },
+  forward: { ...forwardId, ageMs: 3, ack: 'local', minReplicas: 2, messages: [keyed], more: false },
   forwarded: {
     ...forwardId,
     outcome: { ok: false, code: 'overloaded', reason: 'full', unknown: true, limit: 'memory' },

@@ -41,15 +41,15 @@ const roster = fc.record({
 
 const info = fc.record({
   version: fc.string({ maxLength: 20 }),
-  uptimeSeconds: count,
+  uptime_seconds: count,
   subscribers: count,
   polls: count,
-  room: count,
+  capacity: count,
   processes: count,
   weight: count,
-  publishedPerSecond: count,
-  deliveredPerSecond: count,
-  catchUp: fc.string({ maxLength: 20 }),
+  published_per_second: count,
+  delivered_per_second: count,
+  catch_up: fc.string({ maxLength: 20 }),
   settings: fc.array(small, { maxLength: 16 }),
   removed: ids,
 })
@@ -81,7 +81,7 @@ const content = fc.uint8Array({ maxLength: 300 }).map((bytes) => Buffer.from(byt
 
 const message = fc.record(
   {
-    database: name,
+    tenant: name,
     channel: name,
     head: content,
     tail: content,
@@ -89,13 +89,13 @@ const message = fc.record(
     ttlMs: fc.nat(86_400_000),
     batchRemaining: fc.nat(999),
   },
-  { requiredKeys: ['database', 'channel', 'head', 'tail'] },
+  { requiredKeys: ['tenant', 'channel', 'head', 'tail'] },
 )
 
 /** A record has no claim, a key, a new producer, or the claim of the record before. */
 const claim = fc.record(
-  { subject: text, key: name, digest: fc.nat(2 ** 31 - 1), settled: small, keyCheckedUpTo: small, holdMs: small },
-  { requiredKeys: ['subject', 'key'] },
+  { user: text, key: name, digest: fc.nat(2 ** 31 - 1), ackedBelow: small, keyCheckedUpTo: small, holdMs: small },
+  { requiredKeys: ['user', 'key'] },
 )
 const claiming = fc.oneof(fc.constantFrom('none' as const, 'same' as const), claim)
 
@@ -133,7 +133,7 @@ const position: Arbitrary<Position> = fc
 
 const run = position.map(({ origins, seqs }) => sharePosition(origins, seqs))
 
-const copies = (after: number): Arbitrary<StampedBlock[]> =>
+const replicas = (after: number): Arbitrary<StampedBlock[]> =>
   fc
     .tuple(
       records(0),
@@ -153,7 +153,7 @@ const copies = (after: number): Arbitrary<StampedBlock[]> =>
       })
     })
 
-const floor: Arbitrary<Floor> = fc.record({ database: name, channel: name, seq: count })
+const floor: Arbitrary<Floor> = fc.record({ tenant: name, channel: name, seq: count })
 
 const part = small.chain((after) =>
   fc.record({
@@ -164,7 +164,7 @@ const part = small.chain((after) =>
     time: fc.constant(2 ** 50),
     lost: count,
     floors: fc.array(floor, { maxLength: 3 }),
-    records: copies(after),
+    records: replicas(after),
   }),
 )
 

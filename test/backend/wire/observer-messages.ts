@@ -26,12 +26,12 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
   const accepted: Arbitrary<Outcome> = fc.record({
     ok: fc.constant(true),
     ids: fc.array(text, { maxLength: 4 }),
-    copies: count,
+    replicas: count,
     duplicates: fc.array(fc.boolean(), { maxLength: 4 }),
   })
   const refused: Arbitrary<Outcome> = fc.record({
     ok: fc.constant(false),
-    code: fc.constantFrom('not_ready', 'draining', 'overloaded', 'too_few_copies', 'key_conflict', 'outcome_unknown'),
+    code: fc.constantFrom('not_ready', 'draining', 'overloaded', 'too_few_replicas', 'key_conflict', 'outcome_unknown'),
     reason: text,
     unknown: fc.boolean(),
     limit: fc.constantFrom(...refusalLimits),
@@ -39,7 +39,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
   const fault = fc.record({ index: count, code: fc.constant('key_conflict' as const), message: text })
   const withFaults = fc
     .tuple(fc.oneof(accepted, refused), fc.array(fault, { maxLength: 4 }))
-    .map(([outcome, faults]): Outcome => ({ ...outcome, faults }))
+    .map(([outcome, errors]): Outcome => ({ ...outcome, errors }))
   return fc.oneof(
     fc.record({ type: fc.constant('unfollow' as const) }),
     fc.record({ type: fc.constant('ping' as const), sentMs: count }),
@@ -76,7 +76,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
       number: count,
       ageMs: clock,
       ack: fc.constantFrom('all' as const, 'local' as const),
-      minCopies: count,
+      minReplicas: count,
       messages: fc.array(message, { minLength: 1, maxLength: 4 }),
       more: fc.boolean(),
     }),

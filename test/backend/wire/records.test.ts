@@ -2,14 +2,14 @@ import { test } from 'tap'
 import { packRecords, parseRecords } from '../../../src/backend/wire/records.js'
 import { joinNames } from '../../../src/core/channels/names.js'
 import { makeNodeId } from '../../../src/core/log/node-id.js'
-import type { Lasting, StampedBlock } from '../../../src/core/log/record.js'
+import type { LastValue, StampedBlock } from '../../../src/core/log/record.js'
 
-const transfer = (lasting: Lasting, channel = 'a'): Lasting | undefined => {
-  const record = { database: 'main', channel, head: '', tail: '}', seq: 1, time: 100, lasting }
-  return parseRecords(packRecords([record], 0), 0)[0]?.lasting
+const transfer = (lastValue: LastValue, channel = 'a'): LastValue | undefined => {
+  const record = { tenant: 'main', channel, head: '', tail: '}', seq: 1, time: 100, lastValue }
+  return parseRecords(packRecords([record], 0), 0)[0]?.lastValue
 }
 
-test('a lasting value keeps its end and its place', (t) => {
+test('a last value keeps its end and its place', (t) => {
   const untilMs = Date.UTC(2100, 0)
   const original = { seq: 7, time: 99, origin: { id: makeNodeId(1, () => 0.5) } }
   t.strictSame(transfer({ untilMs }), { untilMs })
@@ -20,12 +20,12 @@ test('a lasting value keeps its end and its place', (t) => {
 })
 
 const recordAt = (seq: number, more: Partial<StampedBlock> = {}): StampedBlock => ({
-  ...{ database: 'main', channel: 'a', head: '', tail: '}', seq, time: seq },
+  ...{ tenant: 'main', channel: 'a', head: '', tail: '}', seq, time: seq },
   ...more,
 })
 
-test("a producer's numbers survive, and take no room while they count up", (t) => {
-  const claim = { subject: '', key: 'producer' }
+test("a producer's numbers survive, and take no capacity while they count up", (t) => {
+  const claim = { user: '', key: 'producer' }
   const pack = (...numbers: number[]): Uint8Array[] =>
     packRecords(
       numbers.map((number, i) => recordAt(i + 1, { claim, number })),

@@ -32,10 +32,10 @@ const recount = ({ channels, orderedLog }: TestStore): typeof emptyBooks => {
   const messages = kept.filter(({ isPinned }) => !isPinned)
   const charged = messages.filter(({ isRecent }) => !isRecent)
   const owned = used.filter(({ ring }) => !ring.last?.isPinned)
-  const owners = new Set(owned.map(({ database, ring, publisher }) => database + (ring.last?.publisher ?? publisher)))
+  const owners = new Set(owned.map(({ tenant, ring, publisher }) => tenant + (ring.last?.publisher ?? publisher)))
   const patterns = all.filter((channel) => channel instanceof Pattern)
-  const matches = sum(patterns, ({ database, glob }) =>
-    sum(used, (channel) => Number(channel.database === database && glob.matches(channel.name))),
+  const matches = sum(patterns, ({ tenant, glob }) =>
+    sum(used, (channel) => Number(channel.tenant === tenant && glob.matches(channel.name))),
   )
   return {
     memory:
@@ -47,7 +47,7 @@ const recount = ({ channels, orderedLog }: TestStore): typeof emptyBooks => {
     bytes: sum(messages, ({ size }) => size),
     heap:
       sum(messages, ({ channel }) => costs.message + (isJoined(channel) ? channel.length * costs.nameCharacter : 0)) +
-      new Set(charged.map(({ database, publisher }) => database + publisher)).size * costs.account,
+      new Set(charged.map(({ tenant, publisher }) => tenant + publisher)).size * costs.account,
     chargedBytes: sum(charged, ({ size }) => size),
     chargedChannels: sum(owned, ({ name }) => costs.channel + name.length) + owners.size * costs.account,
     dead: sum(owned, ({ ring }) => (ring.length === 0 ? costs.channel : 0)),
@@ -56,7 +56,7 @@ const recount = ({ channels, orderedLog }: TestStore): typeof emptyBooks => {
 
 const moves = fc.record({
   channel: fc.constantFrom('a1', 'a2', 'a3', 'b', 'presence:a', 'value', joinNames(['a1', 'c'])),
-  database: fc.constantFrom('main', 'other'),
+  tenant: fc.constantFrom('main', 'other'),
   publisher: fc.constantFrom('ann', 'bo', 'cy'),
   pattern: fc.constantFrom('a*', '*1', '*'),
   ms: fc.constantFrom(0, 0, 0, 100, 300, 2500),
@@ -66,9 +66,9 @@ test('the accounts agree with a recount after every change, and are empty once e
   const store = new TestStore({ retentionCount: 2, retentionBytes: 1500, publishTimeoutMs: 0 })
   const [books, recounts] = [[emptyBooks], [emptyBooks]]
   for (const { channel, pattern, ms, ...fields } of fc.sample(moves, { seed: 1, numRuns: 80 })) {
-    const lasting = channel === 'value' && { lasting: { untilMs: store.nowMs + 2000 } }
-    store.reserve([channel], fields.publisher, fields.database)
-    store.add(message(channel, 0, { ...fields, ...lasting }))
+    const lastValue = channel === 'value' && { lastValue: { untilMs: store.nowMs + 2000 } }
+    store.reserve([channel], fields.publisher, fields.tenant)
+    store.add(message(channel, 0, { ...fields, ...lastValue }))
     if (ms > 0) store.sweep(ms)
     store.match(pattern)
     books.push(booksOf(store.usage))
@@ -78,7 +78,7 @@ test('the accounts agree with a recount after every change, and are empty once e
   for (let i = 0; i < 3; i++) store.sweep(100_000)
   t.strictSame(booksOf(store.usage), emptyBooks)
   t.strictSame(store.usage.memory.holdings.payers, [])
-  t.equal(store.channels.lasting.count, 0)
+  t.equal(store.channels.lastValues.count, 0)
   t.end()
 })
 
@@ -87,7 +87,7 @@ test('a closed store gives back all that it held, and leaves the accounts of oth
     const closed = new TestStore({ retentionBytes })
     const { usage } = closed
     const [open, unused] = times(2, () => new TestStore({}, usage)) as [TestStore, TestStore]
-    open.add(message('a', 0, { database: 'other' }))
+    open.add(message('a', 0, { tenant: 'other' }))
     closed.reserve(['a', 'unused', 'spare', patternName('*')], 'ann')
     for (const channel of [...times(6, () => 'a'), 'presence:a']) closed.add(message(channel, 0))
     const listed = usage.eviction.uncharged.length
@@ -102,12 +102,12 @@ test('a closed store gives back all that it held, and leaves the accounts of oth
   t.end()
 })
 
-test('nothing is remembered of a publisher or a database that holds nothing', (t) => {
+test('nothing is remembered of a publisher or a tenant that holds nothing', (t) => {
   const store = new TestStore({ retentionBytes: 500 })
   const { eviction } = store.usage
   const publish = () => {
     for (const publisher of ['ann', 'bo']) store.add(message('a', 0, { publisher }))
-    return eviction.channels.largest?.database
+    return eviction.channels.largest?.tenant
   }
   const before = publish()
   for (let i = 0; i < 4; i++) store.sweep(5000)
@@ -124,7 +124,7 @@ test('the newest messages are not charged to their publisher, even if they came 
 })
 
 test('small messages are charged for their heap, although a large message makes their size negligible', (t) => {
-  const store = new TestStore({ memoryBytes: 100_000 })
+  const store = new TestStore({ maxMemory: 100_000 })
   store.add(message('file', 'x'.repeat(300_000), { publisher: 'bo' }))
   store.add(
     blockOn(
@@ -148,13 +148,16 @@ test('a long batch is charged over several steps', (t) => {
 test('a value is charged to its channel and not to its publisher, and other messages count as no values', (t) => {
   const store = new TestStore()
   const { channels, usage } = store
-  for (const text of [1, 2]) store.add(message('value', text, { lasting: { untilMs: 100 } }))
+  for (const text of [1, 2]) store.add(message('value', text, { lastValue: { untilMs: 100 } }))
   t.strictSame(booksOf(usage), recount(store))
   store.add(message('a', 0))
-  t.strictSame([channels.lasting.count, usage.revocations.bySubject.size], [1, 0])
+  t.strictSame([channels.lastValues.count, usage.revocations.byUser.size], [1, 0])
   t.equal(channels.open('main', 'value').value?.seq, 2)
   store.wait('value')
   store.sweep(100)
-  t.notOk(channels.open('main', 'value').isLasting, 'without a rule, the channel is ordinary after its value has ended')
+  t.notOk(
+    channels.open('main', 'value').isLastValue,
+    'without a rule, the channel is ordinary after its value has ended',
+  )
   t.end()
 })

@@ -78,7 +78,7 @@ test('a ring says whether a new record has become its newest', (t) => {
 })
 
 const subscribe = ({ channels }: TestStore, names: string): WaitingSubscription => {
-  const opened = channels.openAll({ database: 'main', channels: [...names] })
+  const opened = channels.openAll({ tenant: 'main', channels: [...names] })
   const subscription = new WaitingSubscription({}, opened, 1, 0, false, undefined)
   subscription.join()
   return subscription
@@ -100,7 +100,7 @@ test('subscribers may leave their channels in any order', (t) => {
 test('subscribers of the same changed channels form one audience', (t) => {
   const store = new TestStore()
   for (const names of ['ab', 'a', 'bax', 'b', 'ab', 'ax']) subscribe(store, names)
-  const audiences = groupAudiences(store.channels.findAll({ database: 'main', channels: ['a', 'b'] }))
+  const audiences = groupAudiences(store.channels.findAll({ tenant: 'main', channels: ['a', 'b'] }))
   t.strictSame(
     audiences.map(({ channels, subscriptions }) => `${channels.map(({ name }) => name)}: ${subscriptions.length}`),
     ['a,b: 3', 'a: 2', 'b: 1'],
@@ -124,7 +124,7 @@ test('the floor of each origin is merged when its latest eviction is old, and lo
 
 test('a value causes a gap for earlier cursors only once it is old', (t) => {
   const store = new TestStore()
-  store.add(message('a', 0, { lasting: { untilMs: 9000 } }))
+  store.add(message('a', 0, { lastValue: { untilMs: 9000 } }))
   const marks = times(2, () => {
     store.sweep(2000)
     return store.origin.evictedUpTo

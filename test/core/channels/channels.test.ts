@@ -3,7 +3,7 @@ import { Channels, upkeepLimits } from '../../../src/core/channels/channels.js'
 import {
   joinNames,
   joinPresenceName,
-  leaseDatabaseOf,
+  leaseTenantOf,
   type PresenceKind,
   patternName,
 } from '../../../src/core/channels/names.js'
@@ -69,7 +69,7 @@ t.test('a repeat gets its own id although the clock has jumped between two messa
   const orderedLog = new OrderedLog()
   const origin = orderedLog.add(nodeId(1))
   const channels = new Channels(orderedLog, coreDefaults)
-  const claim = { subject: '', key: 'producer', settled: 0 }
+  const claim = { user: '', key: 'producer', ackedBelow: 0 }
   const [id] = [10, 5000].map((time, number) => {
     const [entry] = origin.append(message('a', number, { claim, number }), number + 1, time, 0)
     orderedLog.advance(entry)
@@ -82,7 +82,7 @@ t.test('a repeat gets its own id although the clock has jumped between two messa
 })
 
 t.test('a channel is reserved once, and its first payer pays for as long as it exists', (t) => {
-  const store = new TestStore({ channelsMax: 1, publishTimeoutMs: 100 })
+  const store = new TestStore({ maxChannels: 1, publishTimeoutMs: 100 })
   const { memory } = store.usage
   store.reserve(['a'], 'ann')
   store.nowMs += 100
@@ -106,12 +106,12 @@ t.test('an unused channel is kept until its publish times out, and an unused pat
 })
 
 t.test('the limits on upkeep apply to patterns and leases, but not to channels or trusted clients', (t) => {
-  const store = new TestStore({ channelsMax: 0 })
+  const store = new TestStore({ maxChannels: 0 })
   const presence = (kind: PresenceKind, count: number) => times(count, (i) => joinPresenceName(`${i}`, 'ann', '', kind))
   const patterns = (count: number) => times(count, (i) => patternName(`${i}:*`))
-  const leases = leaseDatabaseOf('main')
-  t.equal(store.reserve(patterns(upkeepLimits.count + 1), 'ann'), 'budget')
-  t.equal(store.reserve(presence('lease', upkeepLimits.count + 1), 'ann', leases), 'budget')
+  const leases = leaseTenantOf('main')
+  t.equal(store.reserve(patterns(upkeepLimits.count + 1), 'ann'), 'user_quota')
+  t.equal(store.reserve(presence('lease', upkeepLimits.count + 1), 'ann', leases), 'user_quota')
   t.equal(store.reserve(times(upkeepLimits.withStates + 1, String), 'ann'), 'channels')
   t.equal(store.reserve(patterns(upkeepLimits.count + 1)), 'channels')
   t.end()
@@ -121,7 +121,7 @@ t.test('only patterns and leases count as upkeep, and only patterns can be taken
   const store = new TestStore()
   const { upkeep, holdings } = store.usage
   store.reserve(['a'], 'ann')
-  store.reserve([joinPresenceName('room', 'ann', '', 'lease')], 'ann', leaseDatabaseOf('main'))
+  store.reserve([joinPresenceName('room', 'ann', '', 'lease')], 'ann', leaseTenantOf('main'))
   store.reserve(['a*', 'b*', 'c*'].map(patternName), 'ann')
   t.strictSame([upkeep.get('ann')?.size, holdings.get('ann')?.size], [4, 3])
   t.end()
@@ -131,7 +131,7 @@ t.test('new patterns must not overlap too many earlier ones, wherever they sort 
   const store = new TestStore()
   const overlapping = times(upkeepLimits.overlappingPatterns, (i) => patternName(`a*${i}`))
   t.equal(store.reserve([...overlapping, patternName('z*')], 'ann'), undefined)
-  t.equal(store.reserve([patternName('ab*')], 'ann'), 'budget')
+  t.equal(store.reserve([patternName('ab*')], 'ann'), 'user_quota')
   t.end()
 })
 
@@ -206,10 +206,10 @@ t.test('a message or a floor from another node wakes the subscribers of its chan
   store.add(blockOn(['a', 'a', 'b1', 'unread']))
   t.strictSame(takeWoken(), ['a', pattern])
   t.strictSame(takeWoken(), [])
-  channels.raise(origin, { database: 'main', channel: 'b', seq: 3 }, 0)
+  channels.raise(origin, { tenant: 'main', channel: 'b', seq: 3 }, 0)
   t.strictSame(takeWoken(), ['b', pattern])
-  channels.raise(origin, { database: 'main', channel: 'b1', seq: 4 }, 0)
-  channels.raise(origin, { database: 'main', channel: 'a', seq: 1 }, 0)
+  channels.raise(origin, { tenant: 'main', channel: 'b1', seq: 4 }, 0)
+  channels.raise(origin, { tenant: 'main', channel: 'a', seq: 1 }, 0)
   t.strictSame([store.floorOf(pattern), origin.highestFloor, channels.size], [4, 4, 4])
   t.end()
 })
@@ -318,11 +318,11 @@ t.test('a replaced value leaves a floor, unless cursors that lack it get a gap a
   const { origin, other } = store
   const untilMs = 9000
   const names = ['marked', 'own', 'copy']
-  store.add(message('marked', 0, { lasting: { untilMs } }))
+  store.add(message('marked', 0, { lastValue: { untilMs } }))
   origin.evictedUpTo = 1
-  store.add(message('own', 0, { lasting: { untilMs } }))
-  store.add(message('copy', 0, { lasting: { untilMs, original: { origin: other, seq: 1, time: 1 } } }))
-  for (const name of names) store.add(message(name, 1, { lasting: { untilMs } }))
+  store.add(message('own', 0, { lastValue: { untilMs } }))
+  store.add(message('copy', 0, { lastValue: { untilMs, original: { origin: other, seq: 1, time: 1 } } }))
+  for (const name of names) store.add(message(name, 1, { lastValue: { untilMs } }))
   t.strictSame(
     names.map((name) => store.floorOf(name)),
     [undefined, 2, undefined],
@@ -333,12 +333,14 @@ t.test('a replaced value leaves a floor, unless cursors that lack it get a gap a
 t.test('a copy that replaces its original never lowers the floor for all channels', (t) => {
   const store = new TestStore()
   const { origin, other } = store
-  for (const name of ['a', 'b']) store.add(message(name, 0, { lasting: { untilMs: 9000 } }))
+  for (const name of ['a', 'b']) store.add(message(name, 0, { lastValue: { untilMs: 9000 } }))
   for (const [name, seq] of [
     ['b', 2],
     ['a', 1],
   ] as const)
-    store.add(message(name, 0, { lasting: { untilMs: 9000, original: { origin, seq, time: seq } } }), { origin: other })
+    store.add(message(name, 0, { lastValue: { untilMs: 9000, original: { origin, seq, time: seq } } }), {
+      origin: other,
+    })
   t.equal(origin.evictedUpTo, 2)
   t.end()
 })

@@ -30,7 +30,7 @@ const start = (options: Partial<CoreOptions> = {}, names = ['a']) => {
   return { net, nodes, send, publish, node: nodes[0] }
 }
 
-const keyed = (key: string, subject = '') => [message('a', key, { claim: { subject, key, digest: 1 } })]
+const keyed = (key: string, user = '') => [message('a', key, { claim: { user, key, digest: 1 } })]
 
 const idsOf = (outcome: Outcome | undefined): readonly string[] => (outcome?.ok ? outcome.ids : [])
 
@@ -74,7 +74,7 @@ test('a number that was never stored is no repeat, and a settled one stays a rep
   t.end()
 })
 
-test('a number is the property of one subject, and is refused with another message', (t) => {
+test('a number is the property of one user, and is refused with another message', (t) => {
   const { publish } = start()
   publish(numbered(0, 2))
   t.match(publish(numbered(0, 2, 0, 'p', 'ann')), { duplicates: [false, false] })
@@ -133,7 +133,7 @@ test('a full budget ends the oldest keys of the publisher that holds most, and s
   t.equal((counters['keys_evicted'] ?? 0) + (gauges['keys'] ?? 0), 1002)
   t.match(
     node.reports.filter(({ event }) => event === 'keys_evicted'),
-    { length: 1, 0: { detail: { database: 'main', subject: 'busy' } } },
+    { length: 1, 0: { detail: { tenant: 'main', user: 'busy' } } },
   )
   t.strictSame(node.engine.audit(), [])
   t.end()
@@ -168,7 +168,7 @@ test('a repeat never gets an id that no message has', (t) => {
   const { publish } = start()
   const [first] = [numbered(0, 1), numbered(1, 1, 0), numbered(2, 1, 1)].map((messages) => publish(messages))
   t.ok(first?.ok)
-  t.match(publish(numbered(0, 1)), { code: 'key_conflict', reason: /settled/ })
+  t.match(publish(numbered(0, 1)), { code: 'key_conflict', reason: /acked_below/ })
   t.end()
 })
 
@@ -186,10 +186,10 @@ test('after a split, a retry finds its id although the other side has stored its
 })
 
 for (const bytes of [1, 1000, 99_700])
-  test(`early requests of ${bytes} bytes leave room for those of other publishers`, (t) => {
+  test(`early requests of ${bytes} bytes leave capacity for those of other publishers`, (t) => {
     const { send, publish } = start({ unacknowledgedBytes: 100_000 / earlyLimits.bytesShare })
     const sendEarly = (publisher: string, text: string) =>
-      send([message('a', text, { publisher, claim: { subject: publisher, key: 'p', settled: 0 }, number: 1 })])
+      send([message('a', text, { publisher, claim: { user: publisher, key: 'p', ackedBelow: 0 }, number: 1 })])
     for (let i = 0; i < earlyLimits.count; i++) sendEarly('eve', 'x'.repeat(bytes))
     const second = sendEarly('bob', 'x'.repeat(1000))
     publish(numbered(0, 1, 0, 'p', 'bob'))
@@ -213,23 +213,23 @@ test('a request that overtakes the previous one is refused if it is too large to
 
 const withKey = (key: string, text: string) => message('a', text, { key, digest: text })
 
-const faultsOf = (outcome: Outcome | undefined) => outcome?.faults?.map(({ index }) => index)
+const errorsOf = (outcome: Outcome | undefined) => outcome?.errors?.map(({ index }) => index)
 
 test('a key is refused with another message, even after the first message was evicted', (t) => {
   const { publish } = start({ retentionCount: 1 })
   publish([withKey('k', 'first'), message('a', 'next')])
   const single = publish([withKey('k', 'other')])
   t.match(single, { code: 'key_conflict' })
-  t.equal(faultsOf(single), undefined)
-  t.strictSame(faultsOf(publish([withKey('new', 'new'), withKey('k', 'other')])), [1])
+  t.equal(errorsOf(single), undefined)
+  t.strictSame(errorsOf(publish([withKey('new', 'new'), withKey('k', 'other')])), [1])
   t.equal(isRepeat(publish([withKey('new', 'new')])), false, 'the refused batch has stored nothing')
   t.end()
 })
 
 test('a batch that uses one key or number for different messages is refused as a whole', (t) => {
   const { node, publish } = start()
-  t.strictSame(faultsOf(publish(['x', 'y', 'x'].map((text) => withKey('k', text)))), [1])
-  t.strictSame(faultsOf(publish([...retried(0), ...retried(0).map((each) => ({ ...each, channel: 'b' }))])), [1])
+  t.strictSame(errorsOf(publish(['x', 'y', 'x'].map((text) => withKey('k', text)))), [1])
+  t.strictSame(errorsOf(publish([...retried(0), ...retried(0).map((each) => ({ ...each, channel: 'b' }))])), [1])
   t.strictSame(node.texts(), [])
   t.end()
 })
@@ -242,7 +242,7 @@ test('a batch that loses a key to a concurrent request is stored without that me
   const batch = send([withKey('own', 'own'), withKey('k', 'loser')], nodes[1])
   net.pass(500)
   t.equal(batch()?.ok, true)
-  t.strictSame(faultsOf(batch()), [1])
+  t.strictSame(errorsOf(batch()), [1])
   t.strictSame(node.texts(), ['winner', 'own'])
   t.end()
 })
@@ -257,7 +257,7 @@ test('a full budget forgets the producer that has been idle for longest', (t) =>
   t.end()
 })
 
-test('each further subject takes room in the budget, until its keys have expired', (t) => {
+test('each further user takes capacity in the budget, until its keys have expired', (t) => {
   const { net, node, publish } = start({ keysMax: 10, retentionMs: 1000 })
   for (let i = 0; i < 10; i++) publish(keyed('k', `user ${i}`))
   t.equal(node.gauge('keys'), 5)
@@ -318,7 +318,7 @@ test('a key that has long expired makes no duplicate at the commit, even if no s
 test('a settled number stays refused after a retry that says nothing about settled numbers', (t) => {
   const store = new TestStore()
   for (const each of [...numbered(0, 1), ...numbered(1, 1), ...retried(2)]) store.add(each)
-  t.match(store.channels.claims.find(retried(0)[0] as Owned, 0), { conflict: { reason: /settled/ } })
+  t.match(store.channels.claims.find(retried(0)[0] as Owned, 0), { conflict: { reason: /acked_below/ } })
   t.end()
 })
 
@@ -348,7 +348,7 @@ test('a key expires on time behind more retained messages than one step can pass
   store.add(blockOn(times(100, () => 'a')))
   store.sweep()
   store.add(blockOn(times(25, () => 'a')))
-  store.add(message('a', 0, { claim: { subject: '', key: 'k', digest: 1, holdMs: 1000 } }))
+  store.add(message('a', 0, { claim: { user: '', key: 'k', digest: 1, holdMs: 1000 } }))
   for (let i = 0; i < 3; i++) store.sweep(12_000)
   t.strictSame([budgets.keys.holders, eviction.isBehind], [0, false])
   t.end()
@@ -356,7 +356,7 @@ test('a key expires on time behind more retained messages than one step can pass
 
 test('the messages of one request still share their claim after the node has completed it', (t) => {
   const complete = completeClaims(7, 1000)
-  const claim = { subject: 'ann', key: 'p', digest: undefined, settled: 3 }
+  const claim = { user: 'ann', key: 'p', digest: undefined, ackedBelow: 3 }
   const completed = complete(claim)
   t.strictSame(completed, { ...claim, keyCheckedUpTo: 7, holdMs: 1000 })
   t.equal(complete(claim), completed)

@@ -13,16 +13,16 @@ const tipOf = (node: SingleNode): string => node.poll('now', ['a'], now).cursor
 const flood = (node: SingleNode, channel: string, more: MessageFields = eve): unknown =>
   times(200, () => node.publish(message(channel, 'x'.repeat(1000), more)))
 
-for (const limit of [{ retentionBytes: 50_000 }, { memoryBytes: 100_000 }])
+for (const limit of [{ retentionBytes: 50_000 }, { maxMemory: 100_000 }])
   test(`only the largest publisher loses messages to ${Object.keys(limit)}`, (t) => {
     const node = new SingleNode(limit)
     const cursor = tipOf(node)
     node.publish(message('chat', 1, bob))
-    node.publish(message('chat', 2, { ...eve, database: 'other' }))
+    node.publish(message('chat', 2, { ...eve, tenant: 'other' }))
     flood(node, 'typing')
     t.strictSame(node.poll({ cursor }, ['chat']).texts, [1])
     t.equal(node.poll({ cursor }, ['chat']).answer?.gap, undefined)
-    t.strictSame(node.poll({ cursor }, ['chat'], { database: 'other' }).texts, [2])
+    t.strictSame(node.poll({ cursor }, ['chat'], { tenant: 'other' }).texts, [2])
     t.equal(node.poll({ cursor }, ['typing']).answer?.gap?.reason, 'evicted')
     node.pass(1000)
     flood(node, 'typing')
@@ -31,22 +31,22 @@ for (const limit of [{ retentionBytes: 50_000 }, { memoryBytes: 100_000 }])
     const evictions = reports.filter(({ event }) => event === 'messages_evicted').map(({ detail }) => detail)
     t.strictSame(
       evictions,
-      times(2, () => ({ database: 'main', subject: 'eve' })),
+      times(2, () => ({ tenant: 'main', user: 'eve' })),
     )
     t.equal(node.gauge('memory_bytes'), 0)
     t.end()
   })
 
-test('many publishers of one database cannot push out the only publisher of a smaller one', (t) => {
+test('many publishers of one tenant cannot push out the only publisher of a smaller one', (t) => {
   const node = new SingleNode({ retentionBytes: 100_000 })
   node.publish(times(100, (i) => message('chat', i, bob)))
-  for (let i = 0; i < 2000; i++) node.publish(message('chat', i, { database: 'other', publisher: `user ${i}` }))
+  for (let i = 0; i < 2000; i++) node.publish(message('chat', i, { tenant: 'other', publisher: `user ${i}` }))
   t.equal(node.poll('earliest', ['chat']).texts.length, 100)
   t.end()
 })
 
 test('large messages do not give way when small ones fill the heap', (t) => {
-  const node = new SingleNode({ memoryBytes: 100_000 })
+  const node = new SingleNode({ maxMemory: 100_000 })
   node.publish(message('file', 'x'.repeat(500_000), bob))
   flood(node, 'typing')
   t.equal(node.poll('earliest', ['file'], now).texts.length, 1)
@@ -135,7 +135,7 @@ test('large messages evict small ones over several steps, and must wait if evict
   t.end()
 })
 
-for (const limit of [{ memoryBytes: 1_000_000 }, { channelsMax: 500 }])
+for (const limit of [{ maxMemory: 1_000_000 }, { maxChannels: 500 }])
   for (const retentionMs of [2000, 300_000])
     test(`ever new channels that are kept for ${retentionMs} ms never reach ${Object.keys(limit)}`, (t) => {
       const node = new SingleNode({ ...limit, retentionMs, stepWorkMax: 50 })
@@ -154,7 +154,7 @@ for (const limit of [{ memoryBytes: 1_000_000 }, { channelsMax: 500 }])
       t.equal(gapOf('job:0', { isStream: true })?.reason, 'evicted')
       t.equal(gapOf(patternName('j*:0'))?.reason, 'evicted')
       t.equal(gapOf('quiet'), undefined, 'other names get no false gap')
-      t.equal(gapOf('job:0', { database: 'other' }), undefined, 'nor do other databases')
+      t.equal(gapOf('job:0', { tenant: 'other' }), undefined, 'nor do other tenants')
       const first = node.poll({ cursor }, ['chat', 'job:0', 'job:699'], { limit: 1 })
       t.equal(node.poll(first, ['chat', 'job:0', 'job:699'], now).answer?.gap, undefined, 'the gap is reported once')
       t.strictSame(node.engine.audit(), [])
@@ -162,7 +162,7 @@ for (const limit of [{ memoryBytes: 1_000_000 }, { channelsMax: 500 }])
     })
 
 test('a burst of new channels does not have to wait for the next sweep', (t) => {
-  const node = new SingleNode({ channelsMax: 500 })
+  const node = new SingleNode({ maxChannels: 500 })
   const outcomes = times(100, (batch) => {
     node.pass(1)
     return node.publish(times(20, (i) => message(`job:${batch}:${i}`, i)))?.ok
@@ -172,7 +172,7 @@ test('a burst of new channels does not have to wait for the next sweep', (t) => 
 })
 
 test('when subscribers fill the memory, dead channels give way, but messages do not', (t) => {
-  const node = new SingleNode({ memoryBytes: 1_000_000, retentionMs: 2000 })
+  const node = new SingleNode({ maxMemory: 1_000_000, retentionMs: 2000 })
   node.publish(times(100, (i) => message(`dead:${i}`, i)))
   node.pass(2500)
   node.publish(times(100, (i) => message(`live:${i}`, i)))
@@ -186,7 +186,7 @@ test('when subscribers fill the memory, dead channels give way, but messages do 
 })
 
 test('a channel counts for the publisher of its latest message, even if that message is recent', (t) => {
-  const node = new SingleNode({ channelsMax: 100 })
+  const node = new SingleNode({ maxChannels: 100 })
   const names = times(80, (i) => `job:${i}`)
   node.publish(times(900, (i) => message('chat', i, bob)))
   node.publish(message(joinNames(names), 0, { ...bob, ttlMs: 1 }))
@@ -198,7 +198,7 @@ test('a channel counts for the publisher of its latest message, even if that mes
 })
 
 test('the dead channels of many small publishers go before the messages of the largest', (t) => {
-  const node = new SingleNode({ channelsMax: 500, retentionMs: 2000 })
+  const node = new SingleNode({ maxChannels: 500, retentionMs: 2000 })
   times(350, (i) => node.publish(message(`job:${i}`, i, { publisher: `user ${i % 70}` })))
   node.pass(2500)
   node.publish(times(50, (i) => message(`order:${i}`, i, bob)))
@@ -208,8 +208,8 @@ test('the dead channels of many small publishers go before the messages of the l
   t.end()
 })
 
-test('at a node that subscribers have half filled, channels from elsewhere leave room for others', (t) => {
-  const node = new SingleNode({ memoryBytes: 1_000_000 })
+test('at a node that subscribers have half filled, channels from elsewhere leave capacity for others', (t) => {
+  const node = new SingleNode({ maxMemory: 1_000_000 })
   times(125, () => node.poll('now', ['a']))
   for (let i = 0; i < 500; i++) {
     node.publish(message(`job:${i}`, i, eve))
@@ -227,7 +227,7 @@ const fill = (store: TestStore, publisher: string, count: number, state: 'live' 
 }
 
 test('dead channels are removed over several steps', (t) => {
-  const store = new TestStore({ channelsMax: 100, stepWorkMax: 16 })
+  const store = new TestStore({ maxChannels: 100, stepWorkMax: 16 })
   fill(store, 'eve', 90, 'dead')
   store.usage.eviction.fitChannels()
   t.strictSame([store.channels.size, store.usage.eviction.isBehind], [88, true])
@@ -235,7 +235,7 @@ test('dead channels are removed over several steps', (t) => {
 })
 
 test('the largest publisher loses its dead channels and then its messages, while others keep a few dead ones', (t) => {
-  const store = new TestStore({ channelsMax: 100 })
+  const store = new TestStore({ maxChannels: 100 })
   fill(store, 'bob', 3, 'dead')
   fill(store, 'eve', 1, 'dead')
   fill(store, 'eve', 72, 'live')
@@ -250,7 +250,7 @@ test('the largest publisher loses its dead channels and then its messages, while
 
 test('a publisher with a third of the channels gives way only when almost none are left', (t) => {
   const kept = [45, 55].map((pinned) => {
-    const store = new TestStore({ channelsMax: 100, databaseShare: 100 })
+    const store = new TestStore({ maxChannels: 100, maxTenantShare: 100 })
     fill(store, 'eve', 40, 'live')
     store.add(blockOn(times(pinned, (i) => `presence:${i}`)))
     store.usage.eviction.fitChannels()
@@ -261,7 +261,7 @@ test('a publisher with a third of the channels gives way only when almost none a
 })
 
 test('new channels ask for an early sweep only if they are scarce, and have grown since the last one', (t) => {
-  const store = new TestStore({ channelsMax: 200, databaseShare: 100 })
+  const store = new TestStore({ maxChannels: 200, maxTenantShare: 100 })
   const { eviction } = store.usage
   const add = (prefix: string, count: number): boolean => {
     store.beginStep()

@@ -99,13 +99,12 @@ test('a subscriber that returns to an idle channel and opens new ones hears of a
   t.end()
 })
 
-test('databaseShare: one database always leaves room for the next', (t) => {
-  const node = new SingleNode({ channelsMax: 100, subscriptionsMax: 100, subscribersMax: 100, databaseShare: 90 })
-  const publish = (database: string, i: number): boolean =>
-    node.publish({ ...message(`c${i}`, i), database })?.ok === true
-  const poll = (database: string, i: number): boolean => node.poll('now', [`w${i}`], { database }).refusal === undefined
-  const taken = (database: string, take: (database: string, i: number) => boolean): number =>
-    Array.from({ length: 100 }, (_, i) => take(database, i)).filter(Boolean).length
+test('maxTenantShare: one tenant always leaves capacity for the next', (t) => {
+  const node = new SingleNode({ maxChannels: 100, subscriptionsMax: 100, subscribersMax: 100, maxTenantShare: 90 })
+  const publish = (tenant: string, i: number): boolean => node.publish({ ...message(`c${i}`, i), tenant })?.ok === true
+  const poll = (tenant: string, i: number): boolean => node.poll('now', [`w${i}`], { tenant }).refusal === undefined
+  const taken = (tenant: string, take: (tenant: string, i: number) => boolean): number =>
+    Array.from({ length: 100 }, (_, i) => take(tenant, i)).filter(Boolean).length
   for (const take of [publish, poll]) {
     t.equal(taken('one', take), 90)
     t.equal(taken('two', take), 9)
@@ -114,8 +113,8 @@ test('databaseShare: one database always leaves room for the next', (t) => {
   t.end()
 })
 
-test('memoryBytes: channels and subscribers are refused by name, and all of it comes back', (t) => {
-  const node = new SingleNode({ memoryBytes: 200_000, retentionMs: 1000 })
+test('maxMemory: channels and subscribers are refused by name, and all of it comes back', (t) => {
+  const node = new SingleNode({ maxMemory: 200_000, retentionMs: 1000 })
   const takers = [
     (i: number) => node.publish(message(`c${i}`, i)),
     (i: number) => node.poll('now', [`r${i}`]),
@@ -138,51 +137,51 @@ test('memoryBytes: channels and subscribers are refused by name, and all of it c
   t.end()
 })
 
-test('memoryBytes: one database, and one subject, leave memory to others', (t) => {
-  const node = new SingleNode({ memoryBytes: 2_000_000 })
-  for (let i = 0; i < 2000; i++) node.publish({ ...message(`c${i}`, i), database: 'greedy' })
-  const publish = (database: string): string | undefined => limitOf(node.publish({ ...message('new', 1), database }))
+test('maxMemory: one tenant, and one user, leave memory to others', (t) => {
+  const node = new SingleNode({ maxMemory: 2_000_000 })
+  for (let i = 0; i < 2000; i++) node.publish({ ...message(`c${i}`, i), tenant: 'greedy' })
+  const publish = (tenant: string): string | undefined => limitOf(node.publish({ ...message('new', 1), tenant }))
   t.strictSame(['greedy', 'modest'].map(publish), ['memory', undefined])
   node.pass(2_000_000)
-  const poll = (subject: string): string | undefined => {
-    const terms = { database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 } as const
-    const [effect] = node.step({ type: 'poll', subscriber: { payer: subject }, ...terms })
+  const poll = (user: string): string | undefined => {
+    const terms = { tenant: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 } as const
+    const [effect] = node.step({ type: 'poll', subscriber: { payer: user }, ...terms })
     return effect?.type === 'refuse' ? effect.limit : undefined
   }
   while (poll('greedy') === undefined);
-  t.strictSame(['greedy', 'modest'].map(poll), ['budget', undefined])
+  t.strictSame(['greedy', 'modest'].map(poll), ['user_quota', undefined])
   t.end()
 })
 
-test('memoryBytes: cursors and request heads of waiting subscribers count', (t) => {
-  const node = new SingleNode({ memoryBytes: 100_000 })
+test('maxMemory: cursors and request heads of waiting subscribers count', (t) => {
+  const node = new SingleNode({ maxMemory: 100_000 })
   const origins = Array.from({ length: 200 }, (_, i) => nodeId(i))
   const cursor = formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: origins.map(() => 1) })
   const polls = Array.from({ length: 10 }, () => node.poll({ cursor }, ['a']))
   t.equal(polls.filter(({ refusal }) => refusal === undefined).length, 3)
   for (const { subscriber } of polls) node.step({ type: 'cancel', subscriber })
   const subscriber = { headBytes: 16_000 }
-  node.step({ type: 'poll', subscriber, database: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 })
+  node.step({ type: 'poll', subscriber, tenant: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 })
   compare(t, node.gauge('memory_bytes'), '>', 16_000)
   node.pass(120_000)
   t.equal(node.gauge('memory_bytes'), 0)
   t.end()
 })
 
-test('databaseShare: a batch takes no more channels than single messages', (t) => {
-  const node = new SingleNode({ channelsMax: 100, databaseShare: 90 })
+test('maxTenantShare: a batch takes no more channels than single messages', (t) => {
+  const node = new SingleNode({ maxChannels: 100, maxTenantShare: 90 })
   const batch = (count: number): string | undefined =>
     limitOf(node.publish(Array.from({ length: count }, (_, i) => message(`c${i}`, i))))
   t.strictSame([91, 90].map(batch), ['channels', undefined])
   t.equal(
-    limitOf(node.publish(Array.from({ length: 20 }, (_, i) => ({ ...message('new', i), database: 'b' })))),
+    limitOf(node.publish(Array.from({ length: 20 }, (_, i) => ({ ...message('new', i), tenant: 'b' })))),
     undefined,
   )
   t.end()
 })
 
-test('channelsMax', (t) => {
-  const node = new SingleNode({ channelsMax: 2 })
+test('maxChannels', (t) => {
+  const node = new SingleNode({ maxChannels: 2 })
   node.publish([message('a', 1), message('b', 2)])
   t.equal(failure(node.publish(message('c', 3))), 'overloaded false')
   t.equal(limitOf(node.publish(message('c', 3))), 'channels')
@@ -227,7 +226,7 @@ test('a cursor with too many unknown origins gets one gap, and then continues', 
   const news = [5, 6].map((number) => nodeId(number))
   const cursor = formatCursor({ time: 5, origins: news, seqs: [1, 1], marks: [] })
   const asked = node.poll({ cursor }, ['a'], { waitMs: 0 })
-  t.equal(asked.answer?.gap?.reason, 'unknown_origin')
+  t.equal(asked.answer?.gap?.reason, 'unknown_cursor')
   t.strictSame(asked.texts, [1])
   t.equal(node.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).refusal, undefined)
   t.end()
@@ -247,7 +246,7 @@ test('a cursor of a younger cluster hears of its gap, even if its subscriber con
     if (asked.answer?.gap) gaps.push(asked.answer.gap.reason)
     cursor = asked.cursor
   }
-  t.strictSame(gaps, ['unknown_origin'], 'once')
+  t.strictSame(gaps, ['unknown_cursor'], 'once')
   t.end()
 })
 
@@ -310,9 +309,9 @@ test('a key names one message: again it is a duplicate, for another body a confl
   t.end()
 })
 
-test('minCopies is refused before anything is accepted', (t) => {
+test('minReplicas is refused before anything is accepted', (t) => {
   const node = new SingleNode()
-  t.equal(failure(node.publish(message('a', 1), { minCopies: 2 })), 'too_few_copies false')
+  t.equal(failure(node.publish(message('a', 1), { minReplicas: 2 })), 'too_few_replicas false')
   t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
   t.end()
 })

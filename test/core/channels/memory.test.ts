@@ -4,7 +4,7 @@ import { upkeepLimits } from '../../../src/core/channels/channels.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { SharedLimit } from '../../../src/core/channels/quota.js'
 import { costs } from '../../../src/core/channels/usage.js'
-import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
+import { tenantLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { missing } from '../../../src/core/log/missing.js'
 import { compare } from '../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -101,24 +101,24 @@ test('a channel that a subscriber keeps open stays charged to the user who creat
   t.end()
 })
 
-test('a closed database leaves all its room to the next one', (t) => {
+test('a closed tenant leaves all its capacity to the next one', (t) => {
   const site = new SimulatedCluster()
-  const node = site.start('one', { retentionBytes: 10_000, channelsMax: 100 })
-  const fill = (database: string) => {
+  const node = site.start('one', { retentionBytes: 10_000, maxChannels: 100 })
+  const fill = (tenant: string) => {
     for (const i of range(100)) {
-      node.publish(message(`${i % 50}`, 'x'.repeat(200), { database }))
+      node.publish(message(`${i % 50}`, 'x'.repeat(200), { tenant }))
       node.listen()
     }
     return node.engine.status(node.now).gauges
   }
   const first = fill('one')
-  site.pass(databaseLimits.idleMs + 2000, 1000)
+  site.pass(tenantLimits.idleMs + 2000, 1000)
   t.equal(node.engine.status(node.now).gauges['memory_bytes'], 0)
   t.strictSame(fill('two'), first)
   t.end()
 })
 
-for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { memoryBytes: 2 ** 17 }])
+for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { maxMemory: 2 ** 17 }])
   test(`the oldest poll of the largest holder gives way at ${Object.keys(limit)}`, (t) => {
     const node = new SingleNode(limit)
     const open = (payer: string, i: number) => node.poll('now', [`${payer}${i}`], { subscriber: { payer } })
@@ -138,7 +138,7 @@ for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { memoryB
   })
 
 test('idle patterns of the largest holder give way, and those with subscribers stay', (t) => {
-  const node = new SingleNode({ memoryBytes: 2 ** 17 })
+  const node = new SingleNode({ maxMemory: 2 ** 17 })
   const open = (payer: string, i: number) =>
     node.poll('now', [patternName(`${payer}${i}:*`)], { subscriber: { payer }, waitMs: 0 })
   for (const i of range(100)) open('eve', i)
@@ -186,23 +186,23 @@ test("a publisher's oldest messages give way first, whichever node has accepted 
   t.end()
 })
 
-test('the room that a node offers is that of its fullest database', (t) => {
+test('the capacity that a node offers is that of its fullest tenant', (t) => {
   const limit = new SharedLimit(100, 0.5)
   limit.add('large', 30)
   limit.add('small', 10)
-  t.equal(limit.leastRoom, 15)
-  t.equal(new SingleNode({ memoryBytes: 2 ** 20 }).gauge('room_memory'), 171)
+  t.equal(limit.leastCapacity, 15)
+  t.equal(new SingleNode({ maxMemory: 2 ** 20 }).gauge('capacity_memory'), 171)
   t.end()
 })
 
 test('keys have a share of the memory', (t) => {
-  const node = new SingleNode({ memoryBytes: 400 * costs.key })
+  const node = new SingleNode({ maxMemory: 400 * costs.key })
   for (const i of range(200)) node.publish(message('a', i, { key: `${i}` }))
   compare(t, node.gauge('keys'), '<=', 100)
   t.end()
 })
 
-test('lasting values fill their share by their size, and can still be replaced when it is full', (t) => {
+test('last values fill their share by their size, and can still be replaced when it is full', (t) => {
   const node = new SingleNode({ retentionBytes: 100_000, channelRetention: ['v*=newest:1d'] })
   const write = (i: number, bytes = 8000) => node.publish(message(`v${i}`, 'x'.repeat(bytes)))?.ok
   t.equal(range(20).filter((i) => write(i)).length, 7)

@@ -38,10 +38,10 @@ test('the index of names finds what a filter finds', (t) => {
   t.end()
 })
 
-test('a pattern sees its own database only', (t) => {
+test('a pattern sees its own tenant only', (t) => {
   const node = new SingleNode({ patternChannelsMax: 0 })
   node.publish(message('a', 1))
-  node.publish(message('a', 2, { database: 'other' }))
+  node.publish(message('a', 2, { tenant: 'other' }))
   t.equal(readAll(node, 'earliest', [patternName('*')]), '1')
   t.end()
 })

@@ -2,14 +2,14 @@ import { test } from 'tap'
 import { Headroom, Quota } from '../../../src/core/channels/quota.js'
 
 /** Returns a function that takes up to `count` units of a limit for a user, and returns how many it got. */
-const createTaker = (max: number, databaseShare: number) => {
-  const quota = new Quota<{ database: string; payer: string }>(max, { databaseShare })
-  return (payer: string, count: number, database = 'main', canBeTakenBack = true): number => {
+const createTaker = (max: number, maxTenantShare: number) => {
+  const quota = new Quota<{ tenant: string; payer: string }>(max, { maxTenantShare })
+  return (payer: string, count: number, tenant = 'main', canBeTakenBack = true): number => {
     let taken = 0
-    for (; taken < count && quota.admits(database, 1, payer); taken++) {
-      quota.add(database, 1, payer)
-      if (canBeTakenBack) quota.holdings.hold(payer, { database, payer })
-      for (const item of quota.takeBack()) quota.add(item.database, -1, item.payer)
+    for (; taken < count && quota.admits(tenant, 1, payer); taken++) {
+      quota.add(tenant, 1, payer)
+      if (canBeTakenBack) quota.holdings.hold(payer, { tenant, payer })
+      for (const item of quota.takeBack()) quota.add(item.tenant, -1, item.payer)
     }
     return taken
   }
@@ -39,7 +39,7 @@ test('nothing is admitted at the expense of a user who has nothing to give back'
   t.end()
 })
 
-test('a database that has used up its share takes nothing from a smaller one', (t) => {
+test('a tenant that has used up its share takes nothing from a smaller one', (t) => {
   const take = createTaker(1000, 50)
   take('backend', 100, 'small')
   let taken = 0
@@ -48,22 +48,22 @@ test('a database that has used up its share takes nothing from a smaller one', (
   t.end()
 })
 
-test('a user gives way to a database that holds less than that user', (t) => {
+test('a user gives way to a tenant that holds less than that user', (t) => {
   const take = createTaker(1000, 90)
   take('eve', 1000, 'large')
   t.equal(take('bo', 250, 'small'), 250)
   t.end()
 })
 
-test('one user cannot fill a queue, and is forgiven when the queue has room again', (t) => {
-  const room = new Headroom(1000)
+test('one user cannot fill a queue, and is forgiven when the queue has capacity again', (t) => {
+  const capacity = new Headroom(1000)
   let used = 0
-  while (room.take('eve', 1, used)) used++
+  while (capacity.take('eve', 1, used)) used++
   t.equal(used, 801)
-  t.equal(room.take('bo', 1, used), true)
-  t.equal(room.take('bo', 1, 0), true)
-  t.equal(room.take('eve', 1, used), true)
-  while (room.take(undefined, 1, used)) used++
+  t.equal(capacity.take('bo', 1, used), true)
+  t.equal(capacity.take('bo', 1, 0), true)
+  t.equal(capacity.take('eve', 1, used), true)
+  while (capacity.take(undefined, 1, used)) used++
   t.equal(used, 1000, 'trusted clients may fill it')
   t.end()
 })

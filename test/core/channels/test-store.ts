@@ -55,9 +55,9 @@ export class TestStore {
   }
 
   /** Returns the name of the limit that refuses these channels, if any does. */
-  reserve(names: readonly string[], payer?: string, database = 'main'): string | undefined {
+  reserve(names: readonly string[], payer?: string, tenant = 'main'): string | undefined {
     const items = names.map((channel) => ({ channel }))
-    return this.channels.reserve(database, items, payer, this.nowMs)?.limit
+    return this.channels.reserve(tenant, items, payer, this.nowMs)?.limit
   }
 
   /** Opens a pattern, and finds all its channels. */
@@ -69,7 +69,7 @@ export class TestStore {
 
   /** Lets a subscriber wait on these channels, and returns a function that ends its subscription. */
   wait(...names: string[]): () => void {
-    const channels = this.channels.openAll({ database: 'main', channels: names })
+    const channels = this.channels.openAll({ tenant: 'main', channels: names })
     const subscription = new WaitingSubscription({}, channels, 1, 0, false, undefined)
     subscription.join()
     return () => {

@@ -4,22 +4,22 @@ import { formatCursor } from '../../../src/core/log/cursor.js'
 import { compare } from '../../support/compare.js'
 import { message, nodeId, SingleNode } from '../../support/single-node.js'
 
-const memoryBytes = 400 * costs.message
+const maxMemory = 400 * costs.message
 
-test('messages keep to a quarter of the memory, and leave the room of other databases', (t) => {
-  const node = new SingleNode({ memoryBytes })
+test('messages keep to a quarter of the memory, and leave the capacity of other tenants', (t) => {
+  const node = new SingleNode({ maxMemory })
   let channels = 0
   while (node.publish(message(`c${channels}`, 0))?.ok) channels++
   for (let i = 0; i < 2000; i++) node.publish(message(`c${i % channels}`, i))
   t.equal(node.gauge('retained_messages'), 100 - costs.account / costs.message)
-  compare(t, node.gauge('memory_bytes'), '<', memoryBytes)
-  t.match(node.publish(message('new', 1, { database: 'other' })), { ok: true })
-  t.equal(node.poll('now', ['a'], { database: 'other' }).refusal, undefined)
+  compare(t, node.gauge('memory_bytes'), '<', maxMemory)
+  t.match(node.publish(message('new', 1, { tenant: 'other' })), { ok: true })
+  t.equal(node.poll('now', ['a'], { tenant: 'other' }).refusal, undefined)
   t.end()
 })
 
 test('a trace counts as memory of its message, until that is evicted', (t) => {
-  const node = new SingleNode({ memoryBytes, retentionMs: 1000 })
+  const node = new SingleNode({ maxMemory, retentionMs: 1000 })
   for (let i = 0; i < 200; i++) node.publish(message('a', i, { attributes: 'trace' }))
   t.equal(node.gauge('retained_messages'), 62)
   node.pass(10_000)
@@ -46,8 +46,8 @@ test('a cursor with many unknown origins gets its messages in small pages', (t) 
   t.end()
 })
 
-test('a batch takes no more memory than the share of its database', (t) => {
-  const node = new SingleNode({ memoryBytes })
+test('a batch takes no more memory than the share of its tenant', (t) => {
+  const node = new SingleNode({ maxMemory })
   const batch = Array.from({ length: 80 }, (_, i) => message(`c${i}`, i))
   t.match(node.publish(batch), { limit: 'memory' })
   t.match(node.publish(batch.slice(50)), { ok: true })

@@ -6,7 +6,7 @@ import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { MemberState } from '../../../src/core/peer-messages.js'
 import { nodeId } from '../../support/single-node.js'
 
-const { suspectMs, goneMs } = coreDefaults
+const { suspectTimeoutMs, deadNodeTimeoutMs } = coreDefaults
 
 const namesOf = (peers: Iterable<{ state: MemberState }>): string => [...peers].map(({ state }) => state.name).join('')
 
@@ -82,14 +82,14 @@ test('two peers are connected if they hear each other, directly or through one l
     for (const [i, each] of hears.entries())
       for (const k of each.keys()) t.equal(isConnected(hears.with(i, each.toSpliced(k, 1))), false)
   }
-  t.equal(isConnected([[3], [3], [1, 2]], suspectMs), false)
+  t.equal(isConnected([[3], [3], [1, 2]], suspectTimeoutMs), false)
   t.end()
 })
 
 test('frames for a quiet link go through a neighbour that is not quiet, until the link works again', (t) => {
   const { detector, learn, peer } = start([1, 2, 3])
   for (const n of [1, 2, 3]) learn(n, [0, 1, 2, 3].toSpliced(n, 1))
-  const ms = suspectMs - 1
+  const ms = suspectTimeoutMs - 1
   const routeOf = (n: number) => detector.neighbourFor(peer(n), ms)?.state.name
   t.equal(routeOf(1), undefined)
   detector.heardFrom(nodeId(3), ms)
@@ -126,8 +126,8 @@ test('of two nodes with one name, a live one wins, then a ready one, then the ne
   t.strictSame(learn(1, [], { name }), { fresh: [peer(1)], replaced: [] })
   t.strictSame(learn(2, [], { name, ready: false }), { fresh: [], replaced: [] })
   t.strictSame(learn(2, [], { name }), { fresh: [peer(2)], replaced: [peer(1)] })
-  t.strictSame(learn(1, [], { name, ready: false }, suspectMs), { fresh: [peer(1)], replaced: [peer(2)] })
-  t.strictSame(learn(3, [], {}, 2 * suspectMs), { fresh: [peer(3)], replaced: [] }, 'the dead keep their names')
+  t.strictSame(learn(1, [], { name, ready: false }, suspectTimeoutMs), { fresh: [peer(1)], replaced: [peer(2)] })
+  t.strictSame(learn(3, [], {}, 2 * suspectTimeoutMs), { fresh: [peer(3)], replaced: [] }, 'the dead keep their names')
   t.end()
 })
 
@@ -144,7 +144,7 @@ test('a full table drops only an unlinked node that is replaced or has long been
 
 test('gossip leaves out nodes that are replaced, removed or have long been silent', (t) => {
   const { detector, learn, refuseTwice } = start()
-  const ms = 3 * suspectMs
+  const ms = 3 * suspectTimeoutMs
   learn(1)
   for (const n of [2, 3]) learn(n, [], {}, ms)
   learn(4, [], { name: '3' }, ms)
@@ -170,8 +170,8 @@ test('only a node that may be running outside the view can have served other cli
   refuseTwice(4)
   t.equal(detector.mayLiveOutside(view, 0), false)
   learn(5, [], { ready: false })
-  t.equal(detector.mayLiveOutside(view, goneMs - 1), true)
-  t.equal(detector.mayLiveOutside(view, goneMs), false)
+  t.equal(detector.mayLiveOutside(view, deadNodeTimeoutMs - 1), true)
+  t.equal(detector.mayLiveOutside(view, deadNodeTimeoutMs), false)
   learn(6)
   detector.noteOtherViews(view, 0)
   t.equal(detector.servedOtherViews(nodeId(6), 0), false)

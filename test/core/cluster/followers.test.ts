@@ -124,7 +124,7 @@ test('commits are collected into frames of limited size, each of which says wher
 test('followers get no keys and no producers', (t) => {
   const { node, commits } = startFollowed()
   node.publish(message('a', 1, { key: 'k' }))
-  node.publish(message('a', 2, { claim: { subject: '', key: 'producer' }, number: 1 }))
+  node.publish(message('a', 2, { claim: { user: '', key: 'producer' }, number: 1 }))
   t.strictSame(
     commits().flatMap((frame) => recordsOf(frame).map(({ claim, number }) => claim ?? number)),
     [undefined, undefined],
@@ -169,7 +169,7 @@ test('a node that stops sends its last commits, dismisses its followers once, an
 test('the first part of a forwarded publish is used at most once, and not after its link has closed', (t) => {
   const { node } = startFollowed()
   const forward = (number: number, text: string, more: boolean): void => {
-    const id = { type: 'forward', observer: follower, number, ageMs: 0, ack: 'all', minCopies: 1 } as const
+    const id = { type: 'forward', observer: follower, number, ageMs: 0, ack: 'all', minReplicas: 1 } as const
     node.received(follower, { ...id, messages: [message('a', text)], more } satisfies Forward)
   }
   forward(1, 'first', true)

@@ -26,7 +26,7 @@ const part = (after: number, to: number, more: Partial<PagePart> = {}): PagePart
   return { origin, since: 0, after, to, time: positionAt(to).time, lost: 0, floors: [], records, ...more }
 }
 
-const floorAt = (seq: number) => ({ floors: [{ database: 'main', channel: 'b', seq }] })
+const floorAt = (seq: number) => ({ floors: [{ tenant: 'main', channel: 'b', seq }] })
 
 /** Returns a node together with its log, through which members and observers use the receiver and the staging. */
 const createNode = (): [SingleNode, MeshLog] => {
@@ -98,7 +98,7 @@ test('a node is current after a complete page, but only for a moment once pages 
     take([], { isComplete })
     return Math.max(0, (receiver.streams.get(peer)?.currentUntilMs ?? 0) - node.ms)
   }
-  t.strictSame([false, true, false].map(currentMs), [0, coreDefaults.suspectMs / 2, queueMs])
+  t.strictSame([false, true, false].map(currentMs), [0, coreDefaults.suspectTimeoutMs / 2, queueMs])
   t.end()
 })
 
@@ -398,7 +398,7 @@ test('a node tells further receivers of the highest floor that it has not applie
   const { staging, take, lostUpTo } = start()
   take([part(0, 4)])
   staging.commit()
-  take([part(4, 4, { floors: [...floorAt(3).floors, { database: 'main', channel: 'c', seq: 1 }] })])
+  take([part(4, 4, { floors: [...floorAt(3).floors, { tenant: 'main', channel: 'c', seq: 1 }] })])
   t.equal(lostUpTo(), 3)
   staging.commit()
   t.equal(lostUpTo(), 0)

@@ -84,7 +84,7 @@ test('a repeated request gets an empty page, and that of an earlier stream gets 
 test('a stream ends when its receiver is silent, and the receiver is told to begin again', (t) => {
   const { fetch, collect, fill } = start()
   fetch()
-  collect(4 * coreDefaults.suspectMs)
+  collect(4 * coreDefaults.suspectTimeoutMs)
   fill(1)
   t.match(fetch(), { length: 1, 0: { previous: 0, isComplete: false } })
   t.end()
@@ -276,7 +276,7 @@ test('a node that stops sends no further pages to an observer that is still copy
   t.end()
 })
 
-test('floors come only after all records, even if a page has room for them earlier', (t) => {
+test('floors come only after all records, even if a page has capacity for them earlier', (t) => {
   const { node, fetchAll, fill } = start({ retentionCount: 4, frameBytes: 7000 })
   fill(5, 'old')
   for (const channel of 'ab') node.publish(Array(4).fill(message(channel, 'x'.repeat(1000))))

@@ -139,9 +139,9 @@ for (const [kind, start] of Object.entries(kinds)) {
     const node = start(a)
     net.until(() => node.gauge('retained_messages') > 0)
     t.equal(node.engine.ready, false)
-    t.match(node.status.catchUp, /^1\d\d\d messages behind, and is catching up$/)
+    t.match(node.status.catch_up, /^1\d\d\d messages behind, and is catching up$/)
     net.until(() => node.engine.ready)
-    t.equal(node.status.catchUp, undefined)
+    t.equal(node.status.catch_up, undefined)
     t.end()
   })
 }
@@ -178,7 +178,7 @@ test('a distant node causes one view change, and none if it is too far away', (t
   t.equal(joinAt(600).proposals, 1)
   const { node, proposals } = joinAt(1100)
   t.equal(proposals, 0)
-  t.match(node.status.catchUp, /^too far from the cluster to be a member/)
+  t.match(node.status.catch_up, /^too far from the cluster to be a member/)
   node.net.delay = () => 0
   node.net.until(() => node.engine.ready)
   t.end()
@@ -186,7 +186,7 @@ test('a distant node causes one view change, and none if it is too far away', (t
 
 test('an observer stops serving before it stages more than its source can retain', (t) => {
   const net = new SimulatedNetwork()
-  const options = { retentionBytes: 2 ** 20, observerLagMs: 60_000 }
+  const options = { retentionBytes: 2 ** 20, maxObserverLagMs: 60_000 }
   const [a, b] = net.start(['a', 'b'], options) as Three
   const node = kinds.observer(a, options)
   net.until(() => node.engine.ready)
@@ -230,10 +230,10 @@ test('a node that loses ground stays out, and says what to do', (t) => {
     fill(a, 100)
     net.pass(495)
   }
-  t.match(node.status.catchUp, /^\d+ messages behind, and copies more slowly than the cluster publishes\. Give it/)
+  t.match(node.status.catch_up, /^\d+ messages behind, and copies more slowly than the cluster publishes\. Give it/)
   t.equal(b.status.counters['views'], views)
   net.pass(losingMs)
-  t.match(node.status.catchUp, /and is catching up$/, 'the advice ends with the load')
+  t.match(node.status.catch_up, /and is catching up$/, 'the advice ends with the load')
   net.until(() => node.engine.ready)
   t.equal(node.view, 'abnew', 'it joins once the load has ended')
   t.end()

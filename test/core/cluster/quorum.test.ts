@@ -1,4 +1,4 @@
-// Which nodes may form a view under `--min-members` (rule R11), case by case.
+// Which nodes may form a view under `--quorum` (rule R11), case by case.
 import { test } from 'tap'
 import { assessQuorum, type Voter } from '../../../src/core/cluster/quorum.js'
 import type { Roster } from '../../../src/core/peer-messages.js'
@@ -13,9 +13,9 @@ const voter = (letter: string, roster = '', ballot = roster.length, more: Partia
   roster: { founder: nodeOf(roster[0] ?? letter).id, nodes: [...roster].map(nodeOf), hasLoss: false, ...more },
 })
 
-const assess = (minMembers: number, ...voters: [Voter, ...Voter[]]): string => {
+const assess = (quorum: number, ...voters: [Voter, ...Voter[]]): string => {
   const { awaited, roster } = assessQuorum(voters, {
-    minMembers,
+    quorum,
     isHandedOver: false,
     isGone: () => false,
     silentMs: () => 0,

@@ -5,7 +5,7 @@ import { missing } from '../../../src/core/log/missing.js'
 import { message, nodeId, textsOf } from '../../support/single-node.js'
 import { BareStore } from './bare-store.js'
 
-const lasting = { untilMs: 1e9 }
+const lastValue = { untilMs: 1e9 }
 
 /** Returns a cursor from the last sequence number of each numbered origin. */
 const cursorAt = (time: number, seqs: Record<number, number>): { cursor: string } => ({
@@ -87,7 +87,7 @@ test('a subscriber can alternate between the two sides of a split without a gap'
 test('a reported loss of an origin that the cursor does not name stays excused, unless there are values', (t) => {
   const isExcused = (hasValue: boolean): boolean => {
     const bare = new BareStore({ retentionCount: 3 })
-    if (hasValue) bare.commit([message('value', 0, { lasting })])
+    if (hasValue) bare.commit([message('value', 0, { lastValue })])
     bare.commit([1, 2, 3].map((text) => message('a', text)))
     bare.commit([1, 2, 3, 4].map((text) => message('busy', text)))
     const reported = { time: 0, origins: [nodeId(1), nodeId(9)], seqs: [8, 5] }
@@ -98,9 +98,9 @@ test('a reported loss of an origin that the cursor does not name stays excused, 
   t.end()
 })
 
-test('a subscriber that resumes from the id of a lasting value gets no gap for losses before its start', (t) => {
+test('a subscriber that resumes from the id of a last value gets no gap for losses before its start', (t) => {
   const bare = new BareStore({ retentionCount: 1 })
-  bare.commit([message('value', 'value', { lasting })])
+  bare.commit([message('value', 'value', { lastValue })])
   bare.commit([message('first', 'first')])
   bare.commit([1, 2].map((text) => message('busy', text)))
   const channels = ['value', 'busy']
@@ -113,7 +113,7 @@ test('a subscriber that resumes from the id of a lasting value gets no gap for l
 test('a subscriber that reads old values in pages gets no gap when the horizon passes them', (t) => {
   const bare = new BareStore()
   const channels = ['v1', 'v2', 'v3']
-  for (const name of channels) bare.commit([message(name, name, { lasting })])
+  for (const name of channels) bare.commit([message(name, name, { lastValue })])
   bare.commit([message('other', 0)], 1, 100)
   const first = bare.read({ last: 1 }, channels, { limit: 1 })
   bare.log.raiseHorizon(50)
@@ -125,7 +125,7 @@ test('a subscriber that reads old values in pages gets no gap when the horizon p
 test('a gap names the oldest message that the channels still have, unless that is a copy of a value', (t) => {
   const bare = new BareStore({ retentionCount: 1 })
   const original = { time: 1, origin: { id: nodeId(9) }, seq: 1 }
-  bare.commit([message('copy', 0, { lasting: { ...lasting, original } })], 1, 10)
+  bare.commit([message('copy', 0, { lastValue: { ...lastValue, original } })], 1, 10)
   const oldest = formatId(bare.commit([message('quiet', 0)])[0])
   const { cursor } = bare
   bare.commit([1, 2].map((text) => message('busy', text)))

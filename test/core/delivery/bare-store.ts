@@ -67,7 +67,7 @@ export class BareStore {
   wait(from: From, channels: readonly string[], more: Partial<Poll> = {}): () => Answer[] {
     const subscriber: Subscriber = {}
     this.results.work = 0
-    const poll = { subscriber, database: 'main', channels, from, limit: 1000, waitMs: 60_000, ...more }
+    const poll = { subscriber, tenant: 'main', channels, from, limit: 1000, waitMs: 60_000, ...more }
     this.store.subscribers.poll({ type: 'poll', ...poll })
     return () =>
       this.effects.flatMap((each) =>

@@ -6,7 +6,7 @@ import { directMax } from '../../../src/core/delivery/direct-push.js'
 import { formatPosition } from '../../../src/core/log/cursor.js'
 import type { Answer, Subscriber } from '../../../src/core/step.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
-import { LastingCluster } from '../channels/lasting-cluster.js'
+import { LastValueCluster } from '../channels/last-value-cluster.js'
 
 const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i)
 
@@ -92,8 +92,8 @@ test('a poll whose cursor is ahead of the node does not receive a message twice'
   t.end()
 })
 
-test('the copy of a lasting value is not pushed to a subscriber that has the original', (t) => {
-  const cluster = new LastingCluster('ab')
+test('the copy of a last value is not pushed to a subscriber that has the original', (t) => {
+  const cluster = new LastValueCluster('ab')
   cluster.publish('a', message('v:1', 1))
   const old = cluster.restart('a', 'b')
   const waiting = cluster.node('b').poll('now', ['v:1'], { waitMs: 600_000 })

@@ -162,11 +162,11 @@ test('reads from the oldest message, from now, and from a recent time', (t) => {
   t.end()
 })
 
-test('databases never meet', (t) => {
+test('tenants never meet', (t) => {
   const node = new SingleNode()
-  node.publish({ ...message('a', 1), database: 'other' })
+  node.publish({ ...message('a', 1), tenant: 'other' })
   t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
-  t.strictSame(node.poll('earliest', ['a'], { waitMs: 0, database: 'other' }).texts, [1])
+  t.strictSame(node.poll('earliest', ['a'], { waitMs: 0, tenant: 'other' }).texts, [1])
   t.end()
 })
 
@@ -177,7 +177,7 @@ test('a cursor of another cluster gets one gap, and then continues', (t) => {
   const { cursor } = stranger.poll('earliest', ['a'], { waitMs: 0 })
   elsewhere.publish(message('a', 2))
   const asked = elsewhere.poll({ cursor }, ['a'], { waitMs: 0 })
-  t.equal(asked.answer?.gap?.reason, 'unknown_origin')
+  t.equal(asked.answer?.gap?.reason, 'unknown_cursor')
   t.strictSame(asked.texts, [2])
   elsewhere.publish(message('a', 3))
   const next = elsewhere.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 })

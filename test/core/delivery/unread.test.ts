@@ -139,16 +139,16 @@ test('a subscriber of many channels gets a copied value at the place of its orig
     1,
     10,
   )
-  bare.commit([message('value', 'value', { lasting: { untilMs: 1e9, original } })])
+  bare.commit([message('value', 'value', { lastValue: { untilMs: 1e9, original } })])
   t.strictSame(textsOf(bare.read('earliest', [...names, 'value'])), ['value', ...names])
   t.end()
 })
 
-test('a scan of the log skips other databases, and records that are kept only for their keys', (t) => {
+test('a scan of the log skips other tenants, and records that are kept only for their keys', (t) => {
   const bare = new BareStore({ patternChannelsMax: 0, retentionCount: 1 })
   const { cursor } = bare
   bare.commit([message('c:0', 'evicted', { key: 'key' })])
-  bare.commit([message('a', 'foreign', { database: 'other' })])
+  bare.commit([message('a', 'foreign', { tenant: 'other' })])
   bare.commit([message('c:0', 'matched')])
   bare.commit([message('a', 'named')])
   t.strictSame(textsOf(bare.read({ cursor }, ['a', ...pattern])), ['matched', 'named'])

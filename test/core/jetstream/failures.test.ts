@@ -106,7 +106,7 @@ test('a single NATS server that has lost its newest messages causes a gap', (t) 
   stream.remove(stream.last--)
   site.pass(5000)
   t.strictSame(node.reports, ['stream_replaced'])
-  t.match(node.ask({ cursor }, ['a']), { gap: { reason: 'unknown_origin' }, messages: { length: 1 } })
+  t.match(node.ask({ cursor }, ['a']), { gap: { reason: 'unknown_cursor' }, messages: { length: 1 } })
   t.end()
 })
 
@@ -154,8 +154,8 @@ test("a jump of the servers' clock neither expires a new message nor prolongs it
 test('a cursor of a mesh gets a gap that says so', (t) => {
   const { node } = begin()
   const { cursor } = new SingleNode().poll('now', ['a'], { waitMs: 0 })
-  t.equal(node.ask({ cursor }, ['a'])?.gap?.reason, 'other_log')
-  t.match(statusOf(node).counters, { gaps: 1, gaps_other_log: 1, gaps_unknown_origin: 0 })
+  t.equal(node.ask({ cursor }, ['a'])?.gap?.reason, 'log_replaced')
+  t.match(statusOf(node).counters, { gaps: 1, gaps_log_replaced: 1, gaps_unknown_cursor: 0 })
   t.end()
 })
 
@@ -204,13 +204,13 @@ test('a request that may be stored is repeated only while NATS would recognize t
   t.end()
 })
 
-test('a node opens no database while NATS is unreachable', (t) => {
+test('a node opens no tenant while NATS is unreachable', (t) => {
   const { node } = begin()
   node.cut()
   const refusal = { code: 'not_ready', reason: 'NATS is unreachable: the line is cut' }
-  t.match(node.outcomes.get(node.publish(message('a', 1, { database: 'other' }))), refusal)
-  t.match(node.refusals.get(node.poll('now', [room], { database: 'other', memberships: [membership('ann')] })), refusal)
-  t.strictSame(node.databases, ['main'])
+  t.match(node.outcomes.get(node.publish(message('a', 1, { tenant: 'other' }))), refusal)
+  t.match(node.refusals.get(node.poll('now', [room], { tenant: 'other', memberships: [membership('ann')] })), refusal)
+  t.strictSame(node.tenants, ['main'])
   t.end()
 })
 
@@ -218,7 +218,7 @@ test('a stopping node answers every request that it still has', (t) => {
   const { node, store } = begin({ retentionBytes: 1 })
   store(1)
   node.listen()
-  const polls = [node.poll('earliest', ['a']), node.poll('now', ['a'], { database: 'other' })]
+  const polls = [node.poll('earliest', ['a']), node.poll('now', ['a'], { tenant: 'other' })]
   const publisher = node.publish(message('a', 2))
   node.hear({ type: 'drain' })
   t.strictSame(
@@ -282,9 +282,9 @@ test('a node that cannot reach NATS says so once, and does not blame the other n
   t.end()
 })
 
-test('a poll that is cancelled while its database opens gets no answer', (t) => {
+test('a poll that is cancelled while its tenant opens gets no answer', (t) => {
   const { site, node, subscriber } = begin()
-  const queued = node.poll('now', ['a'], { database: 'other' })
+  const queued = node.poll('now', ['a'], { tenant: 'other' })
   t.match(statusOf(node).gauges, { subscribers: 2, publishing: 0 })
   for (const each of [queued, subscriber]) node.hear({ type: 'cancel', subscriber: each })
   t.match(statusOf(node).gauges, { subscribers: 0, publishing: 0 })
@@ -305,12 +305,12 @@ test('the status says how far a node has read its stream', (t) => {
   store(2)
   node.mend()
   node.listen(2)
-  node.poll('now', ['a'], { database: 'other' })
+  node.poll('now', ['a'], { tenant: 'other' })
   t.strictSame(progress(), ['1 read, 1 left', '0 read, 0 left'])
   t.end()
 })
 
-test('a node asks for a tick when its first retry is due, whichever database it has used since', (t) => {
+test('a node asks for a tick when its first retry is due, whichever tenant it has used since', (t) => {
   const { site, node } = begin()
   site.pass(250, 250)
   node.fates.push('lost', 'lost')
@@ -320,7 +320,7 @@ test('a node asks for a tick when its first retry is due, whichever database it 
     node.listen()
     site.ms += 10
   }
-  node.poll('now', ['a'], { database: 'other' })
+  node.poll('now', ['a'], { tenant: 'other' })
   t.equal(node.engine.wakeAt, dueMs)
   site.ms = dueMs
   node.hear({ type: 'tick' })
@@ -397,7 +397,7 @@ test('a silent consumer is replaced, and its late failure is ignored', (t) => {
   store(1)
   site.pass(3900)
   t.strictSame(received(), [1])
-  node.hear({ type: 'log', event: { type: 'broken', database: 'main', epoch, reason: 'late' } })
+  node.hear({ type: 'log', event: { type: 'broken', tenant: 'main', epoch, reason: 'late' } })
   t.strictSame(node.reports, ['stream_lost'])
   t.end()
 })
@@ -407,7 +407,7 @@ test('a stream that keeps failing is opened again after pauses that double up to
   const pauses = [1, 2, 3, 4].map(() => {
     const sinceMs = site.ms
     node.line.events.length = 0
-    node.hear({ type: 'log', event: { type: 'open_failed', database: 'main', reason: 'no leader' } })
+    node.hear({ type: 'log', event: { type: 'open_failed', tenant: 'main', reason: 'no leader' } })
     while (site.ms < sinceMs + 5000 && !node.line.events.some(({ type }) => type === 'opened')) {
       site.ms += 50
       node.hear({ type: 'tick' })

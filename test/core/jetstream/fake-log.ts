@@ -73,9 +73,9 @@ export class FakeLog {
   pageSize = 5
   /** The size that a stream reports for each of its messages. */
   messageBytes = 0
-  /** Why the servers refuse to create the stream of a database, or to store in it. */
+  /** Why the servers refuse to create the stream of a tenant, or to store in it. */
   readonly refusals = { create: new Map<string, string>(), store: new Map<string, string>() }
-  /** The databases whose streams have no leader. Requests for them get no answer, and their readings are silent. */
+  /** The tenants whose streams have no leader. Requests for them get no answer, and their readings are silent. */
   readonly leaderless = new Set<string>()
   /** Gets each announcement of a node. */
   onAnnouncement: (announcement: Announcement) => void = () => {}
@@ -85,24 +85,24 @@ export class FakeLog {
 
   constructor(readonly wall: () => number) {}
 
-  stream(database: string): FakeStream {
-    const known = this.streams.get(database)
+  stream(tenant: string): FakeStream {
+    const known = this.streams.get(tenant)
     if (known) return known
     const stream = new FakeStream(this.wall() + ++this.#made)
-    this.streams.set(database, stream)
+    this.streams.set(tenant, stream)
     this.all.push(stream)
     return stream
   }
 
   /** Deletes the stream. The next publish creates another one. */
-  drop(database: string, lines: readonly Line[]): void {
-    this.streams.delete(database)
-    for (const line of lines) line.readings.delete(database)
+  drop(tenant: string, lines: readonly Line[]): void {
+    this.streams.delete(tenant)
+    for (const line of lines) line.readings.delete(tenant)
   }
 
   ask(line: Line, request: LogRequest, originStatus: 'done' | 'lost' | 'unanswered' = 'done'): void {
     if (!line.connected) return
-    if ('database' in request && this.leaderless.has(request.database)) {
+    if ('tenant' in request && this.leaderless.has(request.tenant)) {
       if (request.type === 'store') this.#store(line, request, 'lost')
       return
     }
@@ -111,7 +111,7 @@ export class FakeLog {
         line.events.push(this.#open(request))
         break
       case 'close':
-        line.readings.delete(request.database)
+        line.readings.delete(request.tenant)
         break
       case 'read':
         this.#read(line, request)
@@ -120,10 +120,9 @@ export class FakeLog {
         this.#store(line, request, originStatus)
         break
       case 'fetch': {
-        const { database, fetch } = request
-        if (this.streams.has(database))
-          line.events.push({ type: 'fetched', database, fetch, page: this.#page(request) })
-        else line.events.push({ type: 'fetch_failed', database, fetch, reason: 'stream not found' })
+        const { tenant, fetch } = request
+        if (this.streams.has(tenant)) line.events.push({ type: 'fetched', tenant, fetch, page: this.#page(request) })
+        else line.events.push({ type: 'fetch_failed', tenant, fetch, reason: 'stream not found' })
         break
       }
       case 'announce':
@@ -136,38 +135,36 @@ export class FakeLog {
 
   /** True if the readings of a node have had all messages. */
   isRead(line: Line): boolean {
-    return [...line.readings].every(([database, { next }]) =>
-      this.stream(database).messages.every(({ seq }) => seq < next),
-    )
+    return [...line.readings].every(([tenant, { next }]) => this.stream(tenant).messages.every(({ seq }) => seq < next))
   }
 
   /** Delivers new messages to all readings. */
   flow(line: Line): void {
     if (!line.connected) return
-    for (const [database, reading] of line.readings) {
-      if (this.leaderless.has(database)) continue
-      const after = this.stream(database).messages.filter(({ seq }) => seq >= reading.next)
+    for (const [tenant, reading] of line.readings) {
+      if (this.leaderless.has(tenant)) continue
+      const after = this.stream(tenant).messages.filter(({ seq }) => seq >= reading.next)
       const { epoch } = reading
-      if (after.length === 0) line.events.push({ type: 'idle', database, epoch, delivery: reading.delivery })
+      if (after.length === 0) line.events.push({ type: 'idle', tenant, epoch, delivery: reading.delivery })
       else {
         const messages = after.map(({ message }) => ({ ...message, delivery: ++reading.delivery }))
         reading.next = (messages.at(-1)?.seq ?? 0) + 1
-        line.events.push({ type: 'arrived', database, epoch, messages })
+        line.events.push({ type: 'arrived', tenant, epoch, messages })
       }
     }
   }
 
-  #open({ database, creates }: Extract<LogRequest, { type: 'open' }>): LogEvent {
-    const exists = this.streams.has(database)
-    const reason = this.refusals.create.get(database)
-    if (creates && !exists && reason !== undefined) return { type: 'open_failed', database, reason }
-    return { type: 'opened', database, stream: exists || creates ? this.#told(database) : undefined }
+  #open({ tenant, creates }: Extract<LogRequest, { type: 'open' }>): LogEvent {
+    const exists = this.streams.has(tenant)
+    const reason = this.refusals.create.get(tenant)
+    if (creates && !exists && reason !== undefined) return { type: 'open_failed', tenant, reason }
+    return { type: 'opened', tenant, stream: exists || creates ? this.#told(tenant) : undefined }
   }
 
   /** Like the real backend, it leaves out other channels only if the stream has no holes. */
-  #page({ database, from, until, channels }: Extract<LogRequest, { type: 'fetch' }>): StreamPage {
-    const { messages, first, last } = this.stream(database)
-    const stream = this.#told(database)
+  #page({ tenant, from, until, channels }: Extract<LogRequest, { type: 'fetch' }>): StreamPage {
+    const { messages, first, last } = this.stream(tenant)
+    const stream = this.#told(tenant)
     const after = messages.filter(({ seq, wall }) => (typeof from === 'number' ? seq >= from : wall >= from.sinceMs))
     const start = after[0]?.seq ?? last + 1
     const intact = after.filter(({ seq }, i) => seq === start + i).map(({ message }) => message)
@@ -183,41 +180,41 @@ export class FakeLog {
     return { start, end: streamMessages[this.pageSize - 1]?.seq ?? until, messages: streamMessages, stream }
   }
 
-  #told(database: string) {
-    const { id, first, last, messages } = this.stream(database)
+  #told(tenant: string) {
+    const { id, first, last, messages } = this.stream(tenant)
     const { duplicateMs, replicas } = this
     const bytes = messages.length * this.messageBytes
     const lastMs = messages.at(-1)?.wall ?? -1
-    return { id, name: database, first, last, messages: messages.length, bytes, lastMs, replicas, duplicateMs }
+    return { id, name: tenant, first, last, messages: messages.length, bytes, lastMs, replicas, duplicateMs }
   }
 
-  #read(line: Line, { database, epoch, from }: Extract<LogRequest, { type: 'read' }>): void {
-    if (!this.streams.has(database)) {
-      line.events.push({ type: 'broken', database, epoch, reason: 'stream not found' })
+  #read(line: Line, { tenant, epoch, from }: Extract<LogRequest, { type: 'read' }>): void {
+    if (!this.streams.has(tenant)) {
+      line.events.push({ type: 'broken', tenant, epoch, reason: 'stream not found' })
       return
     }
-    const { id: stream, first, last, messages } = this.stream(database)
+    const { id: stream, first, last, messages } = this.stream(tenant)
     const since = (ms: number): number => messages.find(({ wall }) => wall >= ms)?.seq ?? last + 1
     const next = Math.max(first, typeof from === 'number' ? from : since(from.sinceMs))
-    line.readings.set(database, { epoch, delivery: 0, next })
+    line.readings.set(tenant, { epoch, delivery: 0, next })
     const pending = messages.filter(({ seq }) => seq >= next).length
-    line.events.push({ type: 'reading', database, epoch, stream, from: next, pending, serverMs: this.wall() })
+    line.events.push({ type: 'reading', tenant, epoch, stream, from: next, pending, serverMs: this.wall() })
   }
 
   #store(line: Line, request: Extract<LogRequest, { type: 'store' }>, originStatus: string): void {
-    const { database, ticket, batch, id } = request
-    const reason = this.streams.has(database) ? this.refusals.store.get(database) : 'no server has the stream'
+    const { tenant, ticket, batch, id } = request
+    const reason = this.streams.has(tenant) ? this.refusals.store.get(tenant) : 'no server has the stream'
     if (reason !== undefined) {
-      line.events.push({ type: 'store_failed', database, ticket, reason, sure: true })
+      line.events.push({ type: 'store_failed', tenant, ticket, reason, sure: true })
       return
     }
     if (originStatus === 'lost') {
-      line.events.push({ type: 'store_failed', database, ticket, reason: 'lost', sure: false })
+      line.events.push({ type: 'store_failed', tenant, ticket, reason: 'lost', sure: false })
       return
     }
-    const stored = this.stream(database).store(id, this.wall(), this.duplicateMs, { batch })
+    const stored = this.stream(tenant).store(id, this.wall(), this.duplicateMs, { batch })
     if (originStatus === 'unanswered')
-      line.events.push({ type: 'store_failed', database, ticket, reason: 'no answer', sure: false })
-    else line.events.push({ type: 'stored', database, ticket, ...stored })
+      line.events.push({ type: 'store_failed', tenant, ticket, reason: 'no answer', sure: false })
+    else line.events.push({ type: 'stored', tenant, ticket, ...stored })
   }
 }

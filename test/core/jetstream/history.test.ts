@@ -198,7 +198,7 @@ test('a later watcher reads only the current list of a room', (t) => {
 test('a repeated publish is left out, however far back the first one is, and on whichever channel', (t) => {
   const { site, node, send } = begin()
   const behind = site.start('behind')
-  const claim = { subject: '', key: 'producer' }
+  const claim = { user: '', key: 'producer' }
   send(message('a', 'first', { claim, number: 1 }))
   send(message('b', 'keyed', { key: 'k' }))
   const cursor = node.ask('now', ['a'])?.cursor ?? ''
@@ -211,7 +211,7 @@ test('a repeated publish is left out, however far back the first one is, and on 
   t.end()
 })
 
-test('one subject gets one page at a time, and its reads count among its subscribers', (t) => {
+test('one user gets one page at a time, and its reads count among its subscribers', (t) => {
   const { site, node, send } = begin()
   for (const n of range(40)) send(message(`own:${n}`, n))
   send(message('a', 1))
@@ -301,11 +301,11 @@ test('a read is refused if its stream has been deleted, replaced or shortened', 
   t.end()
 })
 
-test('reads that NATS does not answer make room for the next, and their late pages are ignored', (t) => {
+test('reads that NATS does not answer make space for the next, and their late pages are ignored', (t) => {
   const { site, node } = withOld(3)
   const polls = range(historyLimits.pages, 1).map((limit) => node.poll('earliest', ['a'], { limit }))
   const late = node.line.events.splice(0)
-  t.equal(late.length, historyLimits.pages, 'clients without a subject do not wait for each other')
+  t.equal(late.length, historyLimits.pages, 'clients without a user do not wait for each other')
   site.pass(historyLimits.waitMs - 100)
   t.equal(node.refusals.size, 0)
   const next = node.poll('earliest', ['a'])
@@ -458,7 +458,7 @@ test('a full answer still takes a state that replaces one of its own', (t) => {
   t.end()
 })
 
-test('states that have been replaced take no room in an answer', (t) => {
+test('states that have been replaced take no capacity in an answer', (t) => {
   const { node, send } = begin({ retentionBytes: 1, answerBytes: 2500, channelRetention: ['state=newest'] })
   for (const text of ['x', 'y', 'z']) send(message('state', text.repeat(1000)))
   send(message('a', 'after'))
@@ -490,7 +490,7 @@ test('a cursor of another log gets its own reason, and then the oldest messages 
   stream.purge(1)
   const { cursor } = new SingleNode().poll('now', ['a'], { waitMs: 0 })
   t.strictSame(readAll(node, { cursor }, ['a']), ['gap', 2, 3, 4, 5])
-  t.equal(node.ask({ cursor }, ['a'])?.gap?.reason, 'other_log')
+  t.equal(node.ask({ cursor }, ['a'])?.gap?.reason, 'log_replaced')
   t.end()
 })
 
@@ -551,7 +551,7 @@ test("a read fetches other channels only for a key, and not for a producer's num
     t.strictSame(readAll(node, 'earliest', ['a']), [...range(5), 'late'])
     return fetchesOf(node)
   }
-  t.equal(fetchesFor({ claim: { subject: '', key: 'producer' }, number: 1 }), fetchesFor({}))
+  t.equal(fetchesFor({ claim: { user: '', key: 'producer' }, number: 1 }), fetchesFor({}))
   compare(t, fetchesFor({ key: 'k' }), '>', fetchesFor({}))
   t.end()
 })
@@ -586,8 +586,8 @@ test('a time beyond the retention time is served from the stream, even if the ch
   t.end()
 })
 
-test('a channel that was removed for lack of room is read from the stream', (t) => {
-  const { site, node, send, cursor } = withOld(1, { channelsMax: 10 })
+test('a channel that was removed for lack of capacity is read from the stream', (t) => {
+  const { site, node, send, cursor } = withOld(1, { maxChannels: 10 })
   for (const n of range(30)) {
     send(message(`other:${n}`, n))
     site.pass(500, 250)

@@ -12,7 +12,7 @@ test('a message published on one node is read on every other, in one order', (t)
   const waiting = two.poll('now', ['a'], { waitMs: 60_000 })
   const publisher = one.publish(message('a', 1))
   one.listen()
-  t.match(one.outcomes.get(publisher), { ok: true, copies: 2, duplicates: [false] })
+  t.match(one.outcomes.get(publisher), { ok: true, replicas: 2, duplicates: [false] })
   site.pass(100)
   const answer = two.answers.get(waiting)
   t.strictSame(answer && textsOf(answer), [1])
@@ -42,7 +42,7 @@ test('unacknowledgedBytes limits publishes that wait for a stream, and they time
   const engine = new Engine({ options, random: () => 0.5, now, Log: JetStreamLog })
   engine.step({ type: 'log', event: { type: 'connected' } }, now)
   const publish = () =>
-    engine.step({ type: 'publish', publisher: {}, messages: [first], ack: 'all', minCopies: 1 }, now)
+    engine.step({ type: 'publish', publisher: {}, messages: [first], ack: 'all', minReplicas: 1 }, now)
   t.match([publish(), publish()], [{ length: 1, 0: { request: { type: 'open' } } }, { length: 0 }])
   t.equal(engine.status(now).gauges.unacknowledged_bytes, 2 * sizeOf(first))
   t.match(publish(), [{ outcome: { ok: false, code: 'overloaded', limit: 'unacknowledged_bytes' } }])
@@ -52,13 +52,13 @@ test('unacknowledgedBytes limits publishes that wait for a stream, and they time
   t.end()
 })
 
-test('a heartbeat of a stream names a place in its own database', (t) => {
+test('a heartbeat of a stream names a place in its own tenant', (t) => {
   const site = new SimulatedCluster()
   const node = site.start('one')
-  node.publish([message('a', 1, { database: 'other' })])
+  node.publish([message('a', 1, { tenant: 'other' })])
   node.listen()
   const subscriber = node.poll('now', ['a'], { isStream: true, waitMs: 1000 })
-  const other = node.poll('now', ['a'], { isStream: true, waitMs: 1000, database: 'other' })
+  const other = node.poll('now', ['a'], { isStream: true, waitMs: 1000, tenant: 'other' })
   node.listen()
   node.hear({ type: 'refreshCursors', subscribers: [subscriber, other] })
   t.strictSame(
@@ -77,7 +77,7 @@ test('a client that leaves before the stream is open does not cancel its publish
   const site = new SimulatedCluster()
   const node = site.seat('one')
   const client = node.poll('now', ['a'], { waitMs: 1000 })
-  node.hear({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minCopies: 1 })
+  node.hear({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minReplicas: 1 })
   node.hear({ type: 'cancel', subscriber: client })
   node.listen()
   t.match(node.outcomes.get(client), { ok: true })
@@ -85,7 +85,7 @@ test('a client that leaves before the stream is open does not cancel its publish
   t.end()
 })
 
-/** A node whose first publish and poll wait for the stream of a new database. */
+/** A node whose first publish and poll wait for the stream of a new tenant. */
 const waitForStream = () => {
   const site = new SimulatedCluster()
   const node = site.seat('one')
@@ -93,7 +93,7 @@ const waitForStream = () => {
   const subscriber = node.poll('earliest', ['a'], { waitMs: 60_000 })
   const failToOpen = (): void => {
     node.line.events.length = 0
-    node.hear({ type: 'log', event: { type: 'open_failed', database: 'main', reason: 'no room' } })
+    node.hear({ type: 'log', event: { type: 'open_failed', tenant: 'main', reason: 'no capacity' } })
     node.hear({ type: 'tick' })
   }
   return { site, node, publisher, subscriber, failToOpen }
@@ -112,7 +112,10 @@ test('requests for a new stream are refused with the reason of its second failur
   const { node, publisher, subscriber, failToOpen } = waitForStream()
   failToOpen()
   failToOpen()
-  t.match([node.outcomes.get(publisher), node.refusals.get(subscriber)], [{ reason: /no room/ }, { reason: /no room/ }])
+  t.match(
+    [node.outcomes.get(publisher), node.refusals.get(subscriber)],
+    [{ reason: /no capacity/ }, { reason: /no capacity/ }],
+  )
   t.end()
 })
 

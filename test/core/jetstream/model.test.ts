@@ -54,7 +54,7 @@ class Follower {
     this.cursor = answer.cursor
     if (answer.gap) this.#isFree = true
     // The next messages belong to another stream, or to one whose end this node has not noticed.
-    if (answer.gap?.reason === 'unknown_origin') this.#at = 0
+    if (answer.gap?.reason === 'unknown_cursor') this.#at = 0
     const texts = textsOf(answer)
     for (const text of texts) this.#take(Number(text))
     // A gap covers everything that the answer covers, which may be more than its messages.
@@ -218,8 +218,8 @@ class Play {
         seat?.line.events.splice(0, 1)
         break
       case 'break':
-        for (const [database, { epoch }] of seat?.line.readings ?? [])
-          seat?.hear({ type: 'log', event: { type: 'broken', database, epoch, reason: 'it broke' } })
+        for (const [tenant, { epoch }] of seat?.line.readings ?? [])
+          seat?.hear({ type: 'log', event: { type: 'broken', tenant, epoch, reason: 'it broke' } })
         break
       case 'cut':
         if (seat?.line.connected) seat.cut()

@@ -105,13 +105,13 @@ export class SimulatedNode {
   publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
     const publisher = {}
     const list = Array.isArray(messages) ? messages : [messages]
-    this.hear({ type: 'publish', publisher, messages: list, ack: 'all', minCopies: 1, ...more })
+    this.hear({ type: 'publish', publisher, messages: list, ack: 'all', minReplicas: 1, ...more })
     return publisher
   }
 
   poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): Subscriber {
     const { subscriber = {} } = more
-    this.hear({ type: 'poll', subscriber, database: 'main', channels, from, limit: 1000, waitMs: 0, ...more })
+    this.hear({ type: 'poll', subscriber, tenant: 'main', channels, from, limit: 1000, waitMs: 0, ...more })
     return subscriber
   }
 
@@ -134,10 +134,10 @@ export class SimulatedNode {
     return pages
   }
 
-  /** The databases that it has open. */
-  get databases(): string[] {
+  /** The tenants that it has open. */
+  get tenants(): string[] {
     const { log } = this.engine.status(this.now)
-    return log.kind === 'jetstream' ? log.streams.map(({ database }) => database) : []
+    return log.kind === 'jetstream' ? log.streams.map(({ tenant }) => tenant) : []
   }
 
   texts(channels: readonly string[] = ['a']): unknown[] {

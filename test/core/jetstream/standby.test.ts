@@ -1,6 +1,6 @@
-// Nodes follow each other's busy databases, so that no client waits for a node that has to load one.
+// Nodes follow each other's busy tenants, so that no client waits for a node that has to load one.
 import { test } from 'tap'
-import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
+import { tenantLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs, slowLoadMs } from '../../../src/core/jetstream/stream-reader.js'
 import type { Announcement } from '../../../src/core/jetstream-messages.js'
 import { noInfo } from '../../../src/core/status.js'
@@ -9,14 +9,14 @@ import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
 const forever = { waitMs: 1e9, isStream: true } as const
 
-/** A node with a subscriber in each of these databases. Together, their streams have `bytes`. */
-const busySite = (databases = ['main'], bytes = databaseLimits.standbyBytes) => {
+/** A node with a subscriber in each of these tenants. Together, their streams have `bytes`. */
+const busySite = (tenants = ['main'], bytes = tenantLimits.standbyBytes) => {
   const site = new SimulatedCluster()
-  site.log.messageBytes = bytes / databases.length
+  site.log.messageBytes = bytes / tenants.length
   const one = site.seat('one')
-  const subscribers = databases.map((database) => {
-    one.publish(message('a', 1, { database, key: 'k' }))
-    return one.poll('now', ['a'], { ...forever, database })
+  const subscribers = tenants.map((tenant) => {
+    one.publish(message('a', 1, { tenant, key: 'k' }))
+    return one.poll('now', ['a'], { ...forever, tenant })
   })
   site.pass(6000, 500)
   return { site, one, subscribers }
@@ -32,7 +32,7 @@ const passWithoutMessages = (site: SimulatedCluster, node: SimulatedNode, ms: nu
     }
 }
 
-test('a starting node refuses clients until it has loaded the databases of the others', (t) => {
+test('a starting node refuses clients until it has loaded the tenants of the others', (t) => {
   const { site } = busySite()
   const two = site.seat('two')
   t.equal(two.engine.ready, false, 'it has not heard the others yet')
@@ -40,7 +40,7 @@ test('a starting node refuses clients until it has loaded the databases of the o
   passWithoutMessages(site, two, 1500)
   t.match(two.engine.status(two.now), { ready: false, unready: /still loading/ })
   t.match(two.outcomes.get(early), { code: 'not_ready', unknown: false })
-  t.match(two.refusals.get(two.poll('now', ['a'], { database: 'other' })), { code: 'not_ready' })
+  t.match(two.refusals.get(two.poll('now', ['a'], { tenant: 'other' })), { code: 'not_ready' })
   site.pass(500)
   t.equal(two.engine.ready, true)
   t.match(two.outcomes.get(two.publish(message('a', 1, { key: 'k' }))), { ok: true, duplicates: [true] })
@@ -51,55 +51,55 @@ test('a running node stands by without refusing its own clients, for as long as 
   const { site, one, subscribers } = busySite(['main'], 0)
   const two = site.seat('two')
   site.pass(1000)
-  site.log.messageBytes = databaseLimits.standbyBytes
-  while (two.databases.length === 0 && site.ms < 60_000) passWithoutMessages(site, two, 100)
+  site.log.messageBytes = tenantLimits.standbyBytes
+  while (two.tenants.length === 0 && site.ms < 60_000) passWithoutMessages(site, two, 100)
   t.equal(two.engine.ready, true)
-  t.equal(two.refusals.get(two.poll('now', ['a'], { database: 'other' })), undefined)
-  site.pass(2 * databaseLimits.idleMs, 1000)
-  t.strictSame(two.databases, ['main'])
+  t.equal(two.refusals.get(two.poll('now', ['a'], { tenant: 'other' })), undefined)
+  site.pass(2 * tenantLimits.idleMs, 1000)
+  t.strictSame(two.tenants, ['main'])
   one.hear({ type: 'cancel', subscriber: subscribers[0] ?? {} })
-  site.pass(databaseLimits.idleMs + 5000, 1000)
-  t.strictSame(one.databases, [], 'a node does not stand by for itself')
-  site.pass(databaseLimits.idleMs, 1000)
-  t.strictSame(two.databases, [])
+  site.pass(tenantLimits.idleMs + 5000, 1000)
+  t.strictSame(one.tenants, [], 'a node does not stand by for itself')
+  site.pass(tenantLimits.idleMs, 1000)
+  t.strictSame(two.tenants, [])
   t.end()
 })
 
-test('the sizes of all databases of a node decide whether others stand by', (t) => {
-  const opened = [databaseLimits.standbyBytes - 2, databaseLimits.standbyBytes].map((bytes) => {
+test('the sizes of all tenants of a node decide whether others stand by', (t) => {
+  const opened = [tenantLimits.standbyBytes - 2, tenantLimits.standbyBytes].map((bytes) => {
     const { site, one } = busySite(['first', 'second'], bytes)
-    one.poll('now', ['a'], { ...forever, database: 'without-stream' })
+    one.poll('now', ['a'], { ...forever, tenant: 'without-stream' })
     const two = site.seat('two')
     site.pass(1000)
-    return two.databases
+    return two.tenants
   })
   t.strictSame(opened, [[], ['first', 'second']])
   t.end()
 })
 
-test('standing by leaves room for the databases of own clients', (t) => {
-  t.intercept(databaseLimits, 'standbyOpen', { value: 1 })
+test('standing by leaves capacity for the tenants of own clients', (t) => {
+  t.intercept(tenantLimits, 'standbyOpen', { value: 1 })
   const { site } = busySite(['first', 'second'])
   const two = site.seat('two')
   site.pass(1000)
-  t.strictSame(two.databases, ['first'])
+  t.strictSame(two.tenants, ['first'])
   t.end()
 })
 
-test('nodes stop standing by when a proxy routes clients by database', (t) => {
+test('nodes stop standing by when a proxy routes clients by tenant', (t) => {
   const { site, one } = busySite()
   const two = site.seat('two')
   site.pass(1000)
-  two.poll('now', ['a'], { ...forever, database: 'other' })
+  two.poll('now', ['a'], { ...forever, tenant: 'other' })
   for (const node of [one, two]) node.hear({ type: 'info', info: { ...noInfo, subscribers: 1 } })
-  site.pass(databaseLimits.idleMs + 5000, 1000)
-  t.strictSame(two.databases, ['other'])
+  site.pass(tenantLimits.idleMs + 5000, 1000)
+  t.strictSame(two.tenants, ['other'])
   const three = site.seat('three')
   site.pass(1000)
-  t.strictSame(three.databases, [], 'a node with routed clients asks nobody')
-  three.publish(message('a', 1, { database: 'third' }))
+  t.strictSame(three.tenants, [], 'a node with routed clients asks nobody')
+  three.publish(message('a', 1, { tenant: 'third' }))
   site.pass(7000, 500)
-  t.strictSame(two.databases, ['other'], 'and stands by for nobody')
+  t.strictSame(two.tenants, ['other'], 'and stands by for nobody')
   t.end()
 })
 
@@ -108,24 +108,24 @@ test('a stream that no node can read does not keep a node from starting', (t) =>
   site.log.leaderless.add('broken')
   const two = site.seat('two')
   site.pass(outageMs - 5000)
-  t.equal(two.engine.ready, false, 'the other node still serves the database')
+  t.equal(two.engine.ready, false, 'the other node still serves the tenant')
   site.pass(10_000, 500)
   t.equal(two.engine.ready, true)
   t.end()
 })
 
-test('a starting node that loses the others is not ready before it has loaded their databases', (t) => {
+test('a starting node that loses the others is not ready before it has loaded their tenants', (t) => {
   const { site, one } = busySite()
   const two = site.seat('two')
   passWithoutMessages(site, two, 300)
   site.kill(one)
-  two.poll('now', ['a'], { database: 'other' })
+  two.poll('now', ['a'], { tenant: 'other' })
   passWithoutMessages(site, two, 3200)
   t.equal(two.engine.ready, false)
   t.end()
 })
 
-test('a node is not ready while its only database takes long to load', (t) => {
+test('a node is not ready while its only tenant takes long to load', (t) => {
   const { site } = busySite(['main'], 0)
   const two = site.seat('two')
   site.pass(1000)
@@ -139,15 +139,15 @@ test('a node is not ready while its only database takes long to load', (t) => {
   t.end()
 })
 
-test('a node stays ready while it loads a database only for another node', (t) => {
+test('a node stays ready while it loads a tenant only for another node', (t) => {
   const site = new SimulatedCluster()
-  site.log.messageBytes = databaseLimits.standbyBytes
+  site.log.messageBytes = tenantLimits.standbyBytes
   const [one, two] = [site.seat('one'), site.seat('two')]
-  site.pass(databaseLimits.greetingMs + 500)
+  site.pass(tenantLimits.greetingMs + 500)
   one.publish(message('a', 1))
   one.poll('now', ['a'], forever)
   passWithoutMessages(site, two, 6000 + slowLoadMs)
-  t.strictSame(two.databases, ['main'])
+  t.strictSame(two.tenants, ['main'])
   t.equal(two.engine.ready, true)
   t.end()
 })
@@ -160,11 +160,11 @@ test('a node that cannot reach NATS does not finish its start, and stands by for
   site.log.onAnnouncement = (announcement) => announcements.push(announcement)
   site.pass(1500)
   for (const announcement of announcements) two.hear({ type: 'log', event: { type: 'heard', announcement } })
-  t.strictSame([announcements.length > 0, two.databases, two.engine.ready], [true, [], false])
+  t.strictSame([announcements.length > 0, two.tenants, two.engine.ready], [true, [], false])
   t.end()
 })
 
-test('a node announces as used only the databases of its own clients', (t) => {
+test('a node announces as used only the tenants of its own clients', (t) => {
   const { site } = busySite(['main', 'other'])
   const two = site.seat('two')
   site.pass(2000)
@@ -172,7 +172,7 @@ test('a node announces as used only the databases of its own clients', (t) => {
   let used: unknown[] = []
   const deliver = site.log.onAnnouncement
   site.log.onAnnouncement = (announcement) => {
-    if (announcement.name === 'two') used = announcement.databases.map(({ name, isUsed }) => [name, isUsed])
+    if (announcement.name === 'two') used = announcement.tenants.map(({ name, isUsed }) => [name, isUsed])
     deliver(announcement)
   }
   site.pass(3000)

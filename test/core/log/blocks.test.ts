@@ -77,7 +77,7 @@ const play = ({ requests, odd, retentionCount }: Script, frameBytes: number) => 
   const sent = [0, 0]
   const asked = requests.map(({ at, count, repeats, pauseMs }, i) => {
     const first = Math.max(0, (sent[i % 2] ?? missing()) - (repeats ?? 0))
-    const claim = { subject: '', key: `producer ${i % 2}`, settled: 0 }
+    const claim = { user: '', key: `producer ${i % 2}`, ackedBelow: 0 }
     const messages = range(count).map((offset) => {
       const number = first + offset
       const more = { ...odd[number >> 1], ...(repeats !== null && { claim, number }) }
@@ -112,8 +112,12 @@ test('a cluster gives the same outcomes, ids, messages and gaps whatever the siz
 
 test('only messages that differ in nothing but channel and payload are joined', (t) => {
   const counts = (messages: readonly NewMessage[], bytesMax = 2 ** 19) => joinMessages(messages, bytesMax).map(countOf)
-  const claim = { subject: '', key: 'p' }
-  for (const odd of [...oddities.filter(({ channel }) => !channel), { lasting: { untilMs: 1 } }, { claim, number: 1 }])
+  const claim = { user: '', key: 'p' }
+  for (const odd of [
+    ...oddities.filter(({ channel }) => !channel),
+    { lastValue: { untilMs: 1 } },
+    { claim, number: 1 },
+  ])
     t.strictSame(counts([...batch(2), message('a', 1, odd), ...batch(3)]), [2, 1, 3], Object.keys(odd).join())
   t.strictSame(counts([0, 1, 3, 4].map((number) => message('a', 1, { claim, number }))), [2, 2])
   t.strictSame(counts(batch(2, { claim: { ...claim, digest: 1 } })), [1, 1])
@@ -123,7 +127,7 @@ test('only messages that differ in nothing but channel and payload are joined', 
 })
 
 test('a block that overlaps what a node holds gives exactly the missing records', (t) => {
-  const claim = { subject: '', key: 'p' }
+  const claim = { user: '', key: 'p' }
   const records = batch(4).map((each, i) => ({ ...each, claim, number: i, seq: 5 + i, time: 90 + i }))
   const blocks = joinMessages(records, 2 ** 19).map((block) => ({ ...block, seq: 5, time: 90, batchRemaining: 3 }))
   t.strictSame(toPlain(splitAll(blocks)), [{ ...records[0], batchRemaining: 3 }, ...records.slice(1)])
@@ -201,7 +205,7 @@ test('a full node evicts no more of a run than it must, and shares the loss betw
   t.end()
 })
 
-test('a run expires in bounded steps, and leaves its lasting value behind', (t) => {
+test('a run expires in bounded steps, and leaves its last value behind', (t) => {
   const node = new SingleNode({ retentionMs: 1000, stepWorkMax: 50, channelRetention: ['value=newest:1d'] })
   node.publish([...batch(300), message('value', 'stays'), ...batch(300)])
   node.pass(2000)
@@ -216,7 +220,7 @@ test('a subscriber of many channels gets only its own messages, in pages within 
   const { cursor } = node.poll('now', channels, { waitMs: 0 })
   const unwanted = [message('other', 'x'), message('c0', 'x', { ttlMs: 1 })]
   node.publish([...batch(10), ...unwanted, ...batch(10)])
-  node.publish(message('c0', 'x', { database: 'other' }))
+  node.publish(message('c0', 'x', { tenant: 'other' }))
   node.ms += 5
   t.strictSame(node.poll({ cursor }, channels).texts, [...range(10), ...range(10)])
   t.strictSame(node.poll({ cursor }, channels, { limit: 4 }).texts, range(4))

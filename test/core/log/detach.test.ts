@@ -19,7 +19,7 @@ test('a slice of a read buffer is kept as the text that it was', (t) => {
   ].entries() as IterableIterator<[number, [number, number]]>) {
     bytes.fill(everyByte)
     const text = bytes.toString('latin1', from, to)
-    const message = { database: 'main', channel: 'c', head: '', tail: new Piece(bytes, from, to - from) }
+    const message = { tenant: 'main', channel: 'c', head: '', tail: new Piece(bytes, from, to - from) }
     t.equal(message.tail.length, text.length)
     const kept = detachBlock(message)
     const entry = origin.append(message, seq + 1, seq + 1, 0)[0]

@@ -71,8 +71,8 @@ test('a wall clock in the far future still gives safe integers as Lamport times'
 
 test('copies of one value sort in the order of the log', (t) => {
   const origin = new OriginLog(nodeId(2), new RecordStore())
-  const lasting = { untilMs: 1, original: { time: 1, origin: { id: nodeId(1) }, seq: 1 } }
-  const [first, second] = [entry(origin, 1, 10, 'a', { lasting }), entry(origin, 2, 20, 'a', { lasting })]
+  const lastValue = { untilMs: 1, original: { time: 1, origin: { id: nodeId(1) }, seq: 1 } }
+  const [first, second] = [entry(origin, 1, 10, 'a', { lastValue }), entry(origin, 2, 20, 'a', { lastValue })]
   t.strictSame([byPlace(first, second), byPlace(first, first), byPlace(second, first)], [-1, 0, 1])
   t.end()
 })

@@ -6,17 +6,17 @@ test('merging never lowers the floor of a channel, or of a prefix of its name', 
   const prng = new Prng('prefixes')
   const word = (): string => Array.from({ length: prng.whole(1, 6) }, () => prng.pick([...'abc:'])).join('')
   const floors = new PrefixFloors()
-  const added = Array.from({ length: 2000 }, () => ({ database: word(), name: word(), seq: prng.whole(1, 1e6) }))
-  for (const { database, name, seq } of added) floors.add(database, name, seq, 0)
+  const added = Array.from({ length: 2000 }, () => ({ tenant: word(), name: word(), seq: prng.whole(1, 1e6) }))
+  for (const { tenant, name, seq } of added) floors.add(tenant, name, seq, 0)
   const lowered = added.filter(
-    ({ database, name, seq }) => Math.min(floors.of(database, name, false), floors.of(database, '', true)) < seq,
+    ({ tenant, name, seq }) => Math.min(floors.of(tenant, name, false), floors.of(tenant, '', true)) < seq,
   )
   t.strictSame(lowered, [])
   t.equal(floors.highest, Math.max(...added.map(({ seq }) => seq)))
   t.end()
 })
 
-test('floors are exact up to the limit, and outdated ones make room', (t) => {
+test('floors are exact up to the limit, and outdated ones make space', (t) => {
   const floors = new PrefixFloors()
   for (let i = 1; i <= prefixFloorsMax; i++) floors.add(String.fromCharCode(64 + i), 'job:1', i, 0)
   floors.add('B', 'job:2', 100, 1)

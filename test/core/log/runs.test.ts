@@ -13,7 +13,7 @@ const range = (from: number, end: number): number[] => Array.from({ length: end 
 const batch = (from: number, end: number, more?: MessageFields) => range(from, end).map((n) => message('a', n, more))
 
 const produce = (from: number, end: number) => {
-  const claim = { subject: '', key: 'producer', settled: from }
+  const claim = { user: '', key: 'producer', ackedBelow: from }
   return range(from, end).map((number) => message('a', number, { claim, number }))
 }
 
@@ -41,9 +41,9 @@ const plant = <Target extends object>(t: Test, target: Target, name: keyof Targe
   t.teardown(() => Object.assign(target, { [name]: original }))
 }
 
-test('the limits on channels and lasting values count every message of a block', (t) => {
+test('the limits on channels and last values count every message of a block', (t) => {
   const publish = (prefix: string, count: number) => {
-    const node = new SingleNode({ channelsMax: 100, channelRetention: ['value*=newest:1d'] })
+    const node = new SingleNode({ maxChannels: 100, channelRetention: ['value*=newest:1d'] })
     return node.publish([message('a', 0), ...range(0, count).map((n) => message(`${prefix}${n}`, n))])?.ok
   }
   t.equal(publish('plain', 70), true)
@@ -54,14 +54,14 @@ test('the limits on channels and lasting values count every message of a block',
 })
 
 test('the limit on revocations counts every message of a block', (t) => {
-  const node = new SingleNode({ memoryBytes: 100 / revocationLimits.perByte })
-  const ban = (n: number) => toMessage({ kind: 'ban', database: 'main', subject: `${n}`, atMs: 1, untilMs: 2 })
+  const node = new SingleNode({ maxMemory: 100 / revocationLimits.perByte })
+  const ban = (n: number) => toMessage({ kind: 'ban', tenant: 'main', user: `${n}`, atMs: 1, untilMs: 2 })
   t.equal(codeOf(node.publish(range(0, 101).map(ban))), 'bad_request')
   t.equal(codeOf(node.publish(range(0, 100).map(ban))), 'ok')
   t.end()
 })
 
-test('a batch from a node that has not yet heard of a lasting value replaces it, and is kept whole', (t) => {
+test('a batch from a node that has not yet heard of a last value replaces it, and is kept whole', (t) => {
   const net = new SimulatedNetwork()
   const [old = missing()] = net.start(['old'], { channelRetention: ['a=newest:1d'] })
   const withoutRule = join(net, old)

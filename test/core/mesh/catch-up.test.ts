@@ -34,7 +34,7 @@ test('a new node commits what it copies before it joins, so members wait for it 
 
 test('a new node whose copies come slowly joins when it has them, and members do not wait for them', (t) => {
   const net = new SimulatedNetwork()
-  // Each frame has room for one record, and takes two milliseconds.
+  // Each frame has capacity for one record, and takes two milliseconds.
   const slow = { frameBytes: 1 }
   const [a] = net.start(['a'], slow)
   a?.publish(Array.from({ length: 1900 }, (_, i) => message('a', i)))
@@ -137,7 +137,7 @@ test('a new node joins soon, at any rate of messages', (t) => {
 /** Splits a cluster into these sides. Each letter is a node. */
 const split = (...names: readonly string[]) => {
   const net = new SimulatedNetwork()
-  const nodes = net.start([...names.join('')], { suspectMs: 1000 })
+  const nodes = net.start([...names.join('')], { suspectTimeoutMs: 1000 })
   const sideOf = ({ name }: SimulatedNode) => names.find((side) => side.includes(name))
   const pairs = nodes.flatMap((a) => nodes.filter((b) => sideOf(a) !== sideOf(b)).map((b) => [a, b] as const))
   for (const pair of pairs) net.cut(...pair)

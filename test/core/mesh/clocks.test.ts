@@ -16,7 +16,7 @@ const agree = (t: Test, net: SimulatedNetwork, nodes: readonly SimulatedNode[], 
   const channel = `${what}-${net.ms}`
   for (const node of nodes) {
     const outcome = settled(net, node, node.publish(message(channel, node.name)))
-    t.match(outcome, { ok: true, copies: nodes.length }, `${what}: published at ${node.name}`)
+    t.match(outcome, { ok: true, replicas: nodes.length }, `${what}: published at ${node.name}`)
   }
   net.pass(200)
   const [first] = nodes
@@ -52,16 +52,16 @@ for (const aheadMs of [2 * hour, -2 * hour, 400 * 24 * hour, 10 * minute, -10 * 
     together(net, nodes)
     agree(t, net, nodes, 'joined')
     net.pass(5000)
-    t.equal(c.status.clockAheadSeconds, aheadMs / 1000, 'it says that its clock is wrong')
+    t.equal(c.status.clock_ahead_seconds, aheadMs / 1000, 'it says that its clock is wrong')
     t.match(
       c.reports.filter(({ event }) => event === 'clock_differs'),
       [{ detail: { ahead_seconds: aheadMs / 1000 } }],
       'once in its log',
     )
-    for (const node of [a, b]) t.equal(node.status.clockAheadSeconds, undefined, `${node.name} says nothing`)
+    for (const node of [a, b]) t.equal(node.status.clock_ahead_seconds, undefined, `${node.name} says nothing`)
     c.aheadMs = 0
     net.pass(5000)
-    t.equal(c.status.clockAheadSeconds, undefined, 'until it is set right')
+    t.equal(c.status.clock_ahead_seconds, undefined, 'until it is set right')
     t.end()
   })
 
@@ -80,7 +80,7 @@ test('after all clocks are set back by hours every node can be restarted', (t) =
     agree(t, net, nodes, `${old.name} restarted`)
   }
   t.equal(abandoned(nodes), 0, 'no view change failed')
-  for (const node of nodes) t.equal(node.status.clockAheadSeconds, undefined, 'all clocks are right by now')
+  for (const node of nodes) t.equal(node.status.clock_ahead_seconds, undefined, 'all clocks are right by now')
   t.end()
 })
 
@@ -118,7 +118,11 @@ test('nodes that start together with different clocks begin with the middle one'
     const wrong = nodes.filter(({ aheadMs }) => aheadMs !== middle)
     net.pass(5000)
     for (const node of nodes)
-      t.equal(node.status.clockAheadSeconds !== undefined, wrong.includes(node) || new Set(skews).size === 3, node.name)
+      t.equal(
+        node.status.clock_ahead_seconds !== undefined,
+        wrong.includes(node) || new Set(skews).size === 3,
+        node.name,
+      )
   }
   t.end()
 })
@@ -159,6 +163,6 @@ test('a subscriber loses nothing when all nodes restart with clocks that were se
     if (answer.gap) gaps.push(answer.gap.reason)
   }
   t.strictSame(seen, [0, 1, 2, 3])
-  t.strictSame(gaps, ['unknown_origin'], 'told once')
+  t.strictSame(gaps, ['unknown_cursor'], 'told once')
   t.end()
 })

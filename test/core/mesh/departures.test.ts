@@ -11,7 +11,7 @@ const lossesAt = ({ reports }: SimulatedNode): readonly unknown[] =>
   reports.filter(({ event }) => event === 'member_lost').map(({ detail }) => detail?.['name'])
 
 test('a node that stops cleanly is shown as left, without a warning, and then forgotten', (t) => {
-  for (const options of [{ leftMs: 5000 }, { goneMs: 5000 }]) {
+  for (const options of [{ leftMs: 5000 }, { deadNodeTimeoutMs: 5000 }]) {
     const net = new SimulatedNetwork()
     const [a, , c] = net.start(['a', 'b', 'c'], options) as Three
     for (const type of ['drain', 'leave'] as const) net.step(c, { type })
@@ -26,9 +26,9 @@ test('a node that stops cleanly is shown as left, without a warning, and then fo
   t.end()
 })
 
-test('a crashed node is reported once, and shown until --gone-timeout', (t) => {
+test('a crashed node is reported once, and shown until --dead-node-timeout', (t) => {
   const net = new SimulatedNetwork()
-  const [a, , c] = net.start(['a', 'b', 'c'], { goneMs: 8000, leftMs: 1000 }) as Three
+  const [a, , c] = net.start(['a', 'b', 'c'], { deadNodeTimeoutMs: 8000, leftMs: 1000 }) as Three
   net.kill(c)
   net.pass(7000)
   t.equal(statesAt(a), 'alive,alive,down')
@@ -43,7 +43,7 @@ test('a removal reaches a node that was cut off at the time, and never hides a r
   const [a, b, c] = net.start(['a', 'b', 'c']) as Three
   net.kill(c)
   net.cut(a, b)
-  net.pass(coreDefaults.suspectMs + 1000)
+  net.pass(coreDefaults.suspectTimeoutMs + 1000)
   net.step(a, { type: 'info', info: { ...noInfo, removed: [b.id, c.id] } })
   net.pass(1000)
   t.strictSame([a, b].map(statesAt), ['alive', 'suspect,alive,suspect'])

@@ -250,7 +250,7 @@ test('an acknowledgement that arrives late does not take back a newer one', (t) 
   net.lose = (from) => from === b
   net.step(a, { type: 'received', from: b.id, message: batch(a, [], [0, 0, 0]) })
   net.pass(500)
-  t.match(a.outcomes.get(publisher), { ok: true, copies: 3 })
+  t.match(a.outcomes.get(publisher), { ok: true, replicas: 3 })
   t.end()
 })
 

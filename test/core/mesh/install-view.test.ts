@@ -8,7 +8,12 @@ type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 
 const start = (options: Partial<CoreOptions>) => {
   const net = new SimulatedNetwork()
-  const nodes = net.start(['a', 'b', 'c'], { suspectMs: 300, proposeMs: 100, heartbeatMs: 50, ...options }) as Three
+  const nodes = net.start(['a', 'b', 'c'], {
+    suspectTimeoutMs: 300,
+    proposeMs: 100,
+    heartbeatMs: 50,
+    ...options,
+  }) as Three
   const [a, b, c] = nodes
   const passUntil = (done: () => boolean): void => {
     for (let i = 0; i < 200 && !done(); i++) net.pass(25)
@@ -36,7 +41,7 @@ const idsOf = (node: SimulatedNode, channel: string): string[] =>
 const tipOf = (node: SimulatedNode): string => node.answers.get(node.poll('now', ['a']))?.cursor ?? ''
 
 test('a publish that only a minority has accepted is dropped, and answered when its node returns', (t) => {
-  const { nodes, a, b, split, heal, send } = start({ minMembers: 2 })
+  const { nodes, a, b, split, heal, send } = start({ quorum: 2 })
   a.net.lose = (from) => from === a
   const publisher = send(a, 'a', 'alone')
   split()
@@ -49,7 +54,7 @@ test('a publish that only a minority has accepted is dropped, and answered when 
 })
 
 test('a publish that the majority has committed without its node is answered with the id that it got there', (t) => {
-  const { a, b, split, heal, send } = start({ minMembers: 2 })
+  const { a, b, split, heal, send } = start({ quorum: 2 })
   a.net.lose = (_, to) => to === a
   const publisher = send(a, 'a', 1)
   split()

@@ -8,7 +8,7 @@ import { read, type Scenario, tipOf } from './scenarios.js'
 type Two = [SimulatedNode, SimulatedNode]
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 
-const majority = { minMembers: 2 }
+const majority = { quorum: 2 }
 const joining = { ...majority, founder: false }
 
 const stopCleanly = (node: SimulatedNode): void => {
@@ -51,19 +51,19 @@ export const frozenNodeFounds: Scenario = () => {
   return c.engine.ready ? undefined : `the new nodes never serve: ${c.status.unready}`
 }
 
-/** c crashes. The others then restart in turns, so often that none of them runs for `--gone-timeout`. */
+/** c crashes. The others then restart in turns, so often that none of them runs for `--dead-node-timeout`. */
 export const forgetAcrossRestarts: Scenario = () => {
-  const goneMs = 35_000
+  const deadNodeTimeoutMs = 35_000
   const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c'], { ...majority, goneMs }) as Three
+  const [a, b, c] = net.start(['a', 'b', 'c'], { ...majority, deadNodeTimeoutMs }) as Three
   let [older, younger] = [a, b]
   net.kill(c)
-  const endMs = net.ms + goneMs
+  const endMs = net.ms + deadNodeTimeoutMs
   const isListed = (): boolean => younger.status.members.some(({ name }) => name === 'c')
   while (net.ms < endMs - 12_000) {
     net.pass(10_000)
     stopCleanly(older)
-    const next = net.add(older.name, { ...joining, goneMs })
+    const next = net.add(older.name, { ...joining, deadNodeTimeoutMs })
     net.link(next, younger)
     net.until(() => next.engine.ready)
     older = younger
@@ -72,7 +72,7 @@ export const forgetAcrossRestarts: Scenario = () => {
   net.pass(endMs - net.ms - 1000)
   if (!isListed()) return 'the crashed node is forgotten too early'
   net.pass(3000)
-  return isListed() ? 'the crashed node is still listed after --gone-timeout' : undefined
+  return isListed() ? 'the crashed node is still listed after --dead-node-timeout' : undefined
 }
 
 /** Stops a, which has no `--join`, and starts it again after b has taken a further message. */
@@ -111,7 +111,7 @@ export const onlyNodeRestarts: Scenario = () => {
     const early = read(a, cursor)
     if (isJoined) net.link(a, net.add('c', { founder: false }))
     net.pass(2 * coreDefaults.bootstrapMs)
-    if (read(a, early.cursor).gap !== 'unknown_origin') return 'the gap is never reported'
+    if (read(a, early.cursor).gap !== 'unknown_cursor') return 'the gap is never reported'
   }
   return undefined
 }

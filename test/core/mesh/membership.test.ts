@@ -14,6 +14,6 @@ test('a new node without a peer port reports a gap immediately, because no clust
   const net = new SimulatedNetwork()
   const cursor = tipOf(net.add('former'))
   net.pass(10_000)
-  t.equal(read(net.add('a', { address: '' }), cursor).gap, 'unknown_origin')
+  t.equal(read(net.add('a', { address: '' }), cursor).gap, 'unknown_cursor')
   t.end()
 })

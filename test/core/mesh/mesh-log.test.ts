@@ -28,7 +28,7 @@ test('three nodes: published on one, read on another, the same order and ids on 
   const publishers = [a, b, c, a, b, c].map((node, i) => node.publish(message('a', i)))
   net.pass(20)
   const outcomes = publishers.map((publisher, i) => net.nodes[i % 3]?.outcomes.get(publisher))
-  t.ok(outcomes.every((outcome) => outcome?.ok && outcome.copies === 3))
+  t.ok(outcomes.every((outcome) => outcome?.ok && outcome.replicas === 3))
   t.ok(b.answers.get(waiting)?.messages.length)
   t.equal(a.texts().length, 6)
   t.strictSame(b.texts(), a.texts())
@@ -52,14 +52,14 @@ test('after a kill nothing acknowledged is lost, and the others continue at once
   const next = b.publish(message('a', 2))
   net.until(() => b.outcomes.has(next))
   compare(t, net.ms - killedMs, '<', 500, 'within half a second of virtual time')
-  t.match(b.outcomes.get(next), { ok: true, copies: 2 })
+  t.match(b.outcomes.get(next), { ok: true, replicas: 2 })
   net.pass(5)
   t.strictSame(b.texts(), [1, 2])
   t.strictSame(c.texts(), [1, 2])
   net.kill(b)
   const alone = c.publish(message('a', 3))
   net.until(() => c.outcomes.has(alone))
-  t.match(c.outcomes.get(alone), { ok: true, copies: 1 })
+  t.match(c.outcomes.get(alone), { ok: true, replicas: 1 })
   t.strictSame(c.texts(), [1, 2, 3])
   t.strictSame(broken(net), [])
   t.end()
@@ -131,7 +131,10 @@ test('after a split, each side gets the other’s messages once, marked as late'
 
 test('an unconfirmed publish has an unknown outcome, and a retry delivers it once', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { publishTimeoutMs: 500, suspectMs: 3000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { publishTimeoutMs: 500, suspectTimeoutMs: 3000 }) as [
+    SimulatedNode,
+    SimulatedNode,
+  ]
   net.cut(a, b)
   const key = { key: 'k', digest: 'd' }
   const publisher = a.publish(message('a', 1, key))
@@ -186,7 +189,7 @@ test('unacknowledgedBytes and queueMax limit unconfirmed messages', (t) => {
 })
 
 for (const limit of ['unacknowledged_bytes', 'publish_queue'])
-  test(`small publishes of one user leave room in ${limit} for the others`, (t) => {
+  test(`small publishes of one user leave capacity in ${limit} for the others`, (t) => {
     const net = new SimulatedNetwork()
     const options = limit === 'publish_queue' ? { queueMax: 100 } : { unacknowledgedBytes: 100_000 }
     const [a, b, c] = net.start(['a', 'b', 'c'], options) as [SimulatedNode, SimulatedNode, SimulatedNode]
@@ -203,7 +206,7 @@ for (const limit of ['unacknowledged_bytes', 'publish_queue'])
 
 test('unconfirmed messages cannot bring more channels than the memory holds', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { memoryBytes: 100_000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
   const publishers = Array.from({ length: 500 }, (_, i) => a.publish(message(`c${i}`, i)))
   t.match(a.outcomes.get(publishers.at(-1) ?? {}), { ok: false, limit: 'memory' })
@@ -214,13 +217,13 @@ test('unconfirmed messages cannot bring more channels than the memory holds', (t
 
 test('unconfirmed messages without a new channel or key reserve no memory', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { memoryBytes: 100_000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 0))
   net.until(() => a.texts().length === 1)
   net.cut(a, b)
   for (let i = 0; i < 500; i++) a.publish(message('a', i))
   net.pass(100)
-  const publisher = a.publish(message('new', 1, { database: 'other', key: 'k', digest: '' }))
+  const publisher = a.publish(message('new', 1, { tenant: 'other', key: 'k', digest: '' }))
   net.until(() => a.outcomes.has(publisher))
   t.match(a.outcomes.get(publisher), { ok: true })
   t.end()
@@ -250,13 +253,13 @@ test('a publish during a view change waits for the view, as many as queueMax', (
 test('min copies: refused when the view is too small, unknown when it shrinks meanwhile', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  const refused = a.publish(message('a', 1), { minCopies: 4 })
-  t.match(a.outcomes.get(refused), { ok: false, code: 'too_few_copies', unknown: false })
+  const refused = a.publish(message('a', 1), { minReplicas: 4 })
+  t.match(a.outcomes.get(refused), { ok: false, code: 'too_few_replicas', unknown: false })
   net.lose = (_, to) => to === c
-  const doubtful = a.publish(message('a', 2), { minCopies: 3 })
+  const doubtful = a.publish(message('a', 2), { minReplicas: 3 })
   net.kill(c)
   net.until(() => a.outcomes.has(doubtful))
-  t.match(a.outcomes.get(doubtful), { ok: false, code: 'too_few_copies', unknown: true })
+  t.match(a.outcomes.get(doubtful), { ok: false, code: 'too_few_replicas', unknown: true })
   net.until(() => b.view === 'ab')
   t.strictSame(b.texts(), [2], 'it was delivered all the same')
   t.end()
@@ -266,7 +269,7 @@ test('ack local is answered at once', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   const publisher = a.publish(message('a', 1), { ack: 'local' })
-  t.match(a.outcomes.get(publisher), { ok: true, copies: 1 })
+  t.match(a.outcomes.get(publisher), { ok: true, replicas: 1 })
   net.pass(10)
   t.strictSame(b.texts(), [1])
   const outcome = a.outcomes.get(publisher)
@@ -295,7 +298,7 @@ test('a node that leaves confirms messages until the others have a view without 
   const ms = net.ms
   const publisher = a.publish(message('a', 1))
   net.pass(10)
-  t.match([a.outcomes.get(publisher), a.view, c.engine.hasLeft], [{ ok: true, copies: 3 }, 'abc', false])
+  t.match([a.outcomes.get(publisher), a.view, c.engine.hasLeft], [{ ok: true, replicas: 3 }, 'abc', false])
   net.until(() => a.view === 'ab' && b.view === 'ab')
   compare(t, net.ms - ms, '<', 600, 'long before it could be suspected')
   net.pass(50)
@@ -321,7 +324,7 @@ test('a restart is a new life: the old one is replaced, and has no part in views
 
 test('dead origins are forgotten when no cursor can need them', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs: 1000, observerLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { retentionMs: 1000, maxObserverLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 1))
   net.pass(10)
   const { cursor } = read(a, a.answers.get(a.poll('earliest', ['x']))?.cursor ?? '')
@@ -428,6 +431,6 @@ test('a lagging node reports no gap to a subscriber that comes from a faster one
   const { cursor } = read(c, c.answers.get(c.poll('earliest', ['a']))?.cursor ?? '')
   t.match(read(a, cursor), { gap: undefined, texts: { length: 0 } })
   net.pass(6000)
-  t.match(read(a, cursor), { gap: 'unknown_origin' }, 'but if it stays unknown')
+  t.match(read(a, cursor), { gap: 'unknown_cursor' }, 'but if it stays unknown')
   t.end()
 })

@@ -8,7 +8,7 @@ import { read, tipOf } from './scenarios.js'
 class BusyCluster {
   readonly net = new SimulatedNetwork()
 
-  constructor(readonly minMembers: number) {}
+  constructor(readonly quorum: number) {}
 
   get running(): SimulatedNode[] {
     return this.net.nodes.filter(({ up }) => up)
@@ -22,7 +22,7 @@ class BusyCluster {
   /** Starts nodes `apartMs` after each other, and waits until all running nodes form one view. */
   start(names: string, apartMs = 0): void {
     for (const name of names) {
-      const node = this.net.add(name, { minMembers: this.minMembers, founder: name === 'a' })
+      const node = this.net.add(name, { quorum: this.quorum, founder: name === 'a' })
       for (const other of this.running) this.net.link(node, other)
       this.pass(apartMs)
     }
@@ -61,9 +61,9 @@ const operations: readonly [title: string, names: string, operate: (cluster: Bus
 ]
 
 for (const [title, names, operate] of operations)
-  for (const minMembers of [1, 2])
-    test(`no gap: ${title}, with --min-members ${minMembers}`, (t) => {
-      const cluster = new BusyCluster(minMembers)
+  for (const quorum of [1, 2])
+    test(`no gap: ${title}, with --quorum ${quorum}`, (t) => {
+      const cluster = new BusyCluster(quorum)
       cluster.start(names, 700)
       const cursors = cluster.running.map(tipOf)
       operate(cluster)

@@ -8,7 +8,7 @@ import { read, type Scenario, tipOf } from './scenarios.js'
 type Two = [SimulatedNode, SimulatedNode]
 type Options = Partial<CoreOptions>
 
-const majority = { minMembers: 2 }
+const majority = { quorum: 2 }
 
 /** Starts a and b, which acknowledge a first message. The cursors lie before and after that message. */
 const startOldCluster = (options: Options) => {
@@ -218,10 +218,10 @@ export const memberCopiesOrphans: Scenario = () => {
 export const observersHoldOrphans: Scenario = () => {
   for (const options of [{}, majority, { isWorker: true }]) {
     const { net, members, cursors, dieWithout } = startOldCluster(options)
-    const holder = net.observe('o', members, { ...options, observerLagMs: 60_000 })
+    const holder = net.observe('o', members, { ...options, maxObserverLagMs: 60_000 })
     net.until(() => holder.engine.ready)
     dieWithout(holder)
-    const second = net.observe('p', [holder], { ...options, observerLagMs: 60_000 })
+    const second = net.observe('p', [holder], { ...options, maxObserverLagMs: 60_000 })
     net.until(() => second.engine.ready)
     const [a] = net.start(['a', 'b'], options) as Two
     net.offer(holder, a)

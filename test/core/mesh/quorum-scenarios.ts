@@ -1,4 +1,4 @@
-// Two faults at once under `--min-members` (rule R11). Each scenario returns what went wrong, or undefined.
+// Two faults at once under `--quorum` (rule R11). Each scenario returns what went wrong, or undefined.
 import { coreDefaults } from '../../../src/core/options.js'
 import { noInfo } from '../../../src/core/status.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -7,13 +7,13 @@ import { read, type Scenario, tipOf } from './scenarios.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 
-const majority = { minMembers: 2 }
-const noticeMs = coreDefaults.suspectMs + 1500
+const majority = { quorum: 2 }
+const noticeMs = coreDefaults.suspectTimeoutMs + 1500
 
 /** Starts a new incarnation that reaches all running nodes except `cutOff`. */
-const restart = (old: SimulatedNode, minMembers = 2, cutOff?: SimulatedNode): SimulatedNode => {
+const restart = (old: SimulatedNode, quorum = 2, cutOff?: SimulatedNode): SimulatedNode => {
   const { net } = old
-  const node = net.add(old.name, { minMembers, founder: false })
+  const node = net.add(old.name, { quorum, founder: false })
   if (cutOff) net.cut(node, cutOff)
   for (const other of net.nodes) net.link(node, other)
   return node
@@ -118,21 +118,21 @@ export const plannedRestartWhileOneIsDown: Scenario = () => {
 export const evenClustersRecover: Scenario = () => {
   for (const names of ['ab', 'abcd']) {
     const net = new SimulatedNetwork()
-    const minMembers = names.length / 2 + 1
-    const nodes = net.start([...names], { minMembers })
+    const quorum = names.length / 2 + 1
+    const nodes = net.start([...names], { quorum })
     const [survivor, crashed] = [nodes.at(-1), nodes[0]] as [SimulatedNode, SimulatedNode]
     const cursor = tipOf(survivor)
-    for (const node of nodes.slice(0, minMembers - 1)) net.kill(node)
+    for (const node of nodes.slice(0, quorum - 1)) net.kill(node)
     net.pass(1000)
-    const node = restart(crashed, minMembers)
+    const node = restart(crashed, quorum)
     net.pass(10_000)
-    if (!node.engine.ready) return `${minMembers} of ${names.length}: ${node.status.unready}`
-    if (read(node, cursor).gap) return `${minMembers} of ${names.length} reports a needless gap`
+    if (!node.engine.ready) return `${quorum} of ${names.length}: ${node.status.unready}`
+    if (read(node, cursor).gap) return `${quorum} of ${names.length} reports a needless gap`
   }
   return undefined
 }
 
-export const removalKeepsMinMembers: Scenario = () => {
+export const removalKeepsQuorum: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
   const cursor = tipOf(a)

@@ -82,7 +82,7 @@ export const tipOf = (node: SimulatedNode): string => node.answers.get(node.poll
 const retentionMs = 1000
 
 /** Here a silent node counts as gone almost at once, so that the others forget it. */
-const forgetful = { retentionMs, goneMs: 1000 }
+const forgetful = { retentionMs, deadNodeTimeoutMs: 1000 }
 
 /** Long enough for a dead origin to be forgotten: a view changes for that once in ten seconds. */
 const forgottenMs = 40_000
@@ -217,7 +217,7 @@ export const machineSleeps: Scenario = () => sleepsAfter(0) ?? sleepsAfter(6000)
 /** A subscriber waits at a node that founded a cluster of its own. It then joins nodes that forget a dead one. */
 export const subscriberWaitsAhead: Scenario = () => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs, observerLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { retentionMs, maxObserverLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 'old'))
   net.pass(50)
   net.kill(b)
@@ -255,7 +255,7 @@ export const silentNodeDies: Scenario = () => {
 
 /** How many lives of a node publish something. */
 const lifeCount = 130
-/** Cursors have room for far fewer. */
+/** Cursors have capacity for far fewer. */
 const cursorOriginsMax = 90
 
 const say = (net: SimulatedNetwork, node: SimulatedNode): boolean => {
@@ -505,7 +505,7 @@ export const observerOutlivesMembers: Scenario = () => {
 /** A node copies the log of a dead origin, which the members forget before that node enters their view. */
 export const joinWhileForgetting: Scenario = () => {
   const net = new SimulatedNetwork()
-  const options = { retentionMs: 300, observerLagMs: 100 }
+  const options = { retentionMs: 300, maxObserverLagMs: 100 }
   const [a, b, dead] = net.start(['a', 'b', 'x'], options) as [SimulatedNode, SimulatedNode, SimulatedNode]
   dead.publish(message('a', 0))
   net.pass(20)

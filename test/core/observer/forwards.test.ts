@@ -51,9 +51,9 @@ test('the beginning of a batch whose end is lost does not join the next publish'
 
 test("a member's refusal reaches the client", (t) => {
   const { net, observer } = start()
-  const publisher = observer.publish(message('a', 1), { minCopies: 3 })
+  const publisher = observer.publish(message('a', 1), { minReplicas: 3 })
   net.pass(50)
-  t.match(observer.outcomes.get(publisher), { code: 'too_few_copies', unknown: false })
+  t.match(observer.outcomes.get(publisher), { code: 'too_few_replicas', unknown: false })
   t.end()
 })
 
@@ -144,7 +144,7 @@ test('a confirmed publish succeeds although its member dies before the observer 
 test('a publish does not circle among observers that follow each other', (t) => {
   const { net, b, observer, intercept } = start()
   const frames = intercept()
-  const forward = { type: 'forward', number: 1, ageMs: 0, ack: 'all', minCopies: 1, more: false } as const
+  const forward = { type: 'forward', number: 1, ageMs: 0, ack: 'all', minReplicas: 1, more: false } as const
   for (const { id } of [observer, b, b])
     net.step(observer, { type: 'received', from: b.id, message: { ...forward, observer: id, messages: [large(1)] } })
   t.strictSame(

@@ -6,7 +6,7 @@ import { read, type Scenario, tipOf } from '../mesh/scenarios.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 
-const { observerLagMs, suspectMs } = coreDefaults
+const { maxObserverLagMs, suspectTimeoutMs } = coreDefaults
 
 const isolate = (net: SimulatedNetwork, node: SimulatedNode, others: readonly SimulatedNode[]): void => {
   for (const other of others) net.cut(node, other)
@@ -26,7 +26,7 @@ export const sourceIsCutOff: Scenario = () => {
     const publishers = [observer.publish(message('a', 1)), observer.publish(message('a', 2, { key: 'k', digest: 'd' }))]
     net.pass(10)
     if (!isReached) net.cut(source, observer)
-    net.pass(2 * suspectMs + 1000)
+    net.pass(2 * suspectTimeoutMs + 1000)
     if (sourceOf(observer) === source.name) return 'it stays on the smaller side'
     const told = publishers.map((publisher) => observer.outcomes.get(publisher))
     if (!told.every((outcome) => outcome && (outcome.ok || outcome.unknown))) return `it says ${JSON.stringify(told)}`
@@ -48,7 +48,7 @@ export const observersLoseMembers: Scenario = () => {
   net.pass(5000)
   if (!chain.every(({ engine }) => engine.ready)) return 'they are not ready'
   net.cut(member, first)
-  net.pass(observerLagMs + 300)
+  net.pass(maxObserverLagMs + 300)
   for (let seconds = 0; seconds < 20; seconds++, net.pass(1000))
     for (const { engine, name } of chain) if (engine.ready) return `${name} is ready and deaf`
   net.mend(member, first)
@@ -64,7 +64,7 @@ export const linkIsSlow: Scenario = () => {
   net.pass(1000)
   const sinceMs = net.ms
   net.delay = (_, to) => (to === observer ? 2 * (net.ms - sinceMs) : 0)
-  net.pass(1.5 * observerLagMs + 500)
+  net.pass(1.5 * maxObserverLagMs + 500)
   return observer.engine.ready ? 'it is ready, and far behind' : undefined
 }
 
@@ -151,7 +151,7 @@ export const observerMissesRestart: Scenario = () => {
   net.pass(100)
   net.link(a, net.add('b', { ...options, founder: false }))
   for (; observer.engine.ready; net.pass(100)) if (read(observer, tipOf(a)).gap) return 'a gap where nothing is missing'
-  net.pass(2 * observerLagMs)
+  net.pass(2 * maxObserverLagMs)
   return tipOf(a).includes(b.id) ? 'the dead node is never forgotten' : undefined
 }
 
@@ -170,7 +170,7 @@ export const observerMissesQuietRestart: Scenario = () => {
   return undefined
 }
 
-const majority = { minMembers: 2 }
+const majority = { quorum: 2 }
 
 export const memberIsCutOff: Scenario = () => {
   const net = new SimulatedNetwork()
@@ -180,10 +180,10 @@ export const memberIsCutOff: Scenario = () => {
   net.offer(observer, b)
   isolate(net, c, [a, b])
   const alone = [c.publish(message('a', 'alone')), c.publish(message('a', 'local'), { ack: 'local' })]
-  net.pass(suspectMs + 1500)
+  net.pass(suspectTimeoutMs + 1500)
   a.publish(message('a', 'majority'))
   net.pass(1000)
-  if (!/--min-members/.test(JSON.stringify(c.reports)) || c.engine.ready) return 'it is ready alone'
+  if (!/--quorum/.test(JSON.stringify(c.reports)) || c.engine.ready) return 'it is ready alone'
   if (observer.texts().length !== 1) return 'its observer stays with it'
   const cursor = tipOf(a)
   for (const other of [a, b]) net.mend(c, other)
@@ -201,7 +201,7 @@ export const memberReturnsDuringPublish: Scenario = () => {
   const [a, b, c] = members as Three
   isolate(net, c, [a, b])
   c.publish(message('a', 'alone'))
-  net.pass(suspectMs + 1500)
+  net.pass(suspectTimeoutMs + 1500)
   net.lose = (from, to, sent) => from === b && to === a && sent.type === 'batch'
   a.publish(message('a', 'majority'))
   net.until(() => b.texts().length === 1)
@@ -217,7 +217,7 @@ export const emptyNodeCompletesMajority: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
   isolate(net, c, [a, b])
-  net.pass(suspectMs + 1500)
+  net.pass(suspectTimeoutMs + 1500)
   // b acknowledges a message that a holds, and cannot commit before its own.
   net.lose = (from, to, sent) => from === b && to === a && sent.type === 'batch' && sent.records.length === 0
   a.publish(message('a', 'first'))
@@ -245,6 +245,6 @@ export const sourceFallsSilent: Scenario = () => {
   const source = members.find(({ name }) => name === observer.status.observer?.source)
   net.lose = (from, to, { type }) => from === source && to === observer && type !== 'pong'
   source?.publish(message('a', 'later'))
-  net.pass(2 * coreDefaults.suspectMs)
+  net.pass(2 * coreDefaults.suspectTimeoutMs)
   return observer.texts().join() === 'later' ? undefined : 'the observer stays with its silent source'
 }

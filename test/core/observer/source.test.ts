@@ -9,7 +9,7 @@ import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-ne
 import { message, nodeId } from '../../support/single-node.js'
 import { read, tipOf } from '../mesh/scenarios.js'
 
-const { suspectMs, observerLagMs } = coreDefaults
+const { suspectTimeoutMs, maxObserverLagMs } = coreDefaults
 
 /** Starts a member with one message, and an observer that has not heard from it yet. */
 const start = () => {
@@ -47,10 +47,10 @@ test('an observer becomes ready only by the answer to its latest request, from i
   say({ ...following, stream: 99 } as PeerMessage)
   say(following, nodeId(9))
   t.equal(observer.state, 'joining')
-  t.strictSame(observer.status.observer, { source: net.nodes[0]?.id, isCaughtUp: false })
+  t.strictSame(observer.status.observer, { source: net.nodes[0]?.id, caught_up: false })
   say(following)
   t.equal(observer.state, 'ready')
-  t.match(observer.status.observer, { source: /^a$/, isCaughtUp: true, behindMs: Number })
+  t.match(observer.status.observer, { source: /^a$/, caught_up: true, behind_ms: Number })
   t.end()
 })
 
@@ -85,7 +85,7 @@ test('an observer counts as current only while its source says that it still sen
   const { net, observer, say } = start()
   net.until(() => observer.engine.ready)
   net.lose = (_, __, { type }) => type === 'pong'
-  net.pass(observerLagMs + 100)
+  net.pass(maxObserverLagMs + 100)
   const pong = { type: 'pong', sentMs: net.ms, behindMs: 0, isFollowed: true, rank: 3 } as const
   say({ ...pong, isFollowed: false })
   say(pong, nodeId(9))
@@ -103,7 +103,8 @@ test('an observer gives up a silent source, although bytes of another node keep 
   net.until(() => observer.engine.ready)
   net.cut(a, observer)
   const publisher = observer.publish(message('a', 2))
-  for (let ms = 0; ms <= suspectMs; ms += 100, net.pass(100)) net.step(observer, { type: 'receiving', from: nodeId(9) })
+  for (let ms = 0; ms <= suspectTimeoutMs; ms += 100, net.pass(100))
+    net.step(observer, { type: 'receiving', from: nodeId(9) })
   t.match(observer.outcomes.get(publisher), { code: 'outcome_unknown' })
   t.end()
 })
@@ -121,9 +122,9 @@ for (const type of ['linked', 'unlinked'] as const)
 test('an observer whose machine was suspended serves again only after it has caught up anew', (t) => {
   const { net, observer } = start()
   net.until(() => observer.engine.ready)
-  observer.aheadMs += 2 * observerLagMs
+  observer.aheadMs += 2 * maxObserverLagMs
   t.equal(observer.refusals.get(observer.poll('now', ['a'])), 'not_ready')
-  t.equal(observer.status.observer?.isCaughtUp, false)
+  t.equal(observer.status.observer?.caught_up, false)
   net.pass(500)
   t.equal(observer.engine.ready, true)
   t.end()
@@ -158,7 +159,7 @@ test('an observer that has fallen behind wakes its subscribers once for many com
   step({
     type: 'poll',
     subscriber: {},
-    database: 'main',
+    tenant: 'main',
     channels: ['a'],
     from: 'now',
     limit: 1000,

@@ -1,6 +1,6 @@
 // When leases, states and lists are written, and who stays listed while a node cannot see renewals.
 import { test } from 'tap'
-import { isLeaseDatabase, joinPresenceName, splitPresenceName } from '../../../src/core/channels/names.js'
+import { isLeaseTenant, joinPresenceName, splitPresenceName } from '../../../src/core/channels/names.js'
 import { Leases } from '../../../src/core/presence/leases.js'
 import { OwnPublishes } from '../../../src/core/presence/own-publishes.js'
 import type { Subscriber } from '../../../src/core/step.js'
@@ -23,16 +23,16 @@ import {
 /** Counts what the node commits from now on, by kind. Each of these messages is sent to the whole cluster. */
 const countWrites = (node: SingleNode): Record<string, number> => {
   const counts: Record<string, number> = {}
-  node.engine.channels[0]?.taps.push(({ database, channel }) => {
-    const kind = isLeaseDatabase(database) ? splitPresenceName(channel)[3] : 'list'
+  node.engine.channels[0]?.taps.push(({ tenant, channel }) => {
+    const kind = isLeaseTenant(tenant) ? splitPresenceName(channel)[3] : 'list'
     counts[kind] = (counts[kind] ?? 0) + 1
   })
   return counts
 }
 
 /** A lease that another node has written, and does not renew. */
-const leaseOf = (id: string, ttlMs: number, visit = '') => ({
-  ...record(joinPresenceName(room, id, visit, 'lease'), JSON.stringify({ id })),
+const leaseOf = (id: string, ttlMs: number, presenceSession = '') => ({
+  ...record(joinPresenceName(room, id, presenceSession, 'lease'), JSON.stringify({ id })),
   ttlMs,
 })
 
@@ -179,7 +179,7 @@ test('a pause does not delay a member who leaves explicitly', (t) => {
 })
 
 test('after a pause, the count of a large room neither drops nor includes users who were never counted', (t) => {
-  const [node] = withAnn({ presenceMembersMax: 2 })
+  const [node] = withAnn({ maxPresenceMembers: 2 })
   node.publish(['bo', 'cy'].map((id) => leaseOf(id, 5000)))
   node.pass(2000)
   node.publish(leaseOf('dan', 1000))
@@ -192,7 +192,7 @@ test('after a pause, the count of a large room neither drops nor includes users 
   t.end()
 })
 
-test('a pause spares a member for its latest lease, although another visit has ended before', (t) => {
+test('a pause spares a member for its latest lease, although another presence session has ended before', (t) => {
   const [node] = withAnn()
   node.publish([leaseOf('bo', 5000, 'open'), leaseOf('bo', 500, 'closed')])
   node.pass(2000)

@@ -40,7 +40,7 @@ test('a member with polls stays for the timeout after the last one', (t) => {
 })
 
 test('a large room has a count only, and lists its members again when it shrinks', (t) => {
-  const node = new SingleNode({ presenceMembersMax: 2 })
+  const node = new SingleNode({ maxPresenceMembers: 2 })
   const [subscriber = {}] = ['ann', 'bo', 'cy'].map((id) => enter(node, id))
   node.pass(2500)
   t.strictSame(listOf(node), { count: 3 })
@@ -51,7 +51,7 @@ test('a large room has a count only, and lists its members again when it shrinks
 })
 
 test('a list that would be too large has a count only, and states outlast that', (t) => {
-  const node = new SingleNode({ presenceMembersMax: 1000 })
+  const node = new SingleNode({ maxPresenceMembers: 1000 })
   const ids = ['ann', 'bo']
   for (const id of ids) enter(node, id)
   node.publish(ids.map((id) => stateOf(id, { text: 'x'.repeat(listBytesMax / 2) })))
@@ -72,7 +72,7 @@ test('a refused poll makes no member', (t) => {
 })
 
 test('members stay when the quota for channels refuses new ones', (t) => {
-  const node = new SingleNode({ channelsMax: 3, databaseShare: 100 })
+  const node = new SingleNode({ maxChannels: 3, maxTenantShare: 100 })
   enter(node, 'ann')
   node.pass(2500)
   for (let i = 0; i < 5; i++) enter(node, 'bo', `presence:${i}`)
@@ -101,7 +101,7 @@ test('a paused node refuses a forwarded batch of states as a whole or not at all
     [5000, true],
   ] as const) {
     const [node, observer] = [new SingleNode(), new SingleNode().engine.id]
-    const forward = { type: 'forward', observer, number: 1, ageMs: 0, ack: 'all', minCopies: 1 } as const
+    const forward = { type: 'forward', observer, number: 1, ageMs: 0, ack: 'all', minReplicas: 1 } as const
     node.pass(12_000)
     node.ms += 30_000
     node.received(observer, { ...forward, messages: [stateOf('ann', {})], more: true })
@@ -131,6 +131,6 @@ test("a state counts twice towards its user's limit, because the cluster keeps a
   const node = new SingleNode()
   const states = Array.from({ length: upkeepLimits.withStates / 2 }, (_, i) => stateOf('ann', {}, `${room}${i}`))
   t.equal(node.publish(states, { payer: 'ann' })?.ok, true)
-  t.match(node.publish(stateOf('ann', {}), { payer: 'ann' }), { limit: 'budget' })
+  t.match(node.publish(stateOf('ann', {}), { payer: 'ann' }), { limit: 'user_quota' })
   t.end()
 })

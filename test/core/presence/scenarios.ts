@@ -1,4 +1,4 @@
-import { joinPresenceName, leaseDatabaseOf } from '../../../src/core/channels/names.js'
+import { joinPresenceName, leaseTenantOf } from '../../../src/core/channels/names.js'
 import type { Owned } from '../../../src/core/log/record.js'
 import type { Membership, Subscriber } from '../../../src/core/step.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -22,7 +22,7 @@ export const listOf = (
 }
 
 export const record = (channel: string, tail: string): Owned => ({
-  database: leaseDatabaseOf('main'),
+  tenant: leaseTenantOf('main'),
   channel,
   head: '',
   tail,
@@ -32,12 +32,12 @@ export const record = (channel: string, tail: string): Owned => ({
 export const stateOf = (id: string, state: object, channel = room): Owned =>
   record(joinPresenceName(channel, id, '', 'update'), JSON.stringify(state))
 
-export const leaveOf = (id: string, visit: string, channel = room): Owned =>
-  record(joinPresenceName(channel, id, visit, 'left'), 'left')
+export const leaveOf = (id: string, presenceSession: string, channel = room): Owned =>
+  record(joinPresenceName(channel, id, presenceSession, 'left'), 'left')
 
-/** Opens a stream of Ann in this visit. */
-export const openTab = (node: SingleNode, visit: string): Subscriber =>
-  node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), visit }] }).subscriber
+/** Opens a stream of Ann in this presence session. */
+export const openTab = (node: SingleNode, presenceSession: string): Subscriber =>
+  node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), presenceSession }] }).subscriber
 
 /** Returns the lowest count of members during this time. */
 export const leastDuring = (node: SingleNode, ms: number): number => {
@@ -86,8 +86,8 @@ export const roomIsQuiet: Scenario = () => {
 
 export const otherMessagesPass: Scenario = () => {
   const [node] = withAnn({ retentionBytes: 5000 })
-  // Each of these databases holds less than the leases do, so that the leases would be the first to give way.
-  for (let i = 0; i < 50; i++) node.publish(message('a', 0, { database: `d${i}` }))
+  // Each of these tenants holds less than the leases do, so that the leases would be the first to give way.
+  for (let i = 0; i < 50; i++) node.publish(message('a', 0, { tenant: `d${i}` }))
   return stays(node, 3000)
 }
 

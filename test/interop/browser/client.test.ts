@@ -33,7 +33,7 @@ const page = (
   window.statuses = []
   window.error = ''
   try {
-    const bus = connect({ servers: ${JSON.stringify(servers)}, transport: '${transport}', checkMs: 500, ...${JSON.stringify(token && { token })} })
+    const bus = connect({ servers: ${JSON.stringify(servers)}, transport: '${transport}', pingIntervalMs: 500, ...${JSON.stringify(token && { token })} })
     const onStatus = (status) => window.statuses.push(status)
     const subscription = bus.subscribe(['a'], (event) => void window.seen.push(event.message?.n ?? event.type), { onStatus })
     subscription.done.catch((error) => { window.error = String(error) })

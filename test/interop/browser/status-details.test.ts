@@ -37,7 +37,7 @@ test('the list of channels has figures, follows the search, and says why it is e
   for (const channel of ['a', 'a', 'b']) await publish(node, channel, { channel })
   await view.shows('#channel-rows [data-title=Messages]', /^2$/)
   await view.follow('a')
-  await view.shows('#top-tables', /Top databases on a/)
+  await view.shows('#top-tables', /Top tenants on a/)
   await view.follow('b')
   await view.shows('#tail bdi', /^\{"channel":"b"\}$/)
   t.equal(await page.locator('#tail li').count(), 1, 'the former channel is gone')
@@ -101,7 +101,7 @@ test('the page shows warnings, workers, broken links and the loss of all nodes',
 
   const [own] = status.members
   const other = (name: string, more: object) => ({ ...own, id: name, name, url: '', self: false, ...more })
-  const members = [own, other('node-2', { unheard: [own?.id] }), other('node-3', { state: 'down', heardMs: 5000 })]
+  const members = [own, other('node-2', { unheard: [own?.id] }), other('node-3', { state: 'down', heard_ms: 5000 })]
   await report({ members, warnings: ['it is full'] })
   await view.shows('#sentence.bad', /^node-3 is down\.$/)
   t.equal(await page.textContent('#node-rows .bad'), 'down for 5 s')

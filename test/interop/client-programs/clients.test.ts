@@ -56,7 +56,7 @@ test("other people's clients get and publish each message once while a node rest
   wanted.forEach(requireProgram)
   const folder = build()
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const cluster = await TestProcesses.launch(2, ['--stream-heartbeat', '1'])
+  const cluster = await TestProcesses.launch(2, ['--heartbeat-interval', '1'])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

@@ -30,6 +30,6 @@ for (const framework of ['express', 'fastify'])
     }
     const headers = { 'content-type': 'application/json' }
     const response = await fetch(`${url}/news`, { method: 'POST', headers, body: '{"text":"hello"}' })
-    t.match(await response.json(), { copies: 1 })
+    t.match(await response.json(), { replicas: 1 })
     t.strictSame(await got.first(3), ['hello', 'hello', 'hello'])
   })

@@ -62,7 +62,7 @@ test('Prometheus accepts its configuration', (t) => {
 })
 
 test('the alerts about room fire on the metrics of a full node, and not on those of an empty one', async (t) => {
-  const nodes = await startNodes(t, 2, { maxStreams: 5, balance: 'off' })
+  const nodes = await startNodes(t, 2, { maxStreamingConnections: 5, balance: 'off' })
   const scrape = async (instance: string): Promise<readonly object[]> => {
     const { text } = await ask(nodes[0]?.url ?? '', 'GET', '/metrics', undefined, 30_000)
     return Array.from(text.matchAll(/^(carillon_\w+)(?:\{(.*)\})? (\d+)$/gm), ([, name, labels = '', value]) => ({
@@ -76,7 +76,7 @@ test('the alerts about room fire on the metrics of a full node, and not on those
   await until('no node may fail', () => nodes.every(({ monitor }) => monitor.shortfall === 5))
   const input_series = [...empty, ...(await scrape('full'))]
   for (const { body } of streams) await body?.cancel()
-  const expr = 'count by (instance) (ALERTS{alertstate="firing", alertname=~".*(NearLimit|Full|NoFailoverRoom)"})'
+  const expr = 'count by (instance) (ALERTS{alertstate="firing", alertname=~".*(NearLimit|Full|NoFailoverCapacity)"})'
   const promql_expr_test = [{ expr, eval_time: '9m', exp_samples: [{ labels: '{instance="full"}', value: 3 }] }]
   const cwd = t.testdir({
     'alerts.yml': read('docs/deploy/alerts.yml'),

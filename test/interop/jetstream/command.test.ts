@@ -22,7 +22,7 @@ test('a cluster on JetStream, from the command line', async (t) => {
   })
 
   await t.test('the client library spreads over the nodes and continues at the next one', async (t) => {
-    const bus = connect({ servers: [cluster.urls[0] ?? ''], database: 'main' })
+    const bus = connect({ servers: [cluster.urls[0] ?? ''], tenant: 'main' })
     t.teardown(() => bus.close())
     const got: unknown[] = []
     const { id: first } = await bus.publish('b', { n: 0 })
@@ -42,7 +42,7 @@ test('a cluster on JetStream, from the command line', async (t) => {
     t.match(status.stdout, /^node-1 at \S+ is ready/)
     t.match(status.stdout, /^main +carillon_main +following/m)
     const { log } = JSON.parse((await ask(cluster.urls[0] ?? '', 'GET', '/cluster')).text)
-    t.match(log, { kind: 'jetstream', state: 'connected', streams: [{ database: 'main', lag: 0, replicas: 1 }] })
+    t.match(log, { kind: 'jetstream', state: 'connected', streams: [{ tenant: 'main', lag: 0, replicas: 1 }] })
   })
 
   await t.test('verify has no links to cut there', async (t) => {

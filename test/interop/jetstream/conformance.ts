@@ -49,14 +49,14 @@ export const onJetStream = async (
       nodes[place] = await start(place)
     },
     lose,
-    forget: async (database) => {
-      await manager.streams.purge(formatStreamName('carillon', database))
+    forget: async (tenant) => {
+      await manager.streams.purge(formatStreamName('carillon', tenant))
       // Fills the rings of the nodes, too.
       for (const place of nodes.keys()) {
         await nodeOf(place).close()
         nodes[place] = await start(place)
       }
     },
-    foreign: { cursor: ofAnotherMesh(), reason: 'other_log' },
+    foreign: { cursor: ofAnotherMesh(), reason: 'log_replaced' },
   }
 }

@@ -32,7 +32,7 @@ export const verifyUnderElections = async (t: Test, seconds: number, flags: read
   const { servers, manager } = await startNatsCluster(t)
   const cli = new Cli(['verify', '--jetstream', urlsOf(servers), '--duration', `${seconds}`, ...flags])
   t.teardown(() => cli.process.kill('SIGTERM'))
-  const streams = ['main', 'main\u0001'].map((database) => formatStreamName('carillon-verify', database))
+  const streams = ['main', 'main\u0001'].map((tenant) => formatStreamName('carillon-verify', tenant))
   await leaderOf(manager, servers, streams[1] ?? '')
   let kills = 0
   for (const endMs = performance.now() + (seconds - 5) * 1000; performance.now() < endMs; kills++) {

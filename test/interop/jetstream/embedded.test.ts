@@ -8,10 +8,10 @@ test('the Socket.IO adapter and attach outlast a restart of NATS', async (t) => 
   const servers = await startNats(t)
   const start = (name: string) => embed(t, { ...nodeOptions, name, jetstream: urlsOf(servers) })
   const nodes = [await start('a'), await start('b')] as const
-  await until('both nodes', () => nodes.every(({ ready, members }) => ready && members.length === 2))
+  await until('both nodes', () => nodes.every(({ ready, peers }) => ready && peers.length === 2))
   await checkTwoNodes(t, nodes, async () => {
     await servers[0]?.end()
-    await until('the nodes miss each other', () => nodes.every(({ members }) => members.length === 1))
+    await until('the nodes miss each other', () => nodes.every(({ peers }) => peers.length === 1))
     return () => servers[0]?.start()
   })
 })

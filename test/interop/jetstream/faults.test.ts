@@ -86,7 +86,7 @@ test('continues after the servers were away', async (t) => {
   t.strictSame((await read(node, cursor)).texts, [2], 'what is kept is still given')
   await server.start()
   await ready(node)
-  t.match(await send(node, 3), { copies: 1 })
+  t.match(await send(node, 3), { replicas: 1 })
   t.strictSame((await read(node, cursor)).texts, [2, 3], 'and all goes on')
 })
 
@@ -100,7 +100,7 @@ test('a server that does not answer', async (t) => {
   t.match(await send(node, 3), { code: 'not_ready', unknown: false })
   server.signal('SIGCONT')
   await ready(node)
-  t.match(await send(node, 2, 'k'), { copies: 1 }, 'again, with its key')
+  t.match(await send(node, 2, 'k'), { replicas: 1 }, 'again, with its key')
   t.strictSame((await read(node, cursor)).texts, [2], 'it is there once')
 })
 
@@ -112,7 +112,7 @@ test('continues after a stream was deleted and created again', async (t) => {
   await manager.streams.delete(stream)
   await until('it takes messages again', async () => 'ids' in (await send(node, 'new')), 30_000)
   const page = await read(node, cursor)
-  t.match(page, { gap: 'unknown_origin', texts: ['new'] })
+  t.match(page, { gap: 'unknown_cursor', texts: ['new'] })
   t.match(await read(node, page.cursor), { texts: { length: 0 }, gap: undefined }, 'it is told once')
 })
 
@@ -147,13 +147,13 @@ test('more than the servers take at a time', async (t) => {
   t.strictSame((await read(node, 'earliest')).texts, [], 'none of it is stored')
 })
 
-test('three nodes begin a database at once on three servers', async (t) => {
+test('three nodes begin a tenant at once on three servers', async (t) => {
   const options = { jetstream: urlsOf(await startNats(t, 3)), jetstreamReplicas: 3 }
   const nodes = await Promise.all(['a', 'b', 'c'].map((name) => startNode(t, { ...options, name })))
   await Promise.all(nodes.map(ready))
   for (let i = 0; i < 10; i++) {
     const published = await Promise.all(nodes.map((node) => publishTo(node, `new-${i}`, [{ channel: 'a', text: i }])))
-    t.match(published, [{ copies: 2 }, { copies: 2 }, { copies: 2 }])
+    t.match(published, [{ replicas: 2 }, { replicas: 2 }, { replicas: 2 }])
   }
 })
 
@@ -163,7 +163,7 @@ test('a page ends when its messages have exactly the size that was asked for', a
   const connection = await connect({ servers: server.url })
   t.teardown(() => connection.close())
   const access = { nats: await loadNats(), connection, manager: await manage(t, servers) }
-  const range = { prefix: 'carillon', database: 'main', from: 1, until: 3, channels: undefined }
+  const range = { prefix: 'carillon', tenant: 'main', from: 1, until: 3, channels: undefined }
   // NATS counts subjects and headers, too. So this tries every size until a second message fits.
   for (let bytes = 100, end = 1; end === 1; bytes++) ({ end } = await fetchPage({ ...access, ...range, bytes }))
   t.pass()
@@ -192,6 +192,6 @@ test('subscribers get a gap when a server has lost its newest messages, as in a 
   const later = await startNode(t, { jetstream: server.url, name: 'later' })
   await ready(later)
   const page = await read(later, cursor)
-  t.match(page, { gap: 'unknown_origin', texts: { length: 2 } }, 'a node that never had the lost messages')
+  t.match(page, { gap: 'unknown_cursor', texts: { length: 2 } }, 'a node that never had the lost messages')
   t.match(await read(later, page.cursor), { texts: { length: 0 }, gap: undefined }, 'it is told once')
 })

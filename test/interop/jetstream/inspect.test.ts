@@ -7,7 +7,7 @@ import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from './nats.js'
 
-test('on JetStream, a node answers for the clients and databases of the others', { timeout: 120_000 }, async (t) => {
+test('on JetStream, a node answers for the clients and tenants of the others', { timeout: 120_000 }, async (t) => {
   const jwtSecret = 'k'.repeat(32)
   const options = { jetstream: urlsOf(await startNats(t)), auth: 'jwt', jwtSecret, retentionCount: 1 }
   const [busy, idle] = [

@@ -16,7 +16,7 @@ test('two nodes on one server', async (t) => {
   const waiting = poll(two, { channels: ['a'], cursor: 'now', timeout: 10 })
   await until('it waits', () => two.status().gauges['subscribers'] === 1)
   const first = await publish(one, 'a', { n: 1 })
-  t.match(JSON.parse(first.text), { message_id: String, copies: 1 }, first.text)
+  t.match(JSON.parse(first.text), { message_id: String, replicas: 1 }, first.text)
   t.equal((await waiting).cursor, JSON.parse(first.text).message_id)
   for (let n = 2; n < 30; n++) await publish(n % 2 ? one : two, 'a', { n })
   const all = await until('all of it', async () => {
@@ -30,7 +30,7 @@ test('two nodes on one server', async (t) => {
   t.match(one.status().log, {
     kind: 'jetstream',
     state: 'connected',
-    streams: [{ database: 'main', state: 'following' }],
+    streams: [{ tenant: 'main', state: 'following' }],
   })
   // The nodes hear of each other by occasional messages, which may come after all of the above.
   await until('one knows of both', () => one.status().view.members.join() === 'one,two')

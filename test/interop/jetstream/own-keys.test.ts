@@ -26,7 +26,7 @@ const checkKeys = async (t: Test, [first, second]: readonly NodeRuntime[]): Prom
   t.match(await publish(second, ann, { by: 'her' }), { status: 409 })
 }
 
-test('idempotency keys belong to the subject that published, on every node', async (t) => {
+test('idempotency keys belong to the user that published, on every node', async (t) => {
   await checkKeys(t, await startNodes(t, 2, options))
 })
 

@@ -3,5 +3,5 @@ import { blockWith } from '../docs/markdown.js'
 import { Site } from '../tryton/site.js'
 
 /** Starts nginx before four nodes, as docs/jetstream.md configures it. Returns its URL. */
-export const routeByDatabase = (t: Test, nodes: readonly string[]): Promise<string> =>
+export const routeByTenant = (t: Test, nodes: readonly string[]): Promise<string> =>
   Site.bare(t).nginx(nodes, '', blockWith('docs/jetstream.md', 'upstream carillon'))

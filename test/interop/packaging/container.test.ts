@@ -213,7 +213,7 @@ test('compose.yaml: its nodes as they stand, on loopback, become one cluster tha
   )
   t.teardown(() => Promise.all(nodes.map((node) => node.close())))
   await until('one view', () =>
-    nodes.every((node) => node.ready && node.status().members.filter((each) => each.inView).length === 3),
+    nodes.every((node) => node.ready && node.status().members.filter((each) => each.in_view).length === 3),
   )
   t.strictSame(
     nodes.map(({ url }) => url),
@@ -225,7 +225,7 @@ test('compose.yaml: its nodes as they stand, on loopback, become one cluster tha
       ...given,
       body: '{"channel":"a","message":{}}',
     })
-    return [reply.status, (JSON.parse(await reply.text()) as { readonly copies?: number }).copies]
+    return [reply.status, (JSON.parse(await reply.text()) as { readonly replicas?: number }).replicas]
   }
   t.strictSame(await publish({}), [401, undefined])
   const token = await mint({ publish: ['*'] }, { key: Buffer.from('j'.repeat(64)) })

@@ -16,7 +16,7 @@ const shared = { auth: 'jwt', jwtSecret, apiKey, suspectTimeout: 30 } as const
 const patienceMs = 90_000
 
 export const faults = {
-  'is full': { maxStreams: 2 },
+  'is full': { maxStreamingConnections: 2 },
   'has another secret': { jwtSecret: 'an old secret that signs no token any more' },
   'lacks an API key': { apiKey: '' },
 }

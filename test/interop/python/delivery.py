@@ -40,5 +40,5 @@ def subscribe(start, count='0'):
     say({'cursor': subscription.cursor})
 
 
-client = Client(os.environ['SERVERS'], token=token, poll_wait=1)
+client = Client(os.environ['SERVERS'], token=token, poll_timeout=1)
 {'publish': publish, 'subscribe': subscribe}[sys.argv[1]](*sys.argv[2:])

@@ -20,7 +20,7 @@ from either import IS_ASYNC, Client, only
 
 logging.getLogger('carillon').addHandler(logging.NullHandler())
 
-STORED = 200, '{"message_ids":["1"],"copies":1}'
+STORED = 200, '{"message_ids":["1"],"replicas":1}'
 EMPTY = 200, '{"messages":[],"cursor":"c"}'
 
 
@@ -349,7 +349,7 @@ class Lines(unittest.TestCase):
                 time.sleep(0.025)
 
         event = None
-        with connect(Server(EMPTY, slowly, hang), attempt_timeout=1, poll_wait=0.1).subscribe('a') as subscription:
+        with connect(Server(EMPTY, slowly, hang), attempt_timeout=1, poll_timeout=0.1).subscribe('a') as subscription:
             for _ in range(200):
                 with contextlib.suppress(TimeoutError):
                     event = event or subscription.get(0.1)
@@ -454,7 +454,7 @@ class Signals(unittest.TestCase):
             address, trusting = f'127.0.0.1:{mute.getsockname()[1]}', create_tls()[1]
             for handler, kind in (named, TimeoutError), (starred, OSError):
                 signal.signal(signal.SIGALRM, handler)
-                for call in [connect(Server(EMPTY, hang, error(400, 'bad_cursor')), poll_wait=1).subscribe('a').get,
+                for call in [connect(Server(EMPTY, hang, error(400, 'bad_cursor')), poll_timeout=1).subscribe('a').get,
                              lambda: Client(f'http://{address}').publish('a', {'text': 'x' * 10_000_000}, timeout=5),
                              lambda: Client(f'https://{address}', ssl_context=trusting).history('a', timeout=5),
                              lambda: Client(f'http://{address}', token=lambda: time.sleep(5)).history('a', timeout=5)]:
@@ -515,7 +515,7 @@ class Tokens(unittest.TestCase):
 class Subscriptions(unittest.TestCase):
     def test_close_ends_a_poll_or_a_pause(self):
         for response in hang, error(503, 'overloaded', ('Retry-After', '3600')):
-            subscription = connect(Server(EMPTY, response), poll_wait=3600).subscribe('a')
+            subscription = connect(Server(EMPTY, response), poll_timeout=3600).subscribe('a')
             threading.Timer(0.2, subscription.close).start()
             self.assertEqual((list(subscription), subscription.cursor), ([], 'c'))
 

@@ -51,8 +51,8 @@ class Revoke(unittest.TestCase):
 
 class Publish(unittest.TestCase):
     def test_a_key_is_stored_once(self):
-        first = client.publish('keys', {'text': 'é\ud800'}, key='k', min_copies=3)
-        self.assertEqual((first.copies, first.duplicate), (3, False))
+        first = client.publish('keys', {'text': 'é\ud800'}, key='k', min_replicas=3)
+        self.assertEqual((first.replicas, first.duplicate), (3, False))
         again, other = client.publish_batch([('keys', {'text': 'é\ud800'}, 'k'), ('keys', {})])
         self.assertEqual((again.id, again.duplicate, other.duplicate), (first.id, True, False))
         content = {'message_id': first.id, 'text': 'é\ud800'}
@@ -62,7 +62,7 @@ class Publish(unittest.TestCase):
     def test_a_batch_with_one_key_twice_stores_nothing(self):
         with self.assertRaises(carillon.RefusedError) as caught:
             client.publish_batch([('twice', {}), ('twice', {'n': 1}, 'twice'), ('twice', {'n': 2}, 'twice')])
-        self.assertEqual([(each['index'], each['code']) for each in caught.exception.faults], [(2, 'key_conflict')])
+        self.assertEqual([(each['index'], each['code']) for each in caught.exception.errors], [(2, 'key_conflict')])
         client.publish('end', {})
         self.assertEqual(client.history('twice').messages, [])
 
@@ -82,7 +82,7 @@ class Publish(unittest.TestCase):
                     break
                 self.assertEqual(len(ids), 2)
         self.assertIsInstance(error, carillon.PartialBatchError)
-        self.assertEqual([each['index'] for each in error.faults], [1])
+        self.assertEqual([each['index'] for each in error.errors], [1])
         self.assertEqual(len(ids), 3)
         self.assertIn(error.ids[0], ids)
         self.assertIsNone(error.ids[1])
@@ -118,10 +118,10 @@ class Publish(unittest.TestCase):
             self.assertEqual((event.message['id'], event.message['day'], event.traceparent),
                              (str(message['id']), '2026-01-02', trace))
 
-    def test_too_few_copies_means_not_stored(self):
+    def test_too_few_replicas_means_not_stored(self):
         with self.assertRaises(carillon.UnreachableError) as caught:
-            client.publish('few', {}, min_copies=4, timeout=0)
-        self.assertEqual(caught.exception.code, 'too_few_copies')
+            client.publish('few', {}, min_replicas=4, timeout=0)
+        self.assertEqual(caught.exception.code, 'too_few_replicas')
 
     def test_an_unknown_outcome_is_settled_with_its_key(self):
         subscription = client.subscribe('unknown')
@@ -183,7 +183,7 @@ class Snapshots(unittest.TestCase):
         return [each.message['n'] for each in client.history(channel).messages]
 
     def test_each_copy_of_a_process_stores_its_message(self):
-        self.assertEqual(self.publish_from_copies('copies', [1, 1, 2, 3]), [1, 1, 2, 3])
+        self.assertEqual(self.publish_from_copies('replicas', [1, 1, 2, 3]), [1, 1, 2, 3])
 
     @mock.patch('time.process_time', lambda: 0)
     def test_a_copy_that_no_clock_reveals_recovers_from_the_conflict(self):

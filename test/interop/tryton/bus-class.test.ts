@@ -71,7 +71,7 @@ const itemsOf = ({ body }: Asked): readonly Item[] => JSON.parse(body).messages
 
 /** The response of a node that has stored the messages. */
 const stored = (asked: Asked): Answered => ({
-  body: JSON.stringify({ message_ids: itemsOf(asked).map((_, i) => `id-${i}`), copies: 1 }),
+  body: JSON.stringify({ message_ids: itemsOf(asked).map((_, i) => `id-${i}`), replicas: 1 }),
 })
 
 const serve = async (t: Test, script: Script = stored): Promise<FakeServer> => {

@@ -19,7 +19,7 @@ test('the commands of the five steps bring a notification to a client', async (t
   const [, ...flags] = argumentsOf(document, 'carillon cluster', places)
   const { urls } = await TestCluster.start(t, 3, undefined, flags)
   const proxy = await site.nginx(urls, trytond.url)
-  const doctor = await run(argumentsOf(document, 'carillon doctor', { '--tryton': proxy, '--database': database }))
+  const doctor = await run(argumentsOf(document, 'carillon doctor', { '--tryton': proxy, '--tenant': database }))
   t.equal(doctor.code, 0, 'the doctor finds nothing wrong', doctor)
 
   const home = { HOME: site.folder, XDG_CONFIG_HOME: site.folder }

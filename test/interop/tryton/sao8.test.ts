@@ -14,7 +14,7 @@ const token = 'a-token-for-tests'
 
 /** Publishes each line of its input. */
 const publisher = (t: Test, cluster: TestProcesses, channel: string): ((message: object) => void) => {
-  const args = ['publish', channel, '--database', database, '--server', cluster.urls.join(',')]
+  const args = ['publish', channel, '--tenant', database, '--server', cluster.urls.join(',')]
   const cli = new Cli(args, { CARILLON_TOKEN: token })
   t.teardown(() => cli.kill())
   return (message) => cli.process.stdin?.write(`${JSON.stringify(message)}\n`)

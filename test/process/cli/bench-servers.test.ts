@@ -13,7 +13,7 @@ import { until } from '../../support/until.js'
 
 tap.setTimeout(300_000)
 
-test('CARILLON_SERVER names the nodes, whose users keep their database to themselves', async (t) => {
+test('CARILLON_SERVER names the nodes, whose users keep their tenant to themselves', async (t) => {
   const { url } = await startNode(t)
   const env = { CARILLON_SERVER: url }
   const { code, stderr, results } = await runBench(['--rate', '100', ...brief], env)
@@ -73,7 +73,7 @@ test('separate nodes do not pass as a cluster', async (t) => {
   t.match(unwrap(refused.stderr), 'are separate clusters')
   const hidden = await Promise.all(urls.map((url) => startProxy(t, url, (text) => text.replace('/cluster', '/hidden'))))
   const { stdout } = await run([...args, [...hidden, ...hidden].join()])
-  t.match(unwrap(stdout), /3 nodes acknowledged .* with 1 copy/, 'if proxies hide it, the result names the copies')
+  t.match(unwrap(stdout), /3 nodes acknowledged .* with 1 replica/, 'if proxies hide it, the result names the replicas')
 })
 
 test('messages that were evicted are not called lost', async (t) => {
@@ -99,10 +99,10 @@ test('a node with access control needs credentials, and shows its metrics only t
   const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
   const args = ['bench', 'mixed', '--server', url, '--rate', '50', ...brief]
   t.match(await run(args), { code: 1, stderr: /CARILLON_TOKEN/ })
-  const both = await signToken({ publish: 'bench-*', subscribe: 'bench-*', databases: 'bench' }, jwtSecret)
+  const both = await signToken({ publish: 'bench-*', subscribe: 'bench-*', tenants: 'bench' }, jwtSecret)
   t.match(await run(args, '', { CARILLON_TOKEN: both }), { code: 0, stdout: /tokens=no.*did not show \/metrics/s })
   const env = {
-    CARILLON_TOKEN: await signToken({ publish: 'bench-*', databases: 'bench' }, jwtSecret),
+    CARILLON_TOKEN: await signToken({ publish: 'bench-*', tenants: 'bench' }, jwtSecret),
     CARILLON_JWT_SECRET: jwtSecret,
   }
   t.match(await run(args, '', env), { code: 0, stdout: /tokens=yes/ })

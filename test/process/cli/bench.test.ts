@@ -79,7 +79,7 @@ test('a node that is killed costs a pause, and no message', async (t) => {
   t.match(stdout, /^Nodes: 3 started for this benchmark/m)
   t.match(stdout, /^ +200 .* - .* node killed$/m, 'the memory of the dead node is unknown')
   t.match(stdout, /^ +200( +[\d,.]+){5} /m, 'its CPU time is known')
-  t.match(stdout, /confirmed ([12] to )?3 copies/)
+  t.match(stdout, /confirmed ([12] to )?3 replicas/)
   t.match(
     stdout.replace(/\s+/g, ' '),
     /longest pause .* before the kill, and .* after it\. .* Read back 300 messages: none lost/,
@@ -197,11 +197,13 @@ test('bad settings end with status 2 and say what to do', async (t) => {
 
 // Nodes and generators share the standard output of the command, so `run` and `ended` also wait for all of them.
 test('a refusal by a limit names its option, and leaves no process behind', async (t) => {
-  const { code, stderr } = await run(['bench', '--nodes', '1', ...brief], '', { CARILLON_MAX_STREAMS: '3' })
+  const { code, stderr } = await run(['bench', '--nodes', '1', ...brief], '', {
+    CARILLON_MAX_STREAMING_CONNECTIONS: '3',
+  })
   t.equal(code, 1)
   t.match(
     stderr.replace(/\s+/g, ' '),
-    /limit "streams": too many streams .* raise --max-streams.* CARILLON_MAX_STREAMS/,
+    /limit "streaming_connections": too many streams .* raise --max-streaming-connections.* CARILLON_MAX_STREAMING_CONNECTIONS/,
   )
   t.notMatch(stderr, /^carillon.{73}/m)
 })

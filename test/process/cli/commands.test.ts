@@ -81,7 +81,7 @@ test('shells complete commands and options', async (t) => {
     writeFileSync(join(folder, shell), stdout)
   }
   const ask = 'source ./bash; COMP_WORDS=(carillon publish --min); COMP_CWORD=2; _carillon; printf "%s\\n" "$COMPREPLY"'
-  t.equal(execFileSync('bash', ['-c', ask], { cwd: folder, encoding: 'utf8' }), '--min-copies\n')
+  t.equal(execFileSync('bash', ['-c', ask], { cwd: folder, encoding: 'utf8' }), '--min-replicas\n')
 })
 
 test('token warns if the token permits nothing', async (t) => {
@@ -91,7 +91,7 @@ test('token warns if the token permits nothing', async (t) => {
 })
 
 test('plain text becomes a message', async (t) => {
-  const server = await serve(t, () => ({ body: '{"message_ids":["id-1"],"copies":3}' }))
+  const server = await serve(t, () => ({ body: '{"message_ids":["id-1"],"replicas":3}' }))
   await run(['pub', 'a', 'it "rings"'], '', { CARILLON_SERVER: server.url })
   t.match(JSON.parse(server.asked[0]?.body ?? ''), { messages: [{ message: { text: 'it "rings"' } }] })
 })
@@ -164,9 +164,9 @@ test('status 3 where no server is reached, and the others are named', async (t) 
 })
 
 test('publish sends the message as it was written, and prints its id', async (t) => {
-  const server = await serve(t, () => ({ body: '{"message_ids":["id-1"],"copies":3}' }))
+  const server = await serve(t, () => ({ body: '{"message_ids":["id-1"],"replicas":3}' }))
   const json = '{ "big": 12345678901234567890, "a":1, "a":2, "é":"\\u00e9" }'
-  const args = ['publish', 'a:b,c', json, '--database', 'x y', '--ack', 'local', '--min-copies', '2']
+  const args = ['publish', 'a:b,c', json, '--tenant', 'x y', '--ack', 'local', '--min-replicas', '2']
   t.match(await run(args, '', { CARILLON_SERVER: `${server.url}/` }), { code: 0, stdout: 'id-1\n', stderr: '' })
   const [asked] = server.asked
   t.match(asked, { method: 'POST', path: '/x%20y/bus/publish', headers: { 'content-type': 'application/json' } })
@@ -176,7 +176,7 @@ test('publish sends the message as it was written, and prints its id', async (t)
     producer: String,
     sequence: 0,
     ack: 'local',
-    min_copies: 2,
+    min_replicas: 2,
   })
 })
 
@@ -189,7 +189,7 @@ test('publish retries with the same key until it knows the outcome', async (t) =
       body: refusal('outcome_unknown', 'perhaps', { outcome: 'unknown' }),
       headers: { 'retry-after': '0' },
     },
-    { body: '{"message_ids":["id-1"],"copies":1,"duplicates":[0]}' },
+    { body: '{"message_ids":["id-1"],"replicas":1,"duplicates":[0]}' },
   ]
   const server = await serve(t, (_, count) => said[count - 1] ?? {})
   const { code, stdout, stderr } = await run([
@@ -211,7 +211,7 @@ test('publish waits as long as the rate limit demands', async (t) => {
   const server = await serve(t, (_, count) => {
     atMs.push(performance.now())
     const tooFast = { status: 429, body: refusal('too_many_requests', 'too fast'), headers: { 'retry-after': '1' } }
-    return count === 1 ? tooFast : { body: '{"message_ids":["id-1"],"copies":1}' }
+    return count === 1 ? tooFast : { body: '{"message_ids":["id-1"],"replicas":1}' }
   })
   const { code, stdout, stderr } = await run(['publish', 'a', '{}', '--server', server.url])
   t.match({ code, stdout }, { code: 0, stdout: 'id-1\n' })
@@ -229,10 +229,10 @@ test('a publish with unknown outcome reports it with its key', async (t) => {
 })
 
 test('too few nodes is not the same as none', async (t) => {
-  const body = refusal('too_few_copies', 'the view has 3 of 5 nodes')
+  const body = refusal('too_few_replicas', 'the view has 3 of 5 nodes')
   const server = await serve(t, () => ({ status: 503, body }))
   const servers = ['--server', `${nowhere},${server.url}`, '--timeout', '3']
-  const { code, talk } = await inside(['publish', 'a', '{}', '--min-copies', '5', ...servers])
+  const { code, talk } = await inside(['publish', 'a', '{}', '--min-replicas', '5', ...servers])
   t.equal(code, 1)
   t.match(talk, /3 of 5/)
   t.notMatch(talk, /reachable/)
@@ -269,7 +269,7 @@ test('publish sends lines of standard input in batches and prints the ids in ord
   const server = await serve(t, ({ body, path }) => {
     if (path !== '/main/bus/publish') return {}
     const { messages }: { messages: { message: { n: number } }[] } = JSON.parse(body)
-    return { body: JSON.stringify({ message_ids: messages.map((each) => `id-${each.message.n}`), copies: 1 }) }
+    return { body: JSON.stringify({ message_ids: messages.map((each) => `id-${each.message.n}`), replicas: 1 }) }
   })
   const lines = Array.from({ length: 1201 }, (_, n) => `{"n":${n}}`)
   const ids = lines.map((_, n) => `id-${n}`)

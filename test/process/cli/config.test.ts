@@ -52,7 +52,7 @@ test('an invalid setting is refused with its place and a suggestion', (t) => {
     ],
     ['a.toml', 'retentionCount = 5', /did you mean retention-count\?$/],
     ['a.toml', 'zzzzzzzz = 5', /zzzzzzzz is not an option$/],
-    ['a.toml', '[limits]\nmax-streams = 5', /a\.toml: line 1: limits is not an option/],
+    ['a.toml', '[limits]\nmax-streaming-connections = 5', /a\.toml: line 1: limits is not an option/],
     ['a.json', '{"__proto__":1}', /is not an option/],
     ['a.toml', 'retention-count = "many"', /retention-count .*"many"/],
     ['a.toml', 'retention-count = 1.5', /whole/],
@@ -69,7 +69,7 @@ test('an invalid setting is refused with its place and a suggestion', (t) => {
     t.throws(() => readConfig(file), { code: 'bad_option', message }, text)
   }
   t.throws(() => readConfig('/nowhere.toml'), { code: 'bad_option', message: /ENOENT/ })
-  t.throws(() => resolveOptions({ maxStraems: 5 } as object), /maxStreams/)
+  t.throws(() => resolveOptions({ maxStraems: 5 } as object), /maxStreamingConnections/)
   t.end()
 })
 
@@ -77,17 +77,17 @@ test('flags before variables before the file before defaults, and each value kno
   const config = fileWith(
     t,
     'a.toml',
-    'retention-count = 1\nmax-streams = 2\npublish-rate = 3\nsecret-file = "f"\napi-key-file = "g"',
+    'retention-count = 1\nmax-streaming-connections = 2\npublish-rate = 3\nsecret-file = "f"\napi-key-file = "g"',
   )
   const flags = { config, retentionCount: 10, apiKeyFile: 'h' }
   const environment = {
     CARILLON_RETENTION_COUNT: '20',
-    CARILLON_MAX_STREAMS: '30',
+    CARILLON_MAX_STREAMING_CONNECTIONS: '30',
     CARILLON_SECRET: '0123456789abcdef0123456789abcdef',
   }
   const given = {
     retentionCount: 10,
-    maxStreams: 30,
+    maxStreamingConnections: 30,
     publishRate: 3,
     secret: '0123456789abcdef0123456789abcdef',
     apiKeyFile: 'h',
@@ -97,7 +97,7 @@ test('flags before variables before the file before defaults, and each value kno
   const sources = listSources(flags, environment)
   t.strictSame(Object.fromEntries(sources), {
     retentionCount: '--retention-count',
-    maxStreams: 'CARILLON_MAX_STREAMS',
+    maxStreamingConnections: 'CARILLON_MAX_STREAMING_CONNECTIONS',
     publishRate: config,
     secret: 'CARILLON_SECRET',
     apiKeyFile: '--api-key-file',
@@ -107,7 +107,7 @@ test('flags before variables before the file before defaults, and each value kno
   t.match(text, /^max-channels = 1000000$/m)
   t.match(text, /^# secret: given, CARILLON_SECRET$/m)
   t.notMatch(text, '0123456789abcdef0123456789abcdef')
-  t.match(parse(text), { 'max-streams': 30 })
+  t.match(parse(text), { 'max-streaming-connections': 30 })
   t.end()
 })
 
@@ -192,7 +192,7 @@ test('carillon config', async (t) => {
   t.match(fine, {
     code: 0,
     stdout: '',
-    stderr: /CARILLON_MAX_STREAMS/,
+    stderr: /CARILLON_MAX_STREAMING_CONNECTIONS/,
   })
   t.match(bad, { code: 2, stdout: '', stderr: /retentionBytes/ })
   t.match(shown, { code: 0, stdout: /^retention-count = 5 # .*good\.toml$/m, stderr: '' })

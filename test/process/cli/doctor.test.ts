@@ -14,7 +14,7 @@ import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.
 import { until } from '../../support/until.js'
 
 const examine = (url: string): Promise<readonly DoctorFinding[]> =>
-  examineCluster({ server: [url], database: 'main', timeout: 2 })
+  examineCluster({ server: [url], tenant: 'main', timeout: 2 })
 
 const textOf = (found: readonly DoctorFinding[]): string =>
   found.map(({ state, text }) => `${state}: ${text}`).join('\n')
@@ -44,10 +44,10 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   const url = await serve(t, report, (own) => ({
     id: 'fake',
     version: '0.2.0',
-    clockAheadSeconds: -90,
+    clock_ahead_seconds: -90,
     refusals: [{ address: '10.0.0.9:7500', reason: 'the secrets differ' }],
     warnings: ['nowhere.invalid does not resolve: check --join and DNS'],
-    secretFingerprint: 'abcdef',
+    secret_fingerprint: 'abcdef',
     members: [
       { ...member, id: 'fake', url: own },
       { ...member, id: 'b', name: 'b', url: node.url, unheard: ['fake'] },
@@ -56,7 +56,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
       // Restarted, and refused: other findings say so.
       { ...member, id: 'b before', name: 'b before', url: node.url, state: 'down' },
       { ...member, id: 'e', name: 'e', url: 'http://127.0.0.1:2', address: '10.0.0.9:7500', state: 'down' },
-      { ...member, id: 'd', name: 'd', url: 'http://127.0.0.1:2', state: 'apart' },
+      { ...member, id: 'd', name: 'd', url: 'http://127.0.0.1:2', state: 'partitioned' },
     ],
   }))
   const found = textOf(await examine(url))
@@ -184,7 +184,7 @@ test('the doctor notices separate clusters behind a proxy, which hides their sta
 })
 
 test('status and the doctor give the reason of /readyz', async (t) => {
-  const node = await startNode(t, { minMembers: 2 })
+  const node = await startNode(t, { quorum: 2 })
   const { message } = JSON.parse((await ask(node.url, 'GET', '/readyz')).text).error
   t.match(message, '1 of the 2 members')
   for (const command of ['status', 'doctor']) t.match((await run([command, '--server', node.url])).stdout, message)

@@ -27,9 +27,9 @@ test('the shell completes options after the short name of a command', async (t) 
     const ask = `COMP_WORDS=(carillon ${words}); COMP_CWORD=2; _carillon; printf %s "$COMPREPLY"`
     return execFileSync('bash', ['-c', `${bash.stdout}${ask}`], { encoding: 'utf8' })
   }
-  t.equal(complete('pub --min'), '--min-copies')
+  t.equal(complete('pub --min'), '--min-replicas')
   t.equal(complete('sub --fr'), '--from')
   t.equal(complete('config ch'), 'check')
   t.match(fish.stdout, "'__fish_seen_subcommand_from config' -a check")
-  t.match(fish.stdout, "'__fish_seen_subcommand_from publish pub' -l min-copies")
+  t.match(fish.stdout, "'__fish_seen_subcommand_from publish pub' -l min-replicas")
 })

@@ -43,7 +43,11 @@ test('a misspelt channel, seen from a member, an observer and a worker', slow, a
   for (const way of ways) clientAt(t, way, { sub: '42', subscribe: 'user:42' }).subscribe('user:42', () => {})
   await publish(member, 'users:42', { text: 'Grüße' })
   for (const way of [member, observer, workers])
-    await untilListed(way, '42', ({ clients }) => clients.filter(({ channelCount }) => channelCount).length === 9)
+    await untilListed(
+      way,
+      '42',
+      ({ clients }) => clients.filter(({ channel_count: channelCount }) => channelCount).length === 9,
+    )
   const list: ClientList = JSON.parse((await carillon(workers, 'clients', '--channel', 'user:42', '--json')).stdout)
   t.strictSame(list.missing, [])
   t.strictSame(new Set(list.clients.map(({ transport }) => transport)), new Set(['ws', 'sse', 'poll']))
@@ -71,10 +75,13 @@ test('an expired token, and a missing right', slow, async (t) => {
 })
 
 test('a slow reader, and a full node', slow, async (t) => {
-  const node = await startNode(t, { auth: 'jwt', jwtSecret, maxStreams: 1 })
+  const node = await startNode(t, { auth: 'jwt', jwtSecret, maxStreamingConnections: 1 })
   await openStream(t, node, 'slow')
   await openStream(t, node, 'late')
-  t.match((await carillon(node, 'clients', '--user', 'late')).stdout, /refusal +1 +overloaded \(limit streams\)/)
+  t.match(
+    (await carillon(node, 'clients', '--user', 'late')).stdout,
+    /refusal +1 +overloaded \(limit streaming_connections\)/,
+  )
   const floodUntil = (holds: (list: ClientList) => boolean) =>
     until(
       'the reader is too slow',
@@ -84,7 +91,9 @@ test('a slow reader, and a full node', slow, async (t) => {
       },
       patienceMs,
     )
-  await floodUntil(({ clients }) => clients.some(({ behindBytes, isBehind }) => behindBytes > 0 && isBehind))
+  await floodUntil(({ clients }) =>
+    clients.some(({ behind_bytes: behindBytes, behind: isBehind }) => behindBytes > 0 && isBehind),
+  )
   await floodUntil(({ total }) => total === 0)
   t.match((await carillon(node, 'clients', '--user', 'slow')).stdout, /disconnect +1 +the client reads too slowly/)
 })

@@ -16,7 +16,7 @@ const serve = async (t: Test, script: Script): Promise<FakeServer> => {
 }
 
 const page = '<!doctype html><title>Welcome</title>'
-const published = { body: '{"message_ids":["id-1"],"copies":1}' }
+const published = { body: '{"message_ids":["id-1"],"replicas":1}' }
 
 test('publish tries other servers after any answer of a proxy, with one line for each error', async (t) => {
   const well = await serve(t, () => published)
@@ -75,7 +75,7 @@ test('a file of JSON lines, and a message, may begin with a byte order mark', as
   const server = await serve(t, ({ body }) => {
     const { messages = [{}] }: { messages?: object[] } = JSON.parse(body || '{}')
     const ids = messages.map((_, i) => `id-${i}`)
-    return { body: JSON.stringify({ message_ids: ids, copies: 1 }) }
+    return { body: JSON.stringify({ message_ids: ids, replicas: 1 }) }
   })
   const args = ['publish', 'a', '--server', server.url]
   t.match(await run(args, '\uFEFF{"n":1}\r\n\uFEFF{"n":2}\r\n'), { code: 0, stdout: 'id-0\nid-1\n', stderr: '' })

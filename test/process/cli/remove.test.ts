@@ -11,7 +11,7 @@ const namesAt = async (node: TestProcess): Promise<string> =>
   String((await node.status())?.members.map(({ name }) => name))
 
 test('after two crashes, status names the command with which the cluster goes on, also through a worker', async (t) => {
-  const cluster = await TestProcesses.launch(3, ['--min-members', '2', '--workers', '1'])
+  const cluster = await TestProcesses.launch(3, ['--quorum', '2', '--workers', '1'])
   t.teardown(() => cluster.stop())
   const [a, b, c] = cluster.nodes as [TestProcess, TestProcess, TestProcess]
   t.match(await run(['remove', 'node-3', '--server', a.url]), { code: 1, stderr: /node-3 is running/ })

@@ -14,7 +14,7 @@ tap.setTimeout(400_000)
 const slow = { timeout: 180_000 }
 const jwtSecret = 'k'.repeat(32)
 const access = { auth: 'jwt', jwtSecret, secret } as const
-const rights = { subscribe: '*', publish: '*', databases: '*' }
+const rights = { subscribe: '*', publish: '*', tenants: '*' }
 const admin = await signToken({ sub: 'ops', admin: true }, jwtSecret)
 const tokenOf = (sub: string, more = {}): Promise<string> => signToken({ sub, ...rights, ...more }, jwtSecret)
 
@@ -23,9 +23,9 @@ const portOf = ({ url }: Server): number => Number(new URL(url).port)
 const revoke = ({ url }: Server, ...args: string[]) =>
   run(['revoke', ...args, '--server', url], '', { CARILLON_TOKEN: admin })
 /** Reuses its connection, on which a node does not verify the same token again. */
-const statusOf = async ({ url }: Server, token: string, database = 'main'): Promise<number> => {
+const statusOf = async ({ url }: Server, token: string, tenant = 'main'): Promise<number> => {
   const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
-  const response = await fetch(`${url}/${database}/bus/publish`, {
+  const response = await fetch(`${url}/${tenant}/bus/publish`, {
     method: 'POST',
     headers,
     body: '{"channel":"b","message":{}}',
@@ -50,7 +50,7 @@ test(
   'a user is gone from members, an observer and a worker, and stays out after a rolling restart',
   slow,
   async (t) => {
-    const options = { ...access, retentionSeconds: 1, observerLag: 5 }
+    const options = { ...access, retentionSeconds: 1, maxObserverLag: 5 }
     const members = [...(await startNodes(t, 2, options))]
     const addresses = members.map(({ address }) => address)
     const third = await startProcess(t, addresses.join(), '--workers', '1')
@@ -79,7 +79,7 @@ test(
     }
     for (const node of members) {
       t.equal(await statusOf(node, eve), 401)
-      t.equal(await statusOf(node, eve, 'other'), 200, 'the library revokes in its own database')
+      t.equal(await statusOf(node, eve, 'other'), 200, 'the library revokes in its own tenant')
       t.equal(await statusOf(node, await tokenOf('eve')), 200)
     }
   },
@@ -115,12 +115,12 @@ test('a ban refuses new tokens until it is lifted, or ends', slow, async (t) => 
   await bus.revoke('eve')
   t.equal(await statusOf(node, await tokenOf('eve'), 'other'), 401)
   t.match((await revoke(node, '--list')).stdout, /\neve +main +all tokens +it is lifted\n.*has 4 revocations/s)
-  await t.rejects(bus.liftBan('eve'), { message: /banned from all databases/ })
+  await t.rejects(bus.liftBan('eve'), { message: /banned from all tenants/ })
   t.equal((await revoke(node, 'eve', '--lift')).code, 0)
   t.equal(await statusOf(node, await tokenOf('eve')), 200)
   t.equal(await statusOf(node, ageless), 200)
   t.equal(await statusOf(node, old), 401)
-  await revoke(node, 'bob', '--ban', '24h', '--database', 'shop')
+  await revoke(node, 'bob', '--ban', '24h', '--tenant', 'shop')
   t.equal(await statusOf(node, await tokenOf('bob'), 'shop'), 401)
   t.equal(JSON.parse((await revoke(node, 'bob', '--list', '--json')).stdout).total, 2)
   t.equal((await askAnew(portOf(node), '/clients', undefined, await tokenOf('bob', { admin: true }))).status, 401)
@@ -135,12 +135,12 @@ test('only an admin may revoke, and a bad request changes nothing', slow, async 
   const node = await startNode(t, access)
   const ask = async (body: object, token = admin, at: Server = node) =>
     (await askAnew(portOf(at), '/main/bus/revoke', body, token)).status
-  t.equal(await ask({ subject: 'bob' }, await tokenOf('eve')), 403)
-  t.equal(await ask({ subject: 'bob' }, admin, await startNode(t)), 400)
-  for (const subject of [undefined, '', 'a\0b', 'api-key:shop']) t.equal(await ask({ subject }), 400)
+  t.equal(await ask({ user: 'bob' }, await tokenOf('eve')), 403)
+  t.equal(await ask({ user: 'bob' }, admin, await startNode(t)), 400)
+  for (const user of [undefined, '', 'a\0b', 'api-key:shop']) t.equal(await ask({ user }), 400)
   for (const ban of [true, '', 'lift', '2020-01-01T00:00:00Z', '2099-01-01T00:00'])
-    t.equal(await ask({ subject: 'bob', ban }), 400)
-  t.equal(node.revocations?.bySubject.size, 0)
+    t.equal(await ask({ user: 'bob', ban }), 400)
+  t.equal(node.revocations?.byUser.size, 0)
   await t.rejects(clientOf(t, { url: 'http://127.0.0.1:2' }, admin).revoke('bob', { timeoutMs: 1000 }), {
     name: /Unreachable|UnknownOutcome/,
   })

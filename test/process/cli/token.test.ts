@@ -19,7 +19,7 @@ test('carillon token', async (t) => {
     writeFileSync(at(name), pair.privateKey.export({ type: 'pkcs8', format: 'pem' }))
     writeFileSync(at(`${name}.pub`), pemOf(pair.publicKey))
   }
-  const all = ['--publish', 'a', 'b.*', '--subscribe', '*', '--databases', 'main', '--subject', 'me', '--expires', '60']
+  const all = ['--publish', 'a', 'b.*', '--subscribe', '*', '--tenants', 'main', '--user', 'me', '--expires', '60']
   const [signed, byRsa, byEc, admin, neither, empty, missing] = await Promise.all([
     run(['token', '--secret-file', at('secret'), '--id', 'j', '--patterns', '--info', '{"a":1}', ...all]),
     run(['token', '--key-file', at('rsa'), '--issuer', 'i', '--audience', 'a']),
@@ -30,7 +30,7 @@ test('carillon token', async (t) => {
     run(['token', '--key-file', at('nowhere')]),
   ])
   const { payload } = await jwtVerify(signed.stdout.trim(), Buffer.from(secret))
-  t.match(payload, { publish: ['a', 'b.*'], subscribe: ['*'], databases: ['main'], sub: 'me', jti: 'j' })
+  t.match(payload, { publish: ['a', 'b.*'], subscribe: ['*'], tenants: ['main'], sub: 'me', jti: 'j' })
   t.match(payload, { patterns: true, info: { a: 1 } })
   t.equal((payload.exp ?? 0) - (payload.iat ?? 0), 60)
   t.equal((await jwtVerify(admin.stdout.trim(), Buffer.from(secret))).payload.admin, true)

@@ -97,7 +97,7 @@ test('the address redirects to another one', async (t) => {
 
 test('the command: a line for each finding, and a status', async (t) => {
   const { trytond, url } = await siteOf(t, 8)
-  const args = ['doctor', '--database', 'main', '--tryton']
+  const args = ['doctor', '--tenant', 'main', '--tryton']
   t.match(await run([...args, url]), { code: 0, stdout: /^ok {7}trytond 8\.0\.5 answers\.\n(.*\n)+$/, stderr: '' })
   trytond.numProxies = 0
   t.match(await run([...args, url]), {

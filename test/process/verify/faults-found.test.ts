@@ -29,7 +29,7 @@ const run = async (t: Test, name: Planted | 'nothing', options: Partial<Options>
   const areOwn = Object.keys(options).length === 0
   return verify({
     ...{
-      database: 'main',
+      tenant: 'main',
       seed: name,
       durationMs: 60_000,
       messages: 150,

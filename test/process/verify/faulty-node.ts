@@ -94,7 +94,7 @@ class Swallowing extends Faulty {
   override step(input: Input, now: Now): readonly Effect[] {
     if (input.type !== 'publish' || input.messages.some(isLast) || !this.isDue()) return super.step(input, now)
     const ids = input.messages.map((_, i) => `swallowed-${now.ms}-${i}`)
-    const outcome = { ok: true, ids, copies: 1, duplicates: ids.map(() => false) } as const
+    const outcome = { ok: true, ids, replicas: 1, duplicates: ids.map(() => false) } as const
     return [{ type: 'published', publisher: input.publisher, outcome }]
   }
 }

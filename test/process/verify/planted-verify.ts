@@ -8,7 +8,7 @@ import { type VerifyFlags, verify } from '../../../src/cli/verify.js'
 const [name = '', flags = '{}'] = process.argv.slice(2)
 const usual: VerifyFlags = {
   nodes: 3,
-  database: 'main',
+  tenant: 'main',
   faults: [],
   duration: 3,
   rate: 150,

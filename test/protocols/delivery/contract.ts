@@ -108,7 +108,7 @@ export const delivers = (ground: Ground): void => {
 
       await t.test('a cursor from nodes that nobody knows', async (t) => {
         // The other nodes may not know the new ones yet.
-        const quick = { limits: { core: { suspectMs: 200, proposeMs: 100, heartbeatMs: 100 } } }
+        const quick = { limits: { core: { suspectTimeoutMs: 200, proposeMs: 100, heartbeatMs: 100 } } }
         const [elsewhere, node] = await Promise.all([alone(t), alone(t, quick)])
         const foreign = await sent(elsewhere, 'a', 'elsewhere')
         const reading = open(t, transport, { node, channels: ['a'], from: foreign })
@@ -118,7 +118,7 @@ export const delivers = (ground: Ground): void => {
           await sent(node, 'a', n++)
           return gap() !== undefined
         })
-        if (!transport.bare) t.match(gap(), { reason: 'unknown_origin' })
+        if (!transport.bare) t.match(gap(), { reason: 'unknown_cursor' })
         t.strictSame(
           (await messages(reading, n)).map((message) => message.n),
           Array.from({ length: n }, (_, i) => i),

@@ -201,7 +201,7 @@ export const hasFeatures = (ground: Ground): void => {
     t.strictSame(JSON.parse(text).versions, versions)
   })
 
-  test('a token with the claim sender names its subject on every transport, and nobody else can', async (t) => {
+  test('a token with the claim sender names its user on every transport, and nobody else can', async (t) => {
     const jwtSecret = 'k'.repeat(32)
     const [one, two] = (await ground.startNodes(t, 2, { auth: 'jwt', jwtSecret })) as [NodeRuntime, NodeRuntime]
     const clientOf = (node: NodeRuntime, claims: TokenClaims, transport?: TransportName) => {

@@ -14,7 +14,7 @@ const scene = async (t: Test): Promise<{ server: StreamingNode; trytond: FakeTry
   trytond.sessions.add(`5:${key}`)
   const server = await StreamingNode.set(t, {
     auth: `trytond=${trytond.url}`,
-    authCache: 0.1,
+    authCacheTtl: 0.1,
     apiKey: token,
     // The fake trytond shares this process, so on a busy machine a check would time out and end a stream too early.
     limits: { auth: { authTimeout: 3600 } },

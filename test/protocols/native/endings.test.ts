@@ -9,7 +9,7 @@ const events = '/main/bus/events?channel=a'
 const portOf = ({ url }: { readonly url: string }): number => Number(new URL(url).port)
 
 test('a client that sends bytes behind its stream and leaves is noticed without a heartbeat', async (t) => {
-  const node = await startNode(t, { streamHeartbeat: 3600 })
+  const node = await startNode(t, { heartbeatInterval: 3600 })
   const reader = new EventReader(portOf(node), events)
   await reader.events.first(1)
   reader.socket.end('x'.repeat(2 ** 20))
@@ -19,7 +19,11 @@ test('a client that sends bytes behind its stream and leaves is noticed without 
 
 // A proxy for HTTP/2 resets the stream of a page when the response breaks off, and drops what it has not passed on.
 test('the connection stays open for a moment after `end`, also after a refusal', async (t) => {
-  const node = await startNode(t, { maxStreams: 1, maxDatabaseShare: 100, limits: { http: { lingerMax: 0 } } })
+  const node = await startNode(t, {
+    maxStreamingConnections: 1,
+    maxTenantShare: 100,
+    limits: { http: { lingerMax: 0 } },
+  })
   const open = () => new EventReader(portOf(node), events, ['Accept: text/event-stream'])
   const reader = open()
   await reader.events.first(1)

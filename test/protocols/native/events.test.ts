@@ -90,7 +90,7 @@ test('the last event id may stand in the query, as common polyfills write it', a
 })
 
 test('a heartbeat is no message, not even an empty one', async (t) => {
-  const server = await StreamingNode.set(t, { limits: { http: { heartbeatMs: 100, streamCheckMs: 20 } } })
+  const server = await StreamingNode.set(t, { limits: { http: { heartbeatIntervalMs: 100, streamCheckMs: 20 } } })
   for (const version of ['1.1', '1.0']) {
     const reader = server.events('channel=a', [], version)
     await reader.comments.first(2)
@@ -122,7 +122,7 @@ test('HEAD has the headers of GET', async (t) => {
 })
 
 test('errors before the start of a stream are normal answers', async (t) => {
-  const server = await StreamingNode.set(t, { maxStreams: 1 })
+  const server = await StreamingNode.set(t, { maxStreamingConnections: 1 })
   const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`)
   t.equal(bad.status, 400)
   t.equal(await codeOf(bad), 'bad_cursor')
@@ -196,7 +196,7 @@ test('a stopping node ends its streams a few at a time, so the other nodes can a
 })
 
 test('an EventSource reconnects after a temporary refusal', async (t) => {
-  const server = await StreamingNode.set(t, { maxStreams: 1, limits: { http: { retryMs: 0 } } })
+  const server = await StreamingNode.set(t, { maxStreamingConnections: 1, limits: { http: { retryMs: 0 } } })
   const other = server.events('channel=a')
   await other.events.first(1)
   const source = new EventSource(`${server.node.url}/main/bus/events?channel=a`)
@@ -232,7 +232,7 @@ test('a client that closes its sending side and does not read is disconnected', 
 })
 
 test('with resumes=1, an EventSource gets a 503 as a status, but not a 429, which no proxy would repeat', async (t) => {
-  const server = await StreamingNode.set(t, { maxStreams: 1, publishRate: 1, publishBurst: 1 })
+  const server = await StreamingNode.set(t, { maxStreamingConnections: 1, publishRate: 1, publishBurst: 1 })
   const open = (query: string): Promise<Response> =>
     fetch(`${server.url}/main/bus/events?resumes=1&${query}`, { headers: { Accept: 'text/event-stream' } })
   await server.events('channel=a').events.first(1)

@@ -91,7 +91,7 @@ test('a socket adds and removes patterns, and gets the list of a room that it ad
 })
 
 test('a member must show that it is there: its poll and its event stream end', async (t) => {
-  const server = await StreamingNode.set(t, { presenceTimeout: 2, streamHeartbeat: 2 })
+  const server = await StreamingNode.set(t, { presenceTimeout: 2, heartbeatInterval: 2 })
   const poll = server.post('poll', '{"channels":["presence:b"],"member":"bo","cursor":"last","timeout":300}')
   const { cursor } = JSON.parse(await (await poll).text())
   const next = await server.post(

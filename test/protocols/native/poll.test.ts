@@ -22,7 +22,7 @@ const names = (count: number): string => JSON.stringify(Array.from({ length: cou
 
 test('a native poll, in full and with its defaults', (t) => {
   t.hasStrict(read(poll, '{"channels":["a","b","a"],"cursor":"1.x","limit":7,"timeout":2.5,"other":0}'), {
-    database: 'main',
+    tenant: 'main',
     channels: ['a', 'b'],
     from: { cursor: '1.x' },
     limit: 7,
@@ -53,7 +53,7 @@ test('Prefer: wait applies if the body has no timeout', (t) => {
 test('a Tryton poll treats an invalid id as none', (t) => {
   const recent = { recentMs: 5000 }
   t.hasStrict(read(pollForTryton, '{"channels":["client:1"],"last_message":"x"}'), {
-    database: 'main',
+    tenant: 'main',
     channels: ['client:1'],
     from: { cursor: 'x' },
     limit: 1,

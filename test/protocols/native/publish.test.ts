@@ -100,12 +100,12 @@ test('the digest differs for another body or channel only', (t) => {
 
 test('terms of one publish and of many', (t) => {
   const plain = read(one('{}'))
-  t.match(plain, { ack: 'all', minCopies: 1 })
-  t.match(read(one('{}', ',"ack":"local","min_copies":1,"unknown":[{}]')), { ack: 'local', minCopies: 1 })
-  t.match(read(one('{}', ',"min_copies":2')), { ack: 'all', minCopies: 2 })
-  t.throws(() => read(one('{}', ',"ack":"local","min_copies":2')), { code: 'bad_request' })
-  const many = read(`{"messages":[${one('{"n":1}', ',"key":"k1"')},${one('{"n":2}')}],"min_copies":2}`)
-  t.match(many, { ack: 'all', minCopies: 2 })
+  t.match(plain, { ack: 'all', minReplicas: 1 })
+  t.match(read(one('{}', ',"ack":"local","min_replicas":1,"unknown":[{}]')), { ack: 'local', minReplicas: 1 })
+  t.match(read(one('{}', ',"min_replicas":2')), { ack: 'all', minReplicas: 2 })
+  t.throws(() => read(one('{}', ',"ack":"local","min_replicas":2')), { code: 'bad_request' })
+  const many = read(`{"messages":[${one('{"n":1}', ',"key":"k1"')},${one('{"n":2}')}],"min_replicas":2}`)
+  t.match(many, { ack: 'all', minReplicas: 2 })
   t.strictSame(
     many.messages.map((each) => each.claim?.key),
     ['k1', undefined],
@@ -114,8 +114,8 @@ test('terms of one publish and of many', (t) => {
     many.messages.map((each) => filled(each, 'i')),
     ['{"message_id":"i","n":1}', '{"message_id":"i","n":2}'],
   )
-  const outcome = { ok: true, ids: ['a'], copies: 1, duplicates: [false] } as const
-  t.equal(read(`{"messages":[${one('{}')}]}`).format(outcome), '{"message_ids":["a"],"copies":1}')
+  const outcome = { ok: true, ids: ['a'], replicas: 1, duplicates: [false] } as const
+  t.equal(read(`{"messages":[${one('{}')}]}`).format(outcome), '{"message_ids":["a"],"replicas":1}')
   t.end()
 })
 
@@ -140,9 +140,9 @@ test('invalid publishes are refused', (t) => {
     [one('{}', ',"key":""'), 'bad_key'], [one('{}', ',"key":"\\udfff"'), 'bad_key'], [one('{}', ',"key":1'), 'bad_request'],
     [one('{}', `,"key":"${'k'.repeat(257)}"`), 'bad_key'],
     [one('{}', ',"ack":"none"'), 'bad_request'], [one('{}', ',"ack":true'), 'bad_request'],
-    [one('{}', ',"min_copies":0'), 'bad_request'], [one('{}', ',"min_copies":1.5'), 'bad_request'],
-    [one('{}', ',"min_copies":"2"'), 'bad_request'], [one('{}', ',"min_copies":1e400'), 'bad_request'],
-    [one('{}', ',"min_copies":9007199254740993'), 'bad_request'],
+    [one('{}', ',"min_replicas":0'), 'bad_request'], [one('{}', ',"min_replicas":1.5'), 'bad_request'],
+    [one('{}', ',"min_replicas":"2"'), 'bad_request'], [one('{}', ',"min_replicas":1e400'), 'bad_request'],
+    [one('{}', ',"min_replicas":9007199254740993'), 'bad_request'],
     ['{"messages":[]}', 'bad_request'], ['{"messages":{}}', 'bad_request'], ['{"messages":[1]}', 'bad_request'],
     ['{"messages":[{"channel":"a"}]}', 'bad_request'], [`{"messages":[${one('{}')}],"channel":"a"}`, 'bad_request'],
     [batch(1001), 'bad_request'], [batch(1000), 'accepted'],

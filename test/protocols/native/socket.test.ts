@@ -15,7 +15,7 @@ test('subscriptions are answered by their number, and publishes by their id', as
   await client.send({ type: 'publish', id: 'é', channel: 'a', message: { text: 'grüß' } })
   const both = await client.frames.first(3)
   const published = both.find(({ type }) => type === 'published')
-  t.match(published, { id: 'é', copies: 1 })
+  t.match(published, { id: 'é', replicas: 1 })
   const message = { message_id: published?.['message_id'], text: 'grüß' }
   t.strictSame(
     both.find(({ type }) => type === 'message'),
@@ -44,7 +44,7 @@ test('a refused request changes nothing, and closes nothing', async (t) => {
     [{ type: 'subscribe', channels: [''] }, 'bad_channel'],
     [{ type: 'publish', channel: 'a', message: 1 }, 'bad_request'],
     [{ type: 'publish', channel: 'a', message: {}, key: '' }, 'bad_key'],
-    [{ type: 'publish', channel: 'a', message: {}, min_copies: 2 }, 'too_few_copies'],
+    [{ type: 'publish', channel: 'a', message: {}, min_replicas: 2 }, 'too_few_replicas'],
   ]
   for (const [index, [request, code]] of refused.entries()) {
     const name = 'channels' in request ? { subscription: index } : { id: index }
@@ -94,7 +94,7 @@ test('after a protocol error, the server sends nothing but the close', async (t)
 })
 
 test('a refused client gets an HTTP error before the upgrade', async (t) => {
-  const server = await StreamingNode.set(t, { corsOrigin: ['https://example.org'], maxStreams: 1 })
+  const server = await StreamingNode.set(t, { corsOrigin: ['https://example.org'], maxStreamingConnections: 1 })
   t.equal(await server.socket('', { headers: { origin: 'https://evil.example' } }).refused, 403)
   t.equal(await server.socket('?channel=').refused, 400)
   const friend = server.socket('', { headers: { origin: 'https://example.org' } })
@@ -211,11 +211,12 @@ test('fragments of incomplete messages count by their memory, for all sockets to
 
 test('a WebSocket without channels has a whole heartbeat for its pong', async (t) => {
   const checks = t.capture(Streams.prototype, 'check', Streams.prototype.check)
-  const server = await TestServer.set(t, { heartbeatMs: 600_000, streamCheckMs: 10 })
+  const server = await TestServer.set(t, { heartbeatIntervalMs: 600_000, streamCheckMs: 10 })
   const client = new SocketReader(server.port, '/main/bus/socket')
   t.teardown(() => client.close())
   await client.opened
-  const isOwn = (each: unknown): each is Streams => each instanceof Streams && each.options.heartbeatMs === 600_000
+  const isOwn = (each: unknown): each is Streams =>
+    each instanceof Streams && each.options.heartbeatIntervalMs === 600_000
   const streams = await until('a check', () =>
     checks()
       .map(({ receiver }) => receiver)

@@ -135,13 +135,13 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
   const requests: readonly (readonly [action: string, body: object, status: number])[] = [
     ['/publish', { channel: 'a', message }, 200],
     ['/publish', { channel: 'presence:a', member: 'ann', state: {} }, 200],
-    ['/publish', { messages: [{ channel: 'presence:a', member: 'ann', visit: 'v', leave: true }] }, 200],
-    ['/publish', { channel: 'a', message, key: 'k', ack: 'local', min_copies: 1 }, 200],
+    ['/publish', { messages: [{ channel: 'presence:a', member: 'ann', presence_session: 'v', leave: true }] }, 200],
+    ['/publish', { channel: 'a', message, key: 'k', ack: 'local', min_replicas: 1 }, 200],
     ['/publish', { channel: 'a', message, key: 'k' }, 200],
     ['/publish', { channel: 'b', message, key: 'k' }, 409],
     ['/publish', { messages: [{ channel: 'a', message, key: 'l' }], ack: 'all' }, 200],
     ['/publish', { messages: [{ channel: 'a', message, key: 'l' }] }, 200],
-    ['/publish', { channel: 'a', message, min_copies: 2 }, 503],
+    ['/publish', { channel: 'a', message, min_replicas: 2 }, 503],
     ['/publish', { channel: '', message }, 400],
     ['/publish', { channel: 'a' }, 400],
     ['/publish', { messages: [{ channel: '', message }] }, 400],
@@ -159,18 +159,18 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     ['', { channels: ['old'], last_message: first }, 200],
     ['/notify', { title: 'x', body: null, priority: 0, user: 1 }, 200],
     ['/notify', { title: 'x', client: 'abc' }, 200],
-    ['/notify', { title: 'x', client: 'abc', min_copies: 2 }, 503],
+    ['/notify', { title: 'x', client: 'abc', min_replicas: 2 }, 503],
     ['/notify', { title: 'x', priority: 4, user: 1 }, 400],
   ]
   for (const [action, body, status] of requests) {
-    const path = `/{database}/bus${action}`
+    const path = `/{tenant}/bus${action}`
     const name = `${action} ${JSON.stringify(body)}`
     const reply = await ask(server.node.url, 'POST', `/main/bus${action}`, body)
     t.equal(reply.status, status, `${name}: ${reply.text}`)
     t.equal(responseErrors(path, 'post', status, reply.text), null, name)
     t.equal(requestErrors(path, body) === null, status !== 400, `${name}: accepted if it matches the schema`)
   }
-  for (const path of keysAt('paths').filter((each) => !each.startsWith('/{database}') && each !== '/cluster/members')) {
+  for (const path of keysAt('paths').filter((each) => !each.startsWith('/{tenant}') && each !== '/cluster/members')) {
     const reply = await ask(
       server.node.url,
       'GET',
@@ -185,7 +185,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
 })
 
 test('events and frames match the OpenAPI document', async (t) => {
-  const server = await StreamingNode.set(t, { retentionCount: 2, streamHeartbeat: 2 })
+  const server = await StreamingNode.set(t, { retentionCount: 2, heartbeatInterval: 2 })
   const first = await server.publish('a', { n: 0 })
   for (let n = 0; n < 5; n++) await server.publish('a', { n })
   const reader = server.events(`channel=a&from=${first}`)
@@ -194,7 +194,7 @@ test('events and frames match the OpenAPI document', async (t) => {
     { type: 'publish', id: 'p', channel: 'b', message: { n: 1 }, key: 'k' },
     { type: 'publish', id: 'again', channel: 'b', message: { n: 1 }, key: 'k' },
     { type: 'publish', id: 'many', messages: [{ channel: 'b', message: {} }], ack: 'local' },
-    { type: 'publish', id: 'few', channel: 'b', message: {}, min_copies: 5 },
+    { type: 'publish', id: 'few', channel: 'b', message: {}, min_replicas: 5 },
     { type: 'subscribe', subscription: 0, channels: ['a'], from: first },
     { type: 'unsubscribe', subscription: 0 },
   ]

@@ -17,11 +17,11 @@ interface Scene {
   readonly server: TestServer
 }
 
-/** Each request checks its session, unless `authCache` says otherwise. */
-const scene = async (t: Test, version: Version = 6, authCache = 0): Promise<Scene> => {
+/** Each request checks its session, unless `authCacheTtl` says otherwise. */
+const scene = async (t: Test, version: Version = 6, authCacheTtl = 0): Promise<Scene> => {
   const trytond = await FakeTrytond.start(t, version)
   trytond.sessions.add(`5:${key}`)
-  const options = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, authCache, authTimeout: 10 }
+  const options = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, authCacheTtl, authTimeout: 10 }
   const guard = createAuthenticator(options, { secrets: [], apiKeys: [] }, () => {})
   return { trytond, server: await TestServer.set(t, limitsFor(options).http, guard) }
 }

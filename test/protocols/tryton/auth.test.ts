@@ -174,7 +174,7 @@ test('the request of a client that left is cancelled', async (t) => {
 })
 
 test('a session that has ended is found out at the next check', async (t) => {
-  const { server, trytond } = await scene(t, { authCache: 0 })
+  const { server, trytond } = await scene(t, { authCacheTtl: 0 })
   trytond.sessions.add(`5:${key}`)
   const connection = await server.open()
   connection.send('POST', '/tryton/bus', body, [session()])
@@ -186,7 +186,7 @@ test('a session that has ended is found out at the next check', async (t) => {
 })
 
 test('without trytond all sessions are refused, and the log says so once', async (t) => {
-  const { server, trytond, reports } = await scene(t, { authCache: 0, authTimeout: 0.2 })
+  const { server, trytond, reports } = await scene(t, { authCacheTtl: 0, authTimeout: 0.2 })
   trytond.sessions.add(`5:${key}`)
   await channelsOf(server, [session()])
   for (const failure of [500, 502, 503, 302, 'cut', 'hang'] as const) {
@@ -218,7 +218,7 @@ test('a server that refuses every session alike is not trusted', async (t) => {
 })
 
 test('the path of version 8 is found and kept', async (t) => {
-  const { server, trytond } = await scene(t, { authCache: 0 }, 8)
+  const { server, trytond } = await scene(t, { authCacheTtl: 0 }, 8)
   trytond.sessions.add(`5:${key}`)
   for (let i = 0; i < 3; i++) await channelsOf(server, [`Cookie: tryton_session=admin:5:${key}`])
   t.equal(trytond.checks.length, 3)
@@ -229,7 +229,7 @@ test('trytond gets the client’s address in enough entries of X-Forwarded-For',
   const forwarded = ['X-Forwarded-For: 6.6.6.6, 10.0.0.1, 10.0.0.2', session()]
   const rows: readonly (readonly [options: Partial<Options>, headers: readonly string[], address: string])[] = [
     [{}, forwarded, '10.0.0.2'],
-    [{ proxies: 2 }, forwarded, '10.0.0.1'],
+    [{ proxyHops: 2 }, forwarded, '10.0.0.1'],
     [{ trustProxy: ['127.0.0.1', '10.0.0.2'] }, forwarded, '10.0.0.1'],
     [{ trustProxy: ['10.0.0.2'] }, forwarded, '127.0.0.1'],
     [{}, [session()], '127.0.0.1'],

@@ -66,9 +66,9 @@ test('a notification is published byte for byte, with its id as the key', async 
   )
   await until('published', () => bus.publishes.length === 1)
   const [message] = bus.publishes[0]?.messages ?? []
-  t.match(message, { database: 'my site', channel: 'user:1', claim: { key: 'm-1' } })
+  t.match(message, { tenant: 'my site', channel: 'user:1', claim: { key: 'm-1' } })
   t.match(message, { head: '{"type":"notification","title":"\\u00e9","message_id":', tail: ',"n":1.0}' })
-  t.match(bus.publishes[0], { ack: 'all', minCopies: 1 })
+  t.match(bus.publishes[0], { ack: 'all', minReplicas: 1 })
   t.match(feed.status, { state: 'listening', heard: 1, published: 1, losses: 0 })
 })
 
@@ -98,7 +98,7 @@ test('a lost connection is opened again', async (t) => {
     postgres.cut()
     const seen = postgres.connections
     await until('it has tried', () => postgres.connections > seen + 3)
-    t.equal(feed.status.lastLoss, 'the database system is starting up')
+    t.equal(feed.status.last_loss, 'the database system is starting up')
     postgres.mood = 'fine'
   }
   await listening(all)
@@ -118,7 +118,7 @@ test('a silent database connection is replaced', async (t) => {
   await until('found out', () => feed.status.losses >= 2)
   postgres.mood = 'fine'
   await listening(all)
-  t.equal(feed.status.lastLoss, 'timeout expired')
+  t.equal(feed.status.last_loss, 'timeout expired')
 })
 
 test('after a long silence nothing is believed to be new', async (t) => {
@@ -129,7 +129,7 @@ test('after a long silence nothing is believed to be new', async (t) => {
   postgres.notify('a', { message_id: 'old' })
   await until('it is left', () => feed.status.losses > 0)
   t.equal(feed.status.heard, 0)
-  t.equal(feed.status.lastLoss, 'its waiting notifications may be outdated')
+  t.equal(feed.status.last_loss, 'its waiting notifications may be outdated')
 })
 
 for (const [retentionMs, silenceMs, isOutdated] of [

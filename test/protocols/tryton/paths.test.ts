@@ -25,7 +25,7 @@ test('a node accepts every path that trytond accepts for the bus', async (t) => 
     for (const headers of [[], ['X-Odd: 1'], ['Connection: close']]) {
       const { answers, inputs } = await compare(stages, Buffer.from(post(target, body, ...headers)), [])
       t.match(answers, /^HTTP\/1.1 200 OK\r\n/, target)
-      t.match(JSON.parse(inputs), [{ database: 'main', channels: ['a'] }])
+      t.match(JSON.parse(inputs), [{ tenant: 'main', channels: ['a'] }])
     }
   }
   for (const target of refused) {

@@ -65,7 +65,7 @@ test('sends one publish at a time, with all messages that arrived meanwhile', (t
 test('messages that others have published count as duplicates', (t) => {
   const all = scene()
   all.add('1')
-  all.answer(({ messages }) => ({ ok: true, copies: 3, ids: messages.map(() => 'id'), duplicates: [true] }))
+  all.answer(({ messages }) => ({ ok: true, replicas: 3, ids: messages.map(() => 'id'), duplicates: [true] }))
   t.match(all.pump, { published: 0, duplicates: 1 })
   t.end()
 })
@@ -93,7 +93,7 @@ test('a message that is always refused delays no other', (t) => {
     const duplicates = messages.map(() => false)
     return messages.some(({ claim }) => claim?.key === 'bad')
       ? failed('key_conflict')
-      : { ok: true, copies: 1, ids, duplicates }
+      : { ok: true, replicas: 1, ids, duplicates }
   }
   for (let i = 0; i < 5; i++) all.answer(judge)
   all.add('4')

@@ -55,7 +55,7 @@ test('desktop clients of all versions are served behind one and two proxies', as
 })
 
 test('proxies may be named or counted', async (t) => {
-  for (const options of [{ proxies: 2 }, { trustProxy: ['127.0.0.96/27'] }]) {
+  for (const options of [{ proxyHops: 2 }, { trustProxy: ['127.0.0.96/27'] }]) {
     await isServed(t, await siteOf(t, 8, 2, options), 8, JSON.stringify(options))
   }
 })

@@ -33,12 +33,12 @@ const verdictOf = async (run: NetworkRun): Promise<Verdict> => {
 
 const runs = [
   { nodes: 3, losesPower: false, clockMinutes: 2 },
-  { nodes: 3, losesPower: true, clockMinutes: 0, minMembers: 2 },
+  { nodes: 3, losesPower: true, clockMinutes: 0, quorum: 2 },
   { nodes: 5, losesPower: true, clockMinutes: 2 },
 ]
 
 for (const each of runs) {
-  test(`${each.nodes} members, ${each.minMembers ?? 1} in a view, with cut links, kills, pauses and moving clocks (seed ${seed})`, async (t) => {
+  test(`${each.nodes} members, ${each.quorum ?? 1} in a view, with cut links, kills, pauses and moving clocks (seed ${seed})`, async (t) => {
     const dir = t.testdir()
     const verdict = await verdictOf({ ...each, program, seed, seconds, history: join(dir, 'history.ndjson') })
     const lines = verdictLines(verdict).join('\n')

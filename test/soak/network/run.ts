@@ -18,7 +18,7 @@ export interface NetworkRun {
   readonly program: string
   readonly nodes: number
   /** With it, there are two observers, and the first member and the first observer have two workers each. */
-  readonly minMembers?: number
+  readonly quorum?: number
   readonly seed: string
   readonly seconds: number
   /** Killed nodes leave their peers without a reset. */
@@ -29,9 +29,9 @@ export interface NetworkRun {
 }
 
 const run: NetworkRun = JSON.parse(process.argv[2] ?? '')
-const { minMembers = 1 } = run
+const { quorum = 1 } = run
 const members = Array.from({ length: run.nodes }, (_, i) => `node-${i + 1}`)
-const names = [...members, ...(minMembers > 1 ? ['observer-1', 'observer-2'] : [])]
+const names = [...members, ...(quorum > 1 ? ['observer-1', 'observer-2'] : [])]
 const network = new HostNetwork(names, run.losesPower)
 const random = new Prng(`${run.seed} clocks`)
 const clocks = mkdtempSync(join(tmpdir(), 'clocks-'))
@@ -50,7 +50,7 @@ const options = {
   retentionSeconds: 86_400,
   retentionBytes: 2 ** 32,
   drainTimeout: 3,
-  minMembers,
+  quorum,
 } as const
 
 const planOf = (name: string): NodePlan & VerifiedNode => {
@@ -64,7 +64,7 @@ const planOf = (name: string): NodePlan & VerifiedNode => {
     listen: `${address}:7400`,
     adminListen: `${address}:7401`,
     peerListen: `${address}:7500`,
-    workers: minMembers > 1 && name.endsWith('-1') ? 2 : 0,
+    workers: quorum > 1 && name.endsWith('-1') ? 2 : 0,
     ...(observes ? { observe: seeds } : { join: seeds }),
   }
   const program = [process.execPath, '--import', preload, run.program, 'start', '--tethered']
@@ -105,12 +105,12 @@ setTimeout(() => clearInterval(workerTimer), run.seconds * 1000)
 
 const verdict = await verify({
   nodes: { plans: names.map(planOf), network },
-  database: 'main',
+  tenant: 'main',
   seed: run.seed,
   faults: faultKinds,
-  minMembers,
+  quorum,
   durationMs: run.seconds * 1000,
-  rate: minMembers > 1 ? 100 : 300,
+  rate: quorum > 1 ? 100 : 300,
   channels: 12,
   subscribers: 8,
   publishers: 6,

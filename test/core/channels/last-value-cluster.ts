@@ -1,4 +1,4 @@
-// A cluster in virtual time whose channels `v:*` have lasting values, and whose dead origins are soon forgotten.
+// A cluster in virtual time whose channels `v:*` have last values, and whose dead origins are soon forgotten.
 import { patternName } from '../../../src/core/channels/names.js'
 import { parseCursor } from '../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
@@ -7,12 +7,12 @@ import type { Answer, From } from '../../../src/core/step.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 
-export class LastingCluster {
+export class LastValueCluster {
   readonly net = new SimulatedNetwork()
   readonly options: Partial<CoreOptions>
 
   constructor(names: string, options: Partial<CoreOptions> = {}) {
-    this.options = { channelRetention: ['v:*=newest:30d'], retentionMs: 1000, observerLagMs: 1500, ...options }
+    this.options = { channelRetention: ['v:*=newest:30d'], retentionMs: 1000, maxObserverLagMs: 1500, ...options }
     this.net.start([...names], this.options)
   }
 
@@ -75,7 +75,7 @@ export class LastingCluster {
  * each node then has exactly those values, what a subscriber got meanwhile, and the most origins in any cursor or id.
  */
 export const rollValues = (count: number, rounds: number, restMs: number, options: Partial<CoreOptions> = {}) => {
-  const cluster = new LastingCluster('abc', options)
+  const cluster = new LastValueCluster('abc', options)
   const numbers = Array.from({ length: count }, (_, n) => n)
   for (let n = 0; n < count; n += 100)
     cluster.publish('abc'.charAt(n % 3), ...numbers.slice(n, n + 100).map((each) => message(`v:${each}`, each)))

@@ -1,7 +1,7 @@
-// A node opens only the databases of its clients, and says so when it cannot serve one.
+// A node opens only the tenants of its clients, and says so when it cannot serve one.
 import { test } from 'tap'
-import { leaseDatabaseOf, patternName } from '../../../src/core/channels/names.js'
-import { databaseLimits } from '../../../src/core/jetstream/jetstream-log.js'
+import { leaseTenantOf, patternName } from '../../../src/core/channels/names.js'
+import { tenantLimits } from '../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
 import type { Announcement } from '../../../src/core/jetstream-messages.js'
 import { sizeOf } from '../../../src/core/log/block.js'
@@ -15,8 +15,8 @@ import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 const room = 'presence:room'
 const forever = { waitMs: 1e9, isStream: true } as const
 
-const publish = (node: SimulatedNode, database: string, payer?: string) => {
-  const publisher = node.publish(message('a', 1, { database }), { payer })
+const publish = (node: SimulatedNode, tenant: string, payer?: string) => {
+  const publisher = node.publish(message('a', 1, { tenant }), { payer })
   node.listen()
   return node.outcomes.get(publisher)
 }
@@ -29,27 +29,27 @@ const countsIn = (answers: readonly (Answer | undefined)[] = []): number[] =>
 
 const gaugesOf = (node: SimulatedNode) => node.engine.status(node.now).gauges
 
-test('a node reads only the databases of its clients, however many there are', (t) => {
+test('a node reads only the tenants of its clients, however many there are', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.seat('one'), site.seat('two')]
   for (let i = 0; i < 100; i++) t.equal(publish(one, `tenant-${i}`)?.ok, true)
   site.pass(1000)
-  t.strictSame(two.databases, [])
-  t.strictSame(site.seat('three').databases, [])
-  t.strictSame(two.ask('earliest', ['a'], { database: 'tenant-99' })?.messages.length, 1)
-  t.strictSame(two.databases, ['tenant-99'])
+  t.strictSame(two.tenants, [])
+  t.strictSame(site.seat('three').tenants, [])
+  t.strictSame(two.ask('earliest', ['a'], { tenant: 'tenant-99' })?.messages.length, 1)
+  t.strictSame(two.tenants, ['tenant-99'])
   t.end()
 })
 
-test('an idle database is closed, and has its messages, keys and producers when it is opened again', (t) => {
+test('an idle tenant is closed, and has its messages, keys and producers when it is opened again', (t) => {
   const site = new SimulatedCluster()
   const node = site.seat('one')
-  const claim = { subject: '', key: 'producer', settled: 1 }
+  const claim = { user: '', key: 'producer', ackedBelow: 1 }
   const messages = [message('a', 1, { key: 'k' }), message('a', 2, { claim, number: 1 })]
   const first = node.publish(messages)
-  node.poll('now', ['a'], { ...forever, database: 'followed' })
-  site.pass(databaseLimits.idleMs + 1000, 500)
-  t.strictSame(node.databases, ['followed'])
+  node.poll('now', ['a'], { ...forever, tenant: 'followed' })
+  site.pass(tenantLimits.idleMs + 1000, 500)
+  t.strictSame(node.tenants, ['followed'])
   t.strictSame([...node.line.readings.keys()], [])
   t.match(gaugesOf(node), { keys: 0, producers: 0, channels: 0, retained_bytes: 0 })
   const [again, next] = [node.publish(messages), node.publish(message('a', 3, { claim, number: 2 }))]
@@ -86,19 +86,19 @@ test('a subscriber creates no stream, and misses nothing of the one that a publi
   t.end()
 })
 
-test('a subject creates and opens a limited number of databases, and only it is refused', (t) => {
-  const { createdPerPayer, openPerPayer, creationMs } = databaseLimits
+test('a user creates and opens a limited number of tenants, and only it is refused', (t) => {
+  const { createdPerPayer, openPerPayer, creationMs } = tenantLimits
   const site = new SimulatedCluster()
   const node = site.seat('one')
   for (let i = 0; i < createdPerPayer; i++) t.equal(publish(node, `own-${i}`, 'eve')?.ok, true)
   t.match(publish(node, 'more', 'eve'), { code: 'too_many_requests', reason: /creates at most/ })
-  const member = join(node, 'eve', { database: 'more', subscriber: { payer: 'eve' } })
+  const member = join(node, 'eve', { tenant: 'more', subscriber: { payer: 'eve' } })
   site.pass(2000)
   t.match(node.refusals.get(member), { code: 'too_many_requests' })
   t.equal(site.log.streams.size, createdPerPayer)
   t.match([publish(node, 'more', 'ann'), publish(node, 'more', 'eve')], [{ ok: true }, { ok: true }])
-  const read = (database: string, payer: string) =>
-    node.refusals.get(node.poll('now', ['a'], { database, subscriber: { payer } }))
+  const read = (tenant: string, payer: string) =>
+    node.refusals.get(node.poll('now', ['a'], { tenant, subscriber: { payer } }))
   for (let i = 0; i < openPerPayer; i++) t.equal(read(`read-${i}`, 'bob'), undefined)
   t.match(read('further', 'bob'), { code: 'too_many_requests', reason: /opens at most/ })
   t.equal(read('further', 'ann'), undefined)
@@ -107,35 +107,35 @@ test('a subject creates and opens a limited number of databases, and only it is 
   t.end()
 })
 
-test('a node refuses further databases when it has too many open', (t) => {
+test('a node refuses further tenants when it has too many open', (t) => {
   const node = new SimulatedCluster().seat('one')
-  for (let i = 0; i <= databaseLimits.open; i++) node.poll('now', ['a'], { database: `tenant-${i}` })
-  t.match([...node.refusals.values()], { length: 1, 0: { code: 'overloaded', limit: 'databases' } })
+  for (let i = 0; i <= tenantLimits.open; i++) node.poll('now', ['a'], { tenant: `tenant-${i}` })
+  t.match([...node.refusals.values()], { length: 1, 0: { code: 'overloaded', limit: 'tenants' } })
   t.end()
 })
 
-test('each database has one announcer, among the nodes that have it open', (t) => {
+test('each tenant has one announcer, among the nodes that have it open', (t) => {
   const site = new SimulatedCluster()
   const nodes = ['oldest', 'two', 'three'].map((name) => {
     site.pass(10)
     return site.seat(name)
   })
   const [oldest, two, three] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  join(oldest, 'ann', { database: 'other' })
+  join(oldest, 'ann', { tenant: 'other' })
   join(two, 'bob')
   const watcher = three.poll('now', [room], forever)
   site.pass(3000)
   join(three, 'cy')
   site.pass(3000)
   t.strictSame(countsIn(three.told.get(watcher)), [1, 2])
-  t.strictSame(oldest.databases, ['other', 'other (presence)'])
+  t.strictSame(oldest.tenants, ['other', 'other (presence)'])
   site.kill(two)
   site.pass(65_000, 250)
   t.equal(countsIn(three.told.get(watcher)).at(-1), 1, 'the next node takes over')
   t.end()
 })
 
-test('a database that is opened shows no member whose lease has ended meanwhile', (t) => {
+test('a tenant that is opened shows no member whose lease has ended meanwhile', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.seat('one'), site.seat('two')]
   join(one, 'ann')
@@ -145,7 +145,7 @@ test('a database that is opened shows no member whose lease has ended meanwhile'
   const watcher = two.poll({ last: 1 }, [room])
   site.pass(2000)
   t.strictSame(countsIn([two.answers.get(watcher)]), [0])
-  t.strictSame(two.databases, ['main', 'main (presence)'], 'the leases have no leases of their own')
+  t.strictSame(two.tenants, ['main', 'main (presence)'], 'the leases have no leases of their own')
   t.end()
 })
 
@@ -169,7 +169,7 @@ test('of nodes that load the leases together, only the oldest publishes lists', 
   t.end()
 })
 
-test('beside another node, a database that is opened shows no member whose lease has ended', (t) => {
+test('beside another node, a tenant that is opened shows no member whose lease has ended', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.seat('one'), site.seat('two'), site.seat('three')]
   join(one, 'ann')
@@ -199,7 +199,7 @@ test('a node that has just started shows no member whose lease has ended before'
   t.end()
 })
 
-test('a node that opens a database just after an election waits for the leases that it has delayed', (t) => {
+test('a node that opens a tenant just after an election waits for the leases that it has delayed', (t) => {
   for (const isNew of [false, true])
     for (let leaderlessMs = 12_000; leaderlessMs < 16_000; leaderlessMs += 700) {
       const site = new SimulatedCluster()
@@ -208,7 +208,7 @@ test('a node that opens a database just after an election waits for the leases t
       site.pass(15_000, 250)
       node.hear({ type: 'cancel', subscriber: member })
       site.pass(1000)
-      site.log.leaderless.add(leaseDatabaseOf('main'))
+      site.log.leaderless.add(leaseTenantOf('main'))
       join(node, 'ann')
       site.pass(leaderlessMs)
       site.log.leaderless.clear()
@@ -222,25 +222,21 @@ test('a node that opens a database just after an election waits for the leases t
   t.end()
 })
 
-test('a node that only announces closes the database', (t) => {
+test('a node that only announces closes the tenant', (t) => {
   const site = new SimulatedCluster()
   const one = site.start('one')
   site.pass(10)
   const two = site.seat('two')
   const member = join(two, 'ann')
-  site.pass(2 * databaseLimits.idleMs, 250)
-  t.strictSame(one.databases, [])
-  t.strictSame(
-    [...new Set(countsIn(two.told.get(member)))],
-    [1],
-    'and the first member of a database stays in its room',
-  )
+  site.pass(2 * tenantLimits.idleMs, 250)
+  t.strictSame(one.tenants, [])
+  t.strictSame([...new Set(countsIn(two.told.get(member)))], [1], 'and the first member of a tenant stays in its room')
   t.end()
 })
 
 test('a member is refused if the leases get no stream, and others are served', (t) => {
   const site = new SimulatedCluster()
-  site.log.refusals.create.set(leaseDatabaseOf('main'), 'insufficient storage')
+  site.log.refusals.create.set(leaseTenantOf('main'), 'insufficient storage')
   const node = site.seat('one')
   const [member, other] = [join(node, 'ann'), node.poll('now', ['a'], forever)]
   site.pass(1000)
@@ -260,7 +256,7 @@ test('a member whose lease cannot be renewed is refused before it leaves', (t) =
   const node = site.seat('one')
   const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
   site.pass(2000)
-  site.log.refusals.store.set(leaseDatabaseOf('main'), 'the stream is sealed')
+  site.log.refusals.store.set(leaseTenantOf('main'), 'the stream is sealed')
   site.pass(40_000, 250)
   t.match(node.refusals.get(member), { code: 'not_ready', reason: /leases.*sealed/ })
   t.equal(node.refusals.get(watcher), undefined)
@@ -275,7 +271,7 @@ test('nobody leaves while the leases have no leader', (t) => {
   site.pass(15_000, 250)
   node.hear({ type: 'cancel', subscriber: member })
   site.pass(1000)
-  site.log.leaderless.add(leaseDatabaseOf('main'))
+  site.log.leaderless.add(leaseTenantOf('main'))
   join(node, 'ann')
   site.pass(12_000)
   site.log.leaderless.clear()
@@ -289,7 +285,7 @@ test('a close during an election removes the member long before its lease would 
   const node = site.seat('one')
   const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
   site.pass(2000)
-  site.log.leaderless.add(leaseDatabaseOf('main'))
+  site.log.leaderless.add(leaseTenantOf('main'))
   node.hear({ type: 'cancel', subscriber: member })
   site.pass(12_000)
   site.log.leaderless.clear()
@@ -301,7 +297,7 @@ test('a close during an election removes the member long before its lease would 
 test('a node serves subscribers during an election, and refuses them when the stream stays away', (t) => {
   const site = new SimulatedCluster()
   const node = site.seat('one')
-  for (const database of ['main', 'other']) publish(node, database)
+  for (const tenant of ['main', 'other']) publish(node, tenant)
   const stream = node.poll('now', ['a'], forever)
   site.pass(1000)
   site.log.leaderless.add('main')
@@ -313,7 +309,7 @@ test('a node serves subscribers during an election, and refuses them when the st
     [node.refusals.get(stream), node.refusals.get(node.poll('now', ['a']))],
     [{ code: 'not_ready' }, { code: 'not_ready' }],
   )
-  t.ok(node.engine.ready, 'it has another database')
+  t.ok(node.engine.ready, 'it has another tenant')
   site.log.leaderless.add('other')
   site.pass(outageMs + 1000)
   t.match(node.engine.status(node.now), { ready: false, unready: /does not respond/ })
@@ -330,7 +326,7 @@ test('after an outage, a node is ready only when it takes publishes again', (t) 
   publish(node, 'main')
   site.pass(1000)
   node.cut()
-  site.pass(coreDefaults.suspectMs + 1000)
+  site.pass(coreDefaults.suspectTimeoutMs + 1000)
   node.mend()
   t.equal(node.engine.ready, false)
   site.pass(100)
@@ -341,7 +337,7 @@ test('after an outage, a node is ready only when it takes publishes again', (t) 
 test('a node stays ready while it connects to another server', (t) => {
   const site = new SimulatedCluster()
   const node = site.start('one')
-  site.pass(databaseLimits.greetingMs)
+  site.pass(tenantLimits.greetingMs)
   node.cut()
   site.pass(2000)
   t.ok(node.engine.ready)
@@ -353,7 +349,7 @@ test('a node stays ready while it connects to another server', (t) => {
 test("messages that arrive late have their age by the servers' clock", (t) => {
   const site = new SimulatedCluster()
   site.log.stream('main')
-  const [one, slow] = [site.start('one'), site.start('slow', { observerLagMs: 2000 }, 3_600_000)]
+  const [one, slow] = [site.start('one'), site.start('slow', { maxObserverLagMs: 2000 }, 3_600_000)]
   const stream = slow.poll('now', ['a'], forever)
   const arriveAfter = (ms: number): void => {
     one.publish([message('a', 'signal', { ttlMs: 300 }), message('a', ms)])
@@ -378,8 +374,8 @@ test("messages that arrive late have their age by the servers' clock", (t) => {
 const withSlowNode = () => {
   const site = new SimulatedCluster()
   site.log.stream('main')
-  const [one, slow] = [site.start('one'), site.start('slow', { observerLagMs: 2000 })]
-  site.pass(databaseLimits.greetingMs)
+  const [one, slow] = [site.start('one'), site.start('slow', { maxObserverLagMs: 2000 })]
+  site.pass(tenantLimits.greetingMs)
   return { site, one, slow }
 }
 
@@ -411,7 +407,7 @@ test('a node is not ready after a slow reconnection, until it has read what was 
   t.end()
 })
 
-test('subscribers that a proxy routes by database are not evened out', (t) => {
+test('subscribers that a proxy routes by tenant are not evened out', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.seat('one'), site.seat('two')]
   const weights = (): unknown[] => {
@@ -423,7 +419,7 @@ test('subscribers that a proxy routes by database are not evened out', (t) => {
   }
   for (let i = 0; i < 10; i++) one.poll('now', ['a'], forever)
   t.strictSame(weights(), [1, 1], 'a node without subscribers may be new')
-  two.poll('now', ['a'], { ...forever, database: 'other' })
+  two.poll('now', ['a'], { ...forever, tenant: 'other' })
   t.strictSame(weights(), [0, 0])
   for (let i = 0; i < 2; i++) two.poll('now', ['a'], forever)
   t.strictSame(weights(), [1, 1])
@@ -435,7 +431,7 @@ test('subscribers are refused when their stream fails after that of the leases',
   const node = site.seat('one')
   const [member, other] = [join(node, 'ann'), node.poll('now', ['a'], forever)]
   site.pass(2000)
-  site.log.leaderless.add(leaseDatabaseOf('main'))
+  site.log.leaderless.add(leaseTenantOf('main'))
   site.pass(2000)
   site.log.leaderless.add('main')
   site.pass(outageMs + 1000)
@@ -449,30 +445,30 @@ test('a member whose lease cannot be stored is refused before a short presence t
   const node = site.seat('one', { presenceTimeoutMs })
   const member = join(node, 'ann')
   site.pass(1000)
-  site.log.refusals.store.set(leaseDatabaseOf('main'), 'the disk is full')
+  site.log.refusals.store.set(leaseTenantOf('main'), 'the disk is full')
   site.pass(presenceTimeoutMs - 1000)
   t.match(node.refusals.get(member), { code: 'not_ready', reason: /cannot store presence leases/ })
   t.end()
 })
 
 for (const isFull of [false, true])
-  test(`a publish looks at no other database, ${isFull ? 'also if the memory is full' : 'if there is room'}`, (t) => {
+  test(`a publish looks at no other tenant, ${isFull ? 'also if the memory is full' : 'if there is capacity'}`, (t) => {
     const node = new SimulatedCluster().seat('one', isFull ? { retentionBytes: 100 * sizeOf(message('a', 1)) } : {})
-    node.poll('now', ['a'], { database: 'idle' })
+    node.poll('now', ['a'], { tenant: 'idle' })
     for (let i = 0; i < 200; i++) publish(node, 'main')
-    // Every loop over the open databases begins with this call.
+    // Every loop over the open tenants begins with this call.
     const loops = t.capture(Map.prototype, 'values', Map.prototype.values)
     const outcome = publish(node, 'main')
-    const isOverDatabases = loops().some(({ receiver }) => (receiver as Map<unknown, unknown>).has('idle'))
+    const isOverTenants = loops().some(({ receiver }) => (receiver as Map<unknown, unknown>).has('idle'))
     t.equal(outcome?.ok, true)
-    t.equal(isOverDatabases, false)
+    t.equal(isOverTenants, false)
     t.end()
   })
 
-test('when the memory is full, the largest databases lose messages in turn', (t) => {
+test('when the memory is full, the largest tenants lose messages in turn', (t) => {
   const node = new SimulatedCluster().seat('one', { retentionBytes: 240 * sizeOf(message('a', 1)) })
-  const fill = (count: number, ...databases: string[]): void => {
-    for (let i = 0; i < count; i++) for (const database of databases) publish(node, database)
+  const fill = (count: number, ...tenants: string[]): void => {
+    for (let i = 0; i < count; i++) for (const tenant of tenants) publish(node, tenant)
   }
   const kept = (): number[] => node.engine.channels.map(({ count }) => count)
   fill(110, 'aaaa', 'bbbb')
@@ -484,43 +480,43 @@ test('when the memory is full, the largest databases lose messages in turn', (t)
   t.end()
 })
 
-test('the limit on unconfirmed messages applies to all databases together', (t) => {
+test('the limit on unconfirmed messages applies to all tenants together', (t) => {
   const node = new SimulatedCluster().seat('one')
   publish(node, 'open')
-  for (const database of ['open', 'next']) node.publish(message('a', 1, { database }))
+  for (const tenant of ['open', 'next']) node.publish(message('a', 1, { tenant }))
   t.equal(gaugesOf(node).unacknowledged_bytes, 2 * sizeOf(message('a', 1)))
   node.listen()
   t.equal(gaugesOf(node).unacknowledged_bytes, 0)
   t.end()
 })
 
-test('trusted clients create and open any number of databases', (t) => {
+test('trusted clients create and open any number of tenants', (t) => {
   const node = new SimulatedCluster().seat('one')
-  for (let i = 0; i <= databaseLimits.createdPerPayer; i++) t.equal(publish(node, `own-${i}`)?.ok, true)
-  for (let i = 0; i <= databaseLimits.openPerPayer; i++) node.poll('now', ['a'], { database: `read-${i}` })
+  for (let i = 0; i <= tenantLimits.createdPerPayer; i++) t.equal(publish(node, `own-${i}`)?.ok, true)
+  for (let i = 0; i <= tenantLimits.openPerPayer; i++) node.poll('now', ['a'], { tenant: `read-${i}` })
   t.equal(node.refusals.size, 0)
   t.end()
 })
 
-test('a subject at its limit may still join rooms in the databases that it has created', (t) => {
+test('a user at its limit may still join rooms in the tenants that it has created', (t) => {
   const site = new SimulatedCluster()
   const node = site.seat('one')
-  for (let i = 0; i < databaseLimits.createdPerPayer; i++) publish(node, `own-${i}`, 'eve')
-  const member = join(node, 'eve', { database: 'own-0', subscriber: { payer: 'eve' } })
+  for (let i = 0; i < tenantLimits.createdPerPayer; i++) publish(node, `own-${i}`, 'eve')
+  const member = join(node, 'eve', { tenant: 'own-0', subscriber: { payer: 'eve' } })
   site.pass(2000, 250)
   t.strictSame(countsIn(node.told.get(member)), [1])
   t.end()
 })
 
-test('no leases are opened for a database that cannot be opened', (t) => {
+test('no leases are opened for a tenant that cannot be opened', (t) => {
   const node = new SimulatedCluster().seat('one')
   node.cut()
   t.match(node.refusals.get(join(node, 'ann')), { code: 'not_ready', reason: /NATS is unreachable: the line is cut/ })
-  t.strictSame(node.databases, [])
+  t.strictSame(node.tenants, [])
   t.end()
 })
 
-test('a pattern, too, gets no member whose lease has ended while the database was closed', (t) => {
+test('a pattern, too, gets no member whose lease has ended while the tenant was closed', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.seat('one'), site.seat('two')]
   join(one, 'ann')
@@ -577,20 +573,20 @@ test('a node remembers at most 4,096 others, and still hears those that it knows
   t.end()
 })
 
-test('a database stays open while one of its publishes has no outcome', (t) => {
+test('a tenant stays open while one of its publishes has no outcome', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one', { publishTimeoutMs: 2 * databaseLimits.idleMs })
+  const node = site.seat('one', { publishTimeoutMs: 2 * tenantLimits.idleMs })
   publish(node, 'main')
-  site.log.refusals.store.set('main', 'no room')
+  site.log.refusals.store.set('main', 'no capacity')
   const publisher = node.publish(message('a', 2))
-  site.pass(databaseLimits.idleMs + 5000, 1000)
+  site.pass(tenantLimits.idleMs + 5000, 1000)
   site.log.refusals.store.clear()
   site.pass(1000)
   t.equal(node.outcomes.get(publisher)?.ok, true)
   t.end()
 })
 
-test('a node asks for a tick when a poll ends, in whichever database it waits', (t) => {
+test('a node asks for a tick when a poll ends, in whichever tenant it waits', (t) => {
   const site = new SimulatedCluster()
   const node = site.start('one')
   site.pass(1000, 250)
@@ -599,7 +595,7 @@ test('a node asks for a tick when a poll ends, in whichever database it waits', 
   t.end()
 })
 
-test('a subscriber that polls twice while its database opens gets only the answer to its second poll', (t) => {
+test('a subscriber that polls twice while its tenant opens gets only the answer to its second poll', (t) => {
   const site = new SimulatedCluster()
   publish(site.seat('other'), 'main')
   const node = site.seat('one')
@@ -651,11 +647,11 @@ test('a node does not look for a stream that another node has not found either',
   t.end()
 })
 
-test('a dead node with subscribers is no sign that a proxy routes clients by database', (t) => {
+test('a dead node with subscribers is no sign that a proxy routes clients by tenant', (t) => {
   const site = new SimulatedCluster()
-  const [one, two] = ['one', 'two'].map((database) => {
-    const node = site.seat(database)
-    node.poll('now', ['a'], { ...forever, database })
+  const [one, two] = ['one', 'two'].map((tenant) => {
+    const node = site.seat(tenant)
+    node.poll('now', ['a'], { ...forever, tenant })
     node.hear({ type: 'info', info: { ...noInfo, subscribers: 1, weight: 1 } })
     return node
   }) as [SimulatedNode, SimulatedNode]
@@ -668,7 +664,7 @@ test('a dead node with subscribers is no sign that a proxy routes clients by dat
   t.end()
 })
 
-test('a node is not ready if its only database fails, even if it can still read the leases', (t) => {
+test('a node is not ready if its only tenant fails, even if it can still read the leases', (t) => {
   const site = new SimulatedCluster()
   const node = site.seat('one')
   join(node, 'ann')

@@ -9,12 +9,12 @@ import { until } from '../support/until.js'
 tap.setTimeout(180_000)
 
 test('a node with too few members says so, also through its workers, and serves again with a majority', async (t) => {
-  const cluster = await TestProcesses.launch(2, ['--min-members', '2', '--workers', '1'])
+  const cluster = await TestProcesses.launch(2, ['--quorum', '2', '--workers', '1'])
   t.teardown(() => cluster.stop())
   const [first, second] = cluster.nodes
   if (!first || !second) return
   const publish = () => ask(first.url, 'POST', '/main/bus/publish', { channel: 'a', message: {}, ack: 'local' })
-  t.match(await publish(), { status: 200, text: /"copies":2/ })
+  t.match(await publish(), { status: 200, text: /"replicas":2/ })
   await second.kill()
   await until('it says why', async () => /1 of the 2 members/.test((await ask(first.url, 'GET', '/readyz')).text))
   t.match(await publish(), { status: 503, text: /not_ready/ })
@@ -24,7 +24,7 @@ test('a node with too few members says so, also through its workers, and serves 
 })
 
 test('a trial cluster starts with a majority', async (t) => {
-  const { cli } = await TestCluster.start(t, 3, undefined, ['--min-members', '2'])
+  const { cli } = await TestCluster.start(t, 3, undefined, ['--quorum', '2'])
   t.ok(await cli.shows(/ready: node-1, node-2, node-3/))
 })
 
@@ -37,5 +37,5 @@ test('a subscriber that has had no message hears of a restart of its only node, 
   await bus.subscribe('a', (event) => events.put(event)).ready
   await cluster.nodes[0]?.kill()
   cluster.nodes[0]?.start()
-  t.match(await events.nth(0), { type: 'gap', reason: 'unknown_origin' })
+  t.match(await events.nth(0), { type: 'gap', reason: 'unknown_cursor' })
 })

@@ -1,7 +1,7 @@
-// 100,000 lasting values through rolling restarts. Smaller versions are in test/core and test/process.
+// 100,000 last values through rolling restarts. Smaller versions are in test/core and test/process.
 import tap, { test } from 'tap'
-import { rollValues } from '../core/channels/lasting-cluster.js'
-import { rollProcesses } from '../support/lasting-processes.js'
+import { rollValues } from '../core/channels/last-value-cluster.js'
+import { rollProcesses } from '../support/last-value-processes.js'
 
 const timeout = 3_000_000
 tap.setTimeout(timeout)

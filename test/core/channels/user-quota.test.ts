@@ -58,7 +58,7 @@ test('a new pattern finds its channels in slices, and misses none that appears m
   const poll = {
     type: 'poll',
     subscriber,
-    database: 'main',
+    tenant: 'main',
     channels,
     from: 'earliest',
     limit: 100,
@@ -191,8 +191,8 @@ const takers: { readonly [what: string]: (node: SingleNode, payer: string, name:
 
 for (const [what, take] of Object.entries(takers))
   test(`${what} of one payer leave memory for the others, also under many names, and all of it comes back`, (t) => {
-    const node = new SingleNode({ memoryBytes: 2 ** 21, retentionMs: 1000 })
-    // Each further node or worker knows the same subject as a payer of its own.
+    const node = new SingleNode({ maxMemory: 2 ** 21, retentionMs: 1000 })
+    // Each further node or worker knows the same user as a payer of its own.
     for (const process of range(10))
       for (let i = 0; take(node, `eve ${process}`, `${process}.${i}`); i++) node.effects = []
     for (const [other, takeOther] of Object.entries(takers)) t.ok(takeOther(node, `user of ${other}`, other), other)
@@ -202,18 +202,18 @@ for (const [what, take] of Object.entries(takers))
   })
 
 test('one payer leaves channels for the others', (t) => {
-  const node = new SingleNode({ channelsMax: 100 })
+  const node = new SingleNode({ maxChannels: 100 })
   let count = 0
   for (; node.publish(message(`c${count}`, 1), { payer: 'eve' })?.ok; count++) node.effects = []
-  t.match(node.effects.at(-1), { outcome: { code: 'too_many_requests', limit: 'budget' } })
+  t.match(node.effects.at(-1), { outcome: { code: 'too_many_requests', limit: 'user_quota' } })
   t.equal(node.publish(message('mine', 1), { payer: 'bo' })?.ok, true)
   t.end()
 })
 
-test('a payer gains no memory by further databases, or by patterns that match many channels', (t) => {
-  const node = new SingleNode({ memoryBytes: 2 ** 24 })
-  for (const database of ['main', 'a', 'b', 'c'])
-    for (let i = 0; node.publish(message(`c${i}`, 1, { database }), { payer: 'eve' })?.ok; i++) node.effects = []
+test('a payer gains no memory by further tenants, or by patterns that match many channels', (t) => {
+  const node = new SingleNode({ maxMemory: 2 ** 24 })
+  for (const tenant of ['main', 'a', 'b', 'c'])
+    for (let i = 0; node.publish(message(`c${i}`, 1, { tenant }), { payer: 'eve' })?.ok; i++) node.effects = []
   for (const i of range(64)) node.poll('now', [patternName(`*${'*'.repeat(i)}`)], { subscriber: { payer: 'eve 2' } })
   t.equal(node.poll('now', ['mine'], { subscriber: { payer: 'bo' } }).refusal, undefined)
   t.equal(node.publish(message('mine', 1), { payer: 'bo' })?.ok, true)
@@ -244,7 +244,7 @@ test('the subscriptions of one payer are limited', (t) => {
 })
 
 test('ordinary users are refused only when the memory is full, as if there were no budgets', (t) => {
-  const node = new SingleNode({ memoryBytes: 2 ** 25 })
+  const node = new SingleNode({ maxMemory: 2 ** 25 })
   let refusal: string | undefined
   for (let user = 0; !refusal; user++, node.effects = []) {
     const payer = `user ${user}`

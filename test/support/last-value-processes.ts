@@ -1,4 +1,4 @@
-// Rolling restarts of three node processes that hold lasting values.
+// Rolling restarts of three node processes that hold last values.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
 import { connect } from '../../src/client/index.js'

@@ -1,6 +1,6 @@
-// Lasting values: the newest message of a channel with a rule such as `sensor:*=newest:30d`.
+// Last values: the newest message of a channel with a rule such as `sensor:*=newest:30d`.
 //
-// `Channels` keeps these records pinned in their rings, and reports them here. Nothing evicts a lasting value to make
+// `Channels` keeps these records pinned in their rings, and reports them here. Nothing evicts a last value to make
 // room, so this file refuses those that exceed their share of the memory. It also makes the copies by which values move
 // out of the log of a dead node, and lists the copies in the order in which subscribers read them. ARCHITECTURE.md has
 // the rules.
@@ -15,32 +15,32 @@ import type { ChannelMap } from './channel-map.js'
 import { NameIndex } from './name-index.js'
 import { isJoined, namesIn } from './names.js'
 import { Quota, shareLimits } from './quota.js'
-import { hasLastingRule } from './retention.js'
+import { hasLastValueRule } from './retention.js'
 import { costs, type Usage } from './usage.js'
 
 /**
- * - `share`: the fraction of the memory for channels, and of their number, that lasting values may take.
+ * - `share`: the fraction of the memory for channels, and of their number, that last values may take.
  * - `leastBytes`: the smallest size that a payload is charged, so that a deletion fits in the place of any value.
  */
-export const lastingLimits = { share: 0.5, leastBytes: 512 }
+export const lastValueLimits = { share: 0.5, leastBytes: 512 }
 
 const full: Refusal = {
   code: 'too_many_requests',
-  limit: 'lasting_values',
+  limit: 'last_values',
   reason:
-    'the share of this subject or database for lasting values is full: reuse channels, or raise --retention-bytes and the heap',
+    'the share of this user or tenant for last values is full: reuse channels, or raise --retention-bytes and the heap',
 }
 
 const shared: Refusal = {
   code: 'bad_request',
-  reason: 'a lasting value (--channel-retention with an age) has one channel: publish one message for each channel',
+  reason: 'a last value (--channel-retention with an age) has one channel: publish one message for each channel',
 }
 
 /** Memory that is set aside for a value between its acceptance at this node and its commit. */
-type Reservation = Pick<Entry, 'origin' | 'seq' | 'database' | 'publisher'> & { readonly bytes: number }
+type Reservation = Pick<Entry, 'origin' | 'seq' | 'tenant' | 'publisher'> & { readonly bytes: number }
 
-/** The accounts and the index of the lasting values in one store. */
-export class LastingValues {
+/** The accounts and the index of the last values in one store. */
+export class LastValues {
   /** The number of values, including deleted ones. */
   count = 0
   readonly #channels: ChannelMap
@@ -51,10 +51,10 @@ export class LastingValues {
   readonly #copies = new NameIndex<{ readonly name: string; readonly channel: Channel }>()
 
   constructor(channels: ChannelMap, options: CoreOptions, usage: Usage) {
-    const channelBytes = Math.min(usage.memory.max, options.channelsMax * costs.channel)
+    const channelBytes = Math.min(usage.memory.max, options.maxChannels * costs.channel)
     this.#channels = channels
-    this.#hasRules = hasLastingRule(options.channelRetention)
-    const bytesMax = Math.min(options.retentionBytes, channelBytes * lastingLimits.share)
+    this.#hasRules = hasLastValueRule(options.channelRetention)
+    const bytesMax = Math.min(options.retentionBytes, channelBytes * lastValueLimits.share)
     this.#quota = new Quota(bytesMax, options, undefined, shareLimits.wideReserve)
   }
 
@@ -62,50 +62,50 @@ export class LastingValues {
     return this.#hasRules || this.count > 0
   }
 
-  /** Returns a refusal unless the lasting values among the messages of one publish can all be kept. */
+  /** Returns a refusal unless the last values among the messages of one publish can all be kept. */
   check(blocks: readonly Block[]): Refusal | undefined {
     if (!this.isInUse) return undefined
     for (const reservation of this.#reservations) {
       if (reservation.seq > reservation.origin.committed) break
       this.#reservations.delete(reservation)
-      this.#quota.add(reservation.database, -reservation.bytes, payerOf(reservation))
+      this.#quota.add(reservation.tenant, -reservation.bytes, payerOf(reservation))
     }
-    const [{ database = '', publisher = '' } = {}] = blocks
-    const isLasting = (channel: string): boolean => namesIn(channel).some((name) => this.#isLasting(database, name))
-    const messages = blocks.filter(({ channel, columns }) => (columns?.channels ?? [channel]).some(isLasting))
+    const [{ tenant = '', publisher = '' } = {}] = blocks
+    const isLastValue = (channel: string): boolean => namesIn(channel).some((name) => this.#isLastValue(tenant, name))
+    const messages = blocks.filter(({ channel, columns }) => (columns?.channels ?? [channel]).some(isLastValue))
     let bytes = 0
     for (const { channel, head, tail, attributes } of splitAll(messages)) {
-      if (!isLasting(channel)) continue
+      if (!isLastValue(channel)) continue
       if (isJoined(channel)) return shared
       const value = { channel, attributes, contentBytes: head.length + tail.length }
-      bytes += growthOf(value, this.#channels.find(database, channel))
+      bytes += growthOf(value, this.#channels.find(tenant, channel))
     }
-    return bytes === 0 || this.#quota.admits(database, bytes, payerOf({ database, publisher })) ? undefined : full
+    return bytes === 0 || this.#quota.admits(tenant, bytes, payerOf({ tenant, publisher })) ? undefined : full
   }
 
-  #isLasting(database: string, name: string): boolean {
-    return this.#channels.find(database, name)?.isLasting ?? 'lastsMs' in this.#channels.retentionOf(database, name)
+  #isLastValue(tenant: string, name: string): boolean {
+    return this.#channels.find(tenant, name)?.isLastValue ?? 'lastsMs' in this.#channels.retentionOf(tenant, name)
   }
 
-  /** Makes a record that this node has just accepted a lasting value, and reserves its memory until it is committed. */
+  /** Makes a record that this node has just accepted a last value, and reserves its memory until it is committed. */
   accept(entry: Entry, channel: Channel): void {
     const { origin, seq, time, publisher } = entry
     const untilMs = Math.ceil(time / ticksPerMs) + (channel.retention.lastsMs ?? 0)
     // The new value must not expire before the one that it replaces, even if this node's rule has a shorter age.
     // Otherwise a node that was away could bring the replaced value back.
-    entry.lasting = { untilMs: Math.max(untilMs, channel.value?.lasting?.untilMs ?? 0) }
+    entry.lastValue = { untilMs: Math.max(untilMs, channel.value?.lastValue?.untilMs ?? 0) }
     const bytes = growthOf(entry, channel)
-    this.#reservations.add({ origin, seq, database: channel.database, publisher, bytes })
-    this.#quota.add(channel.database, bytes, payerOf(entry))
+    this.#reservations.add({ origin, seq, tenant: channel.tenant, publisher, bytes })
+    this.#quota.add(channel.tenant, bytes, payerOf(entry))
   }
 
   /** Updates the accounts for a value: `count` is 1 when its channel takes it, and -1 when it is removed. */
   charge(entry: Entry, count: 1 | -1): void {
     const channel = entry.channelRef as Channel
     this.count += count
-    this.#quota.add(entry.database, count * costOf(entry), payerOf(entry))
-    entry.origin.lastingSeqs[count > 0 ? 'add' : 'delete'](entry.seq)
-    const original = entry.lasting?.original
+    this.#quota.add(entry.tenant, count * costOf(entry), payerOf(entry))
+    entry.origin.lastValueSeqs[count > 0 ? 'add' : 'delete'](entry.seq)
+    const original = entry.lastValue?.original
     if (original)
       this.#copies[count > 0 ? 'add' : 'delete']({ name: keyOf(original.time, original.origin.id), channel })
   }
@@ -119,22 +119,22 @@ export class LastingValues {
   }
 }
 
-/** Yields a copy of each lasting value in these logs, for a member to append to its own log. */
+/** Yields a copy of each last value in these logs, for a member to append to its own log. */
 export function* copyValues(origins: readonly OriginLog[], nowMs: number): Generator<NewMessage> {
   for (const origin of origins)
-    for (const seq of origin.lastingSeqs) {
-      const { database, channel, head, tail, publisher, attributes, time, expiresMs, lasting } = origin.at(seq) as Entry
-      const { untilMs = 0, original = { seq, time, origin: { id: origin.id } } } = lasting ?? {}
+    for (const seq of origin.lastValueSeqs) {
+      const { tenant, channel, head, tail, publisher, attributes, time, expiresMs, lastValue } = origin.at(seq) as Entry
+      const { untilMs = 0, original = { seq, time, origin: { id: origin.id } } } = lastValue ?? {}
       const ttl = Number.isFinite(expiresMs) && { ttlMs: Math.max(0, Math.floor(expiresMs - nowMs)) }
       const content = { head, tail, ...(attributes && { attributes }) }
-      yield { database, channel, publisher, ...content, ...ttl, lasting: { untilMs, original } }
+      yield { tenant, channel, publisher, ...content, ...ttl, lastValue: { untilMs, original } }
     }
 }
 
 /** Returns a text that sorts like the place of a record. */
 const keyOf = (time: number, origin: string): string => String(time).padStart(16, '0') + origin
 
-const payerOf = ({ database, publisher }: Pick<Entry, 'database' | 'publisher'>): string => `${database}\0${publisher}`
+const payerOf = ({ tenant, publisher }: Pick<Entry, 'tenant' | 'publisher'>): string => `${tenant}\0${publisher}`
 
 type Sized = Pick<Entry, 'channel' | 'contentBytes' | 'attributes'>
 
@@ -143,7 +143,7 @@ type Sized = Pick<Entry, 'channel' | 'contentBytes' | 'attributes'>
  * of about the same size can replace it when the share is full.
  */
 const costOf = ({ channel, contentBytes, attributes = '' }: Sized): number => {
-  const bytes = Math.max(lastingLimits.leastBytes, contentBytes + attributes.length)
+  const bytes = Math.max(lastValueLimits.leastBytes, contentBytes + attributes.length)
   return costs.channel + costs.message + channel.length + 2 ** Math.ceil(Math.log2(bytes))
 }
 

@@ -1,10 +1,10 @@
-// Lasting values as an application meets them: with tokens and the client library, at each kind of node.
+// Last values as an application meets them: with tokens and the client library, at each kind of node.
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
 import { createNode, signToken } from '../../src/index.js'
 import { embed } from '../support/embedded.js'
 import { clientAt, startWays, type Way } from '../support/kinds-of-nodes.js'
-import { rollProcesses } from '../support/lasting-processes.js'
+import { rollProcesses } from '../support/last-value-processes.js'
 import { secret, startNode } from '../support/test-nodes.js'
 
 const timeout = 300_000
@@ -50,22 +50,22 @@ test('a token that fills its share harms nobody else', { timeout }, async (t) =>
   const observer = await startNode(t, { ...shared, observe: [member.address] })
   const reader = clientAt(t, { name: '', url: observer.url, transport: 'poll' }, { sub: 'ann', ...rights })
   await reader.publish('sensor:first', { n: 1 })
-  const publish = async (sub: string, body: object, database = 'main'): Promise<string> => {
-    const token = await signToken({ sub, databases: [database], ...rights }, jwtSecret)
+  const publish = async (sub: string, body: object, tenant = 'main'): Promise<string> => {
+    const token = await signToken({ sub, tenants: [tenant], ...rights }, jwtSecret)
     const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
     const request = { method: 'POST', headers, body: JSON.stringify({ message: {}, ...body }) }
-    const response = await fetch(`${observer.url}/${database}/bus/publish`, request)
+    const response = await fetch(`${observer.url}/${tenant}/bus/publish`, request)
     return `${response.status} ${await response.text()}`
   }
   const sized = (channel: string, length: number) => ({ channel, message: { text: 'x'.repeat(length) } })
   let count = 0
   for (const length of [10_000, 1])
     while (count < 1000 && (await publish('eve', sized(`sensor:${count}`, length))).startsWith('200')) count++
-  t.match(await publish('eve', { channel: 'sensor:new' }), /^429 .*lasting values is full.*"limit":"lasting_values"/)
+  t.match(await publish('eve', { channel: 'sensor:new' }), /^429 .*last values is full.*"limit":"last_values"/)
   t.match(await publish('eve', sized('sensor:0', 100_000)), /^429/, 'a value cannot grow much')
   t.match(await publish('eve', sized('sensor:0', 11_000)), /^200/, 'a value can be replaced')
-  t.match(await publish('ann', { channel: 'sensor:ann' }), /^200/, 'another user has room')
-  t.match(await publish('eve', { channel: 'sensor:1' }, 'other'), /^200/, 'another database has room')
+  t.match(await publish('ann', { channel: 'sensor:ann' }), /^200/, 'another user has capacity')
+  t.match(await publish('eve', { channel: 'sensor:1' }, 'other'), /^200/, 'another tenant has capacity')
   t.match(await publish('eve', { channel: 'sensor:0', ttl: 0.001 }), /^200/, 'a value can be deleted')
   t.match(await publish('eve', { channel: 'sensor:new' }), /^200/, 'which frees its content')
   t.match(await publish('ann', { channels: ['chat', 'sensor:2'] }), /^400 .*has one channel/)

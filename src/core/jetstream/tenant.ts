@@ -1,18 +1,12 @@
-// One database on JetStream, while this node has it open. `JetStreamLog` passes each publish and poll here, where it is
+// One tenant on JetStream, while this node has it open. `JetStreamLog` passes each publish and poll here, where it is
 // served from memory, served from the stream, queued or refused. A subscriber is refused rather than served from data
 // that is known to be outdated.
 
 import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../admission.js'
-import {
-  describeDatabase,
-  isLeaseDatabase,
-  isPatternName,
-  isPresenceName,
-  publicDatabaseOf,
-} from '../channels/names.js'
+import { describeTenant, isLeaseTenant, isPatternName, isPresenceName, publicTenantOf } from '../channels/names.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
-import type { DatabaseEvent, LogRequest, StreamBatch, StreamMessage } from '../jetstream-messages.js'
+import type { LogRequest, StreamBatch, StreamMessage, TenantEvent } from '../jetstream-messages.js'
 import { detachBlock, sizeOfAll, splitAll } from '../log/block.js'
 import type { Block } from '../log/record.js'
 import { OwnPublisher } from '../results.js'
@@ -29,39 +23,39 @@ import { interruption, outageMs, StreamReader } from './stream-reader.js'
 const joinPauseMs = 5000
 
 /**
- * The time allowed for the responsible node to publish up-to-date member lists for a database's rooms, after it has
+ * The time allowed for the responsible node to publish up-to-date member lists for a tenant's rooms, after it has
  * loaded the presence leases.
  */
 const correctionMs = 500
 
-/** One database: its stream, the messages that this node keeps, and the publishes under way. */
-export class StreamDatabase {
+/** One tenant: its stream, the messages that this node keeps, and the publishes under way. */
+export class StreamTenant {
   log: StreamLog
   readonly reader: StreamReader
   readonly history: StreamHistory
   readonly publishing: Publishing
-  /** The internal database that holds this database's presence leases. It is undefined until presence is used. */
-  leases: StreamDatabase | undefined
-  /** When a client last used this database. Presence messages that the node publishes itself do not count as use. */
+  /** The internal tenant that holds this tenant's presence leases. It is undefined until presence is used. */
+  leases: StreamTenant | undefined
+  /** When a client last used this tenant. Presence messages that the node publishes itself do not count as use. */
   usedMs: number
-  /** When another node last asked this node to keep the database open. */
+  /** When another node last asked this node to keep the tenant open. */
   standbyMs = Number.NEGATIVE_INFINITY
   readonly #stores: StoreRequests
   /** When each poll that had to wait was received. */
   readonly #receivedMs = new WeakMap<Poll, number>()
   /**
-   * True once this node has published to the database's existing stream. Only then may the node's own presence messages
-   * recreate the stream if it is deleted. They must never create a stream for a database that has not had one.
+   * True once this node has published to the tenant's existing stream. Only then may the node's own presence messages
+   * recreate the stream if it is deleted. They must never create a stream for a tenant that has not had one.
    */
   #isWritten = false
   /**
-   * Which subscribers the database was refusing at the last tick: all, or only members of presence rooms. When a
+   * Which subscribers the tenant was refusing at the last tick: all, or only members of presence rooms. When a
    * refusal begins, waiting subscribers are made to poll again, so that they receive it.
    */
   #refused: 'all' | 'members' | undefined
   /**
    * Polls that may return presence member lists are held back until this time. The stored lists may be wrong, because
-   * no node removed expired members while the database was closed everywhere. The value is Infinity until the presence
+   * no node removed expired members while the tenant was closed everywhere. The value is Infinity until the presence
    * leases are loaded, and 0 if there is nothing to wait for.
    */
   #correctedMs = 0
@@ -76,10 +70,10 @@ export class StreamDatabase {
     readonly shared: SharedState,
     readonly context: LogContext,
     /**
-     * Who caused this database to be opened: the payer of the request or, for an internal presence database,
-     * its parent database.
+     * Who caused this tenant to be opened: the payer of the request or, for an internal presence tenant,
+     * its parent tenant.
      */
-    readonly chargedTo: string | StreamDatabase | undefined,
+    readonly chargedTo: string | StreamTenant | undefined,
   ) {
     this.usedMs = context.results.nowMs
     this.log = new StreamLog(context)
@@ -92,13 +86,13 @@ export class StreamDatabase {
       channels: () => this.log.store.channels,
       refusal: () => shared.away ?? this.#refusal,
       isOpen: () => this.reader.isOpen,
-      copies: () => this.#copies,
+      replicas: () => this.#replicas,
       unconfirmedBytes: () => shared.unconfirmed.bytes,
       total: shared.unconfirmed,
     })
   }
 
-  /** The number of polls and streams that are waiting in this database, including those queued until it is open. */
+  /** The number of polls and streams that are waiting in this tenant, including those queued until it is open. */
   get waiting(): number {
     const { queue } = this.publishing
     return this.log.store.subscribers.waiting + queue.size - queue.publishes
@@ -108,16 +102,14 @@ export class StreamDatabase {
     return Math.min(this.#stores.nextMs, this.publishing.nextMs, this.log.store.subscribers.nextMs)
   }
 
-  /** The refusal that subscribers get while this database lags or cannot be read. Undefined if it can serve them. */
+  /** The refusal that subscribers get while this tenant lags or cannot be read. Undefined if it can serve them. */
   get failure(): Refusal | undefined {
     const { failure } = this.reader
-    return failure === undefined
-      ? this.shared.loading
-      : notReady(`the database is not current on JetStream: ${failure}`)
+    return failure === undefined ? this.shared.loading : notReady(`the tenant is not current on JetStream: ${failure}`)
   }
 
   /**
-   * True if this node is up to date on both the database and its presence leases, and so is able to publish the member
+   * True if this node is up to date on both the tenant and its presence leases, and so is able to publish the member
    * lists of its rooms.
    */
   get knowsLeases(): boolean {
@@ -132,7 +124,7 @@ export class StreamDatabase {
    */
   get #refusal(): Refusal | undefined {
     const { state, reason } = this.reader
-    if (isLeaseDatabase(this.name) && this.reader.isOpen) return undefined
+    if (isLeaseTenant(this.name) && this.reader.isOpen) return undefined
     return state === 'lost' ? notReady(`JetStream did not accept the message: ${reason}`) : this.failure
   }
 
@@ -151,22 +143,22 @@ export class StreamDatabase {
   }
 
   /**
-   * The number of copies that an acknowledged message has: a majority of the stream's replicas. It is Infinity until
-   * the stream is open, so that `minCopies` refuses nothing prematurely.
+   * The number of replicas that an acknowledged message has: a majority of the stream's replicas. It is Infinity until
+   * the stream is open, so that `minReplicas` refuses nothing prematurely.
    */
-  get #copies(): number {
+  get #replicas(): number {
     const { stream } = this.reader
     return stream ? Math.floor(stream.replicas / 2) + 1 : Number.POSITIVE_INFINITY
   }
 
   /**
-   * Starts creating the database's stream if it has none. Returns a refusal if this user has reached the limit on new
+   * Starts creating the tenant's stream if it has none. Returns a refusal if this user has reached the limit on new
    * streams.
    */
   #requireStream(payer: string | undefined): Refusal | undefined {
     const { reader } = this
     if (reader.state !== 'absent' || reader.creates) return undefined
-    const refusal = this.shared.chargeStream(publicDatabaseOf(this.name), payer)
+    const refusal = this.shared.chargeStream(publicTenantOf(this.name), payer)
     if (refusal) return refusal
     reader.creates = true
     reader.check()
@@ -231,7 +223,7 @@ export class StreamDatabase {
     this.log.store.subscribers.cancel(subscriber)
   }
 
-  heard(event: DatabaseEvent): void {
+  heard(event: TenantEvent): void {
     const { log } = this
     const before = log.store.orderedLog.position()
     const wasOpen = this.reader.isOpen
@@ -266,9 +258,9 @@ export class StreamDatabase {
 
   take(message: StreamMessage, ageMs: number): void {
     const committed = this.log.take(message, ageMs, this.shared.now)
-    const isList = !isLeaseDatabase(this.name) && isPresenceName(message.batch?.messages[0]?.channel ?? '')
+    const isList = !isLeaseTenant(this.name) && isPresenceName(message.batch?.messages[0]?.channel ?? '')
     if (isList && !this.reader.isLoaded) this.#correctedMs = Number.POSITIVE_INFINITY
-    if (message.batch) this.#stores.committed(message.batch, committed, this.#copies)
+    if (message.batch) this.#stores.committed(message.batch, committed, this.#replicas)
   }
 
   /**
@@ -298,7 +290,7 @@ export class StreamDatabase {
     for (const { request, sinceMs } of this.publishing.queue.takeAll())
       if (request.type === 'poll') this.context.resume(request)
       else this.publish(request, sinceMs)
-    if (this.chargedTo instanceof StreamDatabase) this.chargedTo.changed()
+    if (this.chargedTo instanceof StreamTenant) this.chargedTo.changed()
   }
 
   status(): StreamStatus {
@@ -307,7 +299,7 @@ export class StreamDatabase {
     const committed = Math.max(0, next - 1)
     const lag = Math.max(0, last - committed)
     return {
-      database: describeDatabase(this.name),
+      tenant: describeTenant(this.name),
       stream: name,
       state,
       steady,
@@ -355,8 +347,8 @@ class StoreRequests implements PublishLog {
   triedMs = 0
   reason = ''
 
-  constructor(readonly database: StreamDatabase) {
-    const { results, options } = database.context
+  constructor(readonly tenant: StreamTenant) {
+    const { results, options } = tenant.context
     const timedOut = (publish: PendingPublish) => this.#timedOut(publish)
     this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut })
   }
@@ -369,13 +361,13 @@ class StoreRequests implements PublishLog {
   }
 
   append(publish: PendingPublish, blocks: readonly Block[]): void {
-    const { name, context, reader, shared } = this.database
+    const { name, context, reader, shared } = this.tenant
     // A stream holds blocks of one, because reads of its history select single messages.
     const fresh = splitAll(blocks).map(detachBlock)
     const number = shared.takeNumber()
     const token = `${context.self}${number}`
     const batch = { token, seen: reader.next - 1, messages: fresh }
-    const request = { type: 'store', database: name, ticket: number, id: token, batch } as const
+    const request = { type: 'store', tenant: name, ticket: number, id: token, batch } as const
     const bytes = sizeOfAll(blocks)
     publish.firstSeq = number
     this.#requests.set(number, { publish, request, bytes, maybeStored: false, retryAtMs: 0, reason: '' })
@@ -385,23 +377,23 @@ class StoreRequests implements PublishLog {
   }
 
   #send(request: StoreRequest['request']): void {
-    const { results } = this.database.context
+    const { results } = this.tenant.context
     this.triedMs = results.nowMs
     this.stalledMs = Math.min(this.stalledMs, results.nowMs)
     results.emit({ type: 'log', request })
   }
 
   /** Completes the publish that a batch belongs to, now that this node has read the batch back from the stream. */
-  committed({ token }: StreamBatch, messages: readonly CommittedMessage[], copies: number): void {
-    const { self } = this.database.context
+  committed({ token }: StreamBatch, messages: readonly CommittedMessage[], replicas: number): void {
+    const { self } = this.tenant.context
     const stored = token.startsWith(self) ? this.#requests.get(Number(token.slice(self.length))) : undefined
     if (!stored) return
     this.stalledMs = Number.POSITIVE_INFINITY
     for (const [i, { entry, first }] of messages.entries()) stored.publish.confirm(i, [entry], first)
-    this.#settle(stored, stored.publish.outcome(copies))
+    this.#settle(stored, stored.publish.outcome(replicas))
   }
 
-  heard(event: DatabaseEvent): void {
+  heard(event: TenantEvent): void {
     if (event.type !== 'stored' && event.type !== 'store_failed') return
     const stored = this.#requests.get(event.ticket)
     if (!stored) return
@@ -411,23 +403,23 @@ class StoreRequests implements PublishLog {
       stored.maybeStored = true
       // Check whether the stream was replaced if NATS reports a sequence number that this node has already read past.
       // In the same stream, this node would have seen the batch there.
-      if (event.seq < this.database.reader.next) this.database.reader.open()
+      if (event.seq < this.tenant.reader.next) this.tenant.reader.open()
     }
   }
 
-  #failed(stored: StoreRequest, { reason, sure, code }: Extract<DatabaseEvent, { type: 'store_failed' }>): void {
+  #failed(stored: StoreRequest, { reason, sure, code }: Extract<TenantEvent, { type: 'store_failed' }>): void {
     stored.reason = reason
     this.reason = reason
     stored.maybeStored ||= !sure
     if (code !== undefined && !stored.maybeStored) this.#settle(stored, { ok: false, code, reason, unknown: false })
     else {
-      stored.retryAtMs = this.database.context.results.nowMs + retryMs
+      stored.retryAtMs = this.tenant.context.results.nowMs + retryMs
       this.#retries.add(stored)
     }
   }
 
   retry(nowMs: number): void {
-    const duplicateMs = this.database.reader.stream?.duplicateMs ?? 0
+    const duplicateMs = this.tenant.reader.stream?.duplicateMs ?? 0
     for (const stored of this.#retries) {
       if (stored.retryAtMs > nowMs) continue
       this.#retries.delete(stored)
@@ -447,7 +439,7 @@ class StoreRequests implements PublishLog {
   #remove(stored: StoreRequest): void {
     this.#requests.delete(stored.publish.firstSeq)
     this.#retries.delete(stored)
-    this.database.shared.unconfirmed.bytes -= stored.bytes
+    this.tenant.shared.unconfirmed.bytes -= stored.bytes
   }
 
   #timedOut({ firstSeq }: PendingPublish): Outcome {

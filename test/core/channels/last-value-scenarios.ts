@@ -1,8 +1,8 @@
-// One scenario for each rule of lasting values in ARCHITECTURE.md. The mutants of those rules must fail them.
+// One scenario for each rule of last values in ARCHITECTURE.md. The mutants of those rules must fail them.
 import type { From } from '../../../src/core/step.js'
 import { message, textsOf } from '../../support/single-node.js'
 import type { Scenario } from '../mesh/scenarios.js'
-import { LastingCluster } from './lasting-cluster.js'
+import { LastValueCluster } from './last-value-cluster.js'
 
 const expect = (got: string, wanted: string): string | undefined =>
   got === wanted ? undefined : `the subscriber read "${got}", and should have read "${wanted}"`
@@ -10,7 +10,7 @@ const expect = (got: string, wanted: string): string | undefined =>
 const deletion = (channel: string) => message(channel, 'deleted', { ttlMs: 1 })
 
 export const valuesOutliveTheirOrigin: Scenario = () => {
-  const cluster = new LastingCluster('ab', { frameBytes: 1 })
+  const cluster = new LastValueCluster('ab', { frameBytes: 1 })
   const numbers = Array.from({ length: 100 }, (_, n) => n)
   cluster.net.observe('o', [cluster.node('b')])
   cluster.publish('a', ...numbers.map((n) => message(`v:${n}`, n)))
@@ -19,7 +19,7 @@ export const valuesOutliveTheirOrigin: Scenario = () => {
 }
 
 export const copyIsNoNews: Scenario = () => {
-  const cluster = new LastingCluster('ab')
+  const cluster = new LastValueCluster('ab')
   cluster.publish('a', message('v:1', 1))
   const old = cluster.restart('a', 'b')
   const { cursor } = cluster.page('a', 'now')
@@ -30,7 +30,7 @@ export const copyIsNoNews: Scenario = () => {
 /** Both origins use the same Lamport times. The subscriber is interrupted before, between and after the copies. */
 export const pagesAcrossCopies: Scenario = () => {
   for (const patternChannelsMax of [0, 256]) {
-    const cluster = new LastingCluster('ab', { patternChannelsMax, stepWorkMax: 5 })
+    const cluster = new LastValueCluster('ab', { patternChannelsMax, stepWorkMax: 5 })
     const [first = '', second = ''] = cluster.node('a').id < cluster.node('b').id ? 'ab' : 'ba'
     const valuesOf = (name: string) => (name === first ? [1, 3, 5] : [2, 4, 6]).map((n) => message(`v:${n}`, n))
     // The clock of b is one millisecond behind, and b must not hear of a's values before it accepts its own.
@@ -50,7 +50,7 @@ export const pagesAcrossCopies: Scenario = () => {
 
 /** One side replaces and deletes values. Later, the other side carries the old values over. */
 export const copyMeetsNewerValue: Scenario = () => {
-  const cluster = new LastingCluster('ab', { goneMs: 5000 })
+  const cluster = new LastValueCluster('ab', { deadNodeTimeoutMs: 5000 })
   const [a, b] = [cluster.node('a'), cluster.node('b')]
   cluster.publish('a', message('v:1', 'kept'), message('v:2', 'old'), message('v:3', 'old'))
   cluster.net.cut(a, b)
@@ -66,7 +66,7 @@ export const copyMeetsNewerValue: Scenario = () => {
 /** A machine sleeps until the deletion has been carried over, or until even its tombstone has ended. */
 export const sleeperKeepsDeletedValue: Scenario = () => {
   for (const age of ['30d', '15s']) {
-    const cluster = new LastingCluster('abc', { goneMs: 5000, channelRetention: [`v:*=newest:${age}`] })
+    const cluster = new LastValueCluster('abc', { deadNodeTimeoutMs: 5000, channelRetention: [`v:*=newest:${age}`] })
     const { net } = cluster
     cluster.publish('c', message('v:1', 'old'))
     net.suspend(cluster.node('c'))
@@ -82,7 +82,7 @@ export const sleeperKeepsDeletedValue: Scenario = () => {
 }
 
 export const nodeWithoutRule: Scenario = () => {
-  const cluster = new LastingCluster('ab')
+  const cluster = new LastValueCluster('ab')
   cluster.restart('b', 'a', { channelRetention: [] })
   const { cursor } = cluster.page('b', 'now')
   cluster.publish('b', message('v:1', 'plain'), message('v:1', 'plain'))
@@ -95,7 +95,7 @@ export const nodeWithoutRule: Scenario = () => {
 }
 
 export const deletionMeetsOlderValue: Scenario = () => {
-  const cluster = new LastingCluster('ab')
+  const cluster = new LastValueCluster('ab')
   const [a, b] = [cluster.node('a'), cluster.node('b')]
   cluster.net.cut(a, b)
   cluster.publish('a', message('v:1', 'old'))
@@ -108,7 +108,7 @@ export const deletionMeetsOlderValue: Scenario = () => {
 
 /** A cursor from one side of a split is later than a value of the other side, which is carried before it is read. */
 export const lateValueIsCarried: Scenario = () => {
-  const cluster = new LastingCluster('ab', { retentionMs: 300_000, cursorOriginsMax: 2 })
+  const cluster = new LastValueCluster('ab', { retentionMs: 300_000, cursorOriginsMax: 2 })
   const { net } = cluster
   const [a, b] = [cluster.node('a'), cluster.node('b')]
   net.cut(a, b)
@@ -125,7 +125,7 @@ export const lateValueIsCarried: Scenario = () => {
 }
 
 export const deletionIsMissed: Scenario = () => {
-  const cluster = new LastingCluster('a')
+  const cluster = new LastValueCluster('a')
   cluster.publish('a', message('v:1', 1))
   const { cursor } = cluster.page('a', 'now')
   cluster.publish('a', deletion('v:1'), message('v:2', 2))
@@ -134,7 +134,7 @@ export const deletionIsMissed: Scenario = () => {
 }
 
 /** Reads one value at each of these nodes, and the rest at the last one. */
-const wander = (cluster: LastingCluster, names: string): string => {
+const wander = (cluster: LastValueCluster, names: string): string => {
   const all: unknown[] = []
   let from: From = { last: 1 }
   for (const name of names.slice(0, -1)) {
@@ -147,7 +147,7 @@ const wander = (cluster: LastingCluster, names: string): string => {
 
 /** A subscriber reads a page from a, then one from b, which has forgotten a during a split, and returns to a. */
 export const pagesAcrossForgottenOrigin: Scenario = () => {
-  const cluster = new LastingCluster('ab', { goneMs: 5000 })
+  const cluster = new LastValueCluster('ab', { deadNodeTimeoutMs: 5000 })
   const [a, b] = [cluster.node('a'), cluster.node('b')]
   cluster.publish('a', ...[1, 2, 3].map((n) => message(`v:${n}`, n)))
   cluster.publish('b', message('v:4', 4))
@@ -160,11 +160,11 @@ export const pagesAcrossForgottenOrigin: Scenario = () => {
 
 /**
  * During a split, a carries a value that c has never had. A subscriber reads a page from a, then a later message from
- * c, and returns to a with a time beyond the place of the carried value. In one round, c has no lasting values at all.
+ * c, and returns to a with a time beyond the place of the carried value. In one round, c has no last values at all.
  */
 export const pagesAcrossUnknownCopy: Scenario = () => {
   for (const hasValues of [true, false]) {
-    const cluster = new LastingCluster('ab', { goneMs: 5000 })
+    const cluster = new LastValueCluster('ab', { deadNodeTimeoutMs: 5000 })
     const { net } = cluster
     const [a, b] = [cluster.node('a'), cluster.node('b')]
     const c = net.add('c', { ...cluster.options, founder: false, ...(!hasValues && { channelRetention: [] }) })

@@ -1,4 +1,4 @@
-// Clients of lasting values, and the rule `lasting`: a value stays until a later write replaces or deletes it, whatever
+// Clients of last values, and the rule `lastValue`: a value stays until a later write replaces or deletes it, whatever
 // happens to its origin, and a subscriber gets it exactly once or gets a gap.
 import { patternName } from '../../src/core/channels/names.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
@@ -11,7 +11,7 @@ import type { Views } from './views.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'
 
-const database = 'lasting'
+const tenant = 'lasting'
 const names = Array.from({ length: 24 }, (_, i) => `v.${i}`)
 const pattern = [patternName('v.*')]
 
@@ -29,12 +29,12 @@ interface Reader {
 }
 
 const fail = (life: Life, what: string): never => {
-  throw new Violation('lasting', `at ${life.host.name}, ${what}`)
+  throw new Violation('lastValue', `at ${life.host.name}, ${what}`)
 }
 
 const summary = (messages: readonly DeliveredMessage[]): string => messages.map(({ tail }) => tail).join(' ')
 
-export class Lasting {
+export class LastValue {
   readonly #writes = new Map<string, Write>()
   /** The acknowledged writes that each member is known to have held, or to have held a later write for. */
   readonly #held = new Map<NodeId, ReadonlySet<Write>>()
@@ -57,13 +57,13 @@ export class Lasting {
     const write: Write = { channel, isDeletion: prng.chance(0.2), time: Number.POSITIVE_INFINITY }
     const tail = `"${channel}":${this.#writes.size}}`
     this.#writes.set(tail, write)
-    const messages = [{ database, channel, head: '', tail, ...(write.isDeletion && { ttlMs: 1 }) }]
+    const messages = [{ tenant, channel, head: '', tail, ...(write.isDeletion && { ttlMs: 1 }) }]
     new Request(run.world, {
       host: prng.pick(run.world.hosts),
       patienceMs: 12_000,
       deadlineMs: 12_000,
       lost: 0,
-      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minCopies: 1 }),
+      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
       emitted: (life, settled) => {
         if (settled.type !== 'published') return
         if (settled.outcome.ok) this.#acknowledged(life, write, settled.outcome.ids[0] ?? '')
@@ -82,7 +82,7 @@ export class Lasting {
   }
 
   #ask(life: Life, channels: readonly string[], from: From, limit: number): Answer {
-    const poll: Poll = { type: 'poll', subscriber: {}, database, channels, from, limit, waitMs: 0 }
+    const poll: Poll = { type: 'poll', subscriber: {}, tenant, channels, from, limit, waitMs: 0 }
     const [effect] = life.engine.step(poll, life.now(this.run.world.nowMs))
     if (effect?.type === 'deferred') return this.#ask(life, channels, from, limit)
     return effect?.type === 'answer' ? effect.answer : fail(life, `a poll gets ${JSON.stringify(effect)}`)

@@ -1,4 +1,4 @@
-// What applications see of databases that are opened on demand, on a real NATS server.
+// What applications see of tenants that are opened on demand, on a real NATS server.
 import tap, { type Test, test } from 'tap'
 import { pageLimits } from '../../../src/backend/jetstream/pages.js'
 import { type BusEvent, connect } from '../../../src/client/index.js'
@@ -8,7 +8,7 @@ import { poll, startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
-import { routeByDatabase } from './routing.js'
+import { routeByTenant } from './routing.js'
 
 tap.setTimeout(120_000)
 
@@ -20,31 +20,31 @@ const start = async (t: Test, servers: readonly NatsServer[], options: TestOptio
   return node
 }
 
-const clientOf = (t: Test, { url }: { readonly url: string }, database = 'main') => {
-  const client = connect({ servers: [url], database, discover: false })
+const clientOf = (t: Test, { url }: { readonly url: string }, tenant = 'main') => {
+  const client = connect({ servers: [url], tenant, discover: false })
   t.teardown(() => client.close())
   return client
 }
 
 const openAt = (node: NodeRuntime): string[] => {
   const { log } = node.status()
-  return log.kind === 'jetstream' ? log.streams.map(({ database }) => database) : []
+  return log.kind === 'jetstream' ? log.streams.map(({ tenant }) => tenant) : []
 }
 
 const numbersOf = (events: readonly BusEvent[]): unknown[] => events.map((event) => event.message?.['n'] ?? 'gap')
 
-test('behind nginx, each database is open at one node, nobody is moved, and any node takes over', async (t) => {
+test('behind nginx, each tenant is open at one node, nobody is moved, and any node takes over', async (t) => {
   const servers = await startNats(t)
   const limits = { monitor: { checkMs: 100, skewMs: 1000 }, core: { heartbeatMs: 50 } }
   const nodes = await Promise.all(['a', 'b', 'c', 'd'].map((name) => start(t, servers, { name, limits })))
   const proxy = {
-    url: await routeByDatabase(
+    url: await routeByTenant(
       t,
       nodes.map(({ url }) => url),
     ),
   }
-  const databases = range(70).map((n) => `tenant-${n}`)
-  const clients = databases.map((database) => clientOf(t, proxy, database))
+  const tenants = range(70).map((n) => `tenant-${n}`)
+  const clients = tenants.map((tenant) => clientOf(t, proxy, tenant))
   const events: BusEvent[] = []
   // One large tenant makes the load uneven.
   const subscribers = [...clients, ...range(40).map(() => clientOf(t, proxy, 'tenant-0'))]
@@ -52,7 +52,7 @@ test('behind nginx, each database is open at one node, nobody is moved, and any 
   t.strictSame(await (await manage(t, servers)).streams.names().next(), [], 'subscribers create no stream')
   await Promise.all(clients.map((client) => client.publish('a', { n: 1 })))
   await until('all have the first message', () => events.length === subscribers.length)
-  t.strictSame(nodes.flatMap(openAt).sort(), databases.toSorted())
+  t.strictSame(nodes.flatMap(openAt).sort(), tenants.toSorted())
   const isSettled = (node: NodeRuntime): boolean => node.status().members.every(({ weight }) => weight === 0)
   await until('no node takes part in balancing', () =>
     nodes.every((node) => isSettled(node) && !node.status().gauges['skew']),
@@ -116,7 +116,7 @@ test('a new status is not replaced by an old one after the stream of the leases 
   t.strictSame(room.members[0], { id: 'ann', state: { n: 'new' } })
 })
 
-test('leases need little room, and a member is refused if there is none', async (t) => {
+test('leases need little capacity, and a member is refused if there is none', async (t) => {
   const servers = await startNats(t)
   const options = { jetstreamStorage: 'memory', jetstreamRetentionBytes: 118 * 2 ** 20 } as const
   const node = await start(t, servers, options)
