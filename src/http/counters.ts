@@ -62,7 +62,7 @@ export class Counters {
 
   /** Counts an error response, and logs it if the client has caused it or a limit was reached. */
   refuse(refusal: Omit<ErrorResponse, 'headers' | 'body'>, client: Concerned): void {
-    const { code, status, limit, subject = client.subject } = refusal
+    const { code, status, limit, user = client.user } = refusal
     // Do not count `moved`. It is sent as an error when a stream is closed for load balancing, but nothing has gone
     // wrong.
     if (code === 'moved') return
@@ -73,7 +73,7 @@ export class Counters {
     if (limit === 'queue_delay') return
     if (status < 500 || code === 'overloaded') this.#logOncePerAddress(client.address, limit ?? code)
     // Leave out health checks, unknown paths and the like, which say nothing about any user's messages.
-    if (client.database !== '' || limit) this.events.add('refusal', describeRefusal(refusal), { ...client, subject })
+    if (client.tenant !== '' || limit) this.events.add('refusal', describeRefusal(refusal), { ...client, user })
   }
 
   /** Counts and logs a connection that the node has closed without a complete response. */

@@ -19,7 +19,7 @@ const open = (t: Test, from: From) => {
   const workQueue = { defer: (work: () => void) => deferred.push(work) }
   const context = { bus, options: httpDefaults, connections, workQueue, counters: { events: { add() {} } } }
   const streams = new Streams(context as never)
-  const request = { context, database: 'main', identity: {}, connection: { socket, countUnsent() {} }, reportGap() {} }
+  const request = { context, tenant: 'main', identity: {}, connection: { socket, countUnsent() {} }, reportGap() {} }
   const stream = new Stream(streams, request as never, {
     counts: streams.countsOf('test'),
     format: {
@@ -134,7 +134,7 @@ test('the heartbeats of a connection with many subscriptions are sent in slices'
   }
   const sizes: number[] = []
   bus.step = (input) => void (input.type === 'refreshCursors' && sizes.push(input.subscribers.length))
-  streams.check(streams.nowMs + httpDefaults.heartbeatMs)
+  streams.check(streams.nowMs + httpDefaults.heartbeatIntervalMs)
   t.strictSame(sizes, [31], 'the first slice also has the stream of the connection')
   asked()
   t.strictSame(sizes, [31, 32, 32, 5])
