@@ -41,7 +41,7 @@ const limits = {
   /** After this long without any progress, minimal subscribers that lack messages leave their node. */
   stallMs: 5000,
   /** After this long without any progress, a generator stops waiting. The library leaves a frozen node within 18 s. */
-  patienceMs: 20_000,
+  waitLimitMs: 20_000,
 }
 
 const checkMs = 10
@@ -155,11 +155,11 @@ class LoadGenerator implements Calls {
       return behind.length === 0
     }
     if (!(await this.#waitUntil(isDrained, limits.stallMs))) for (const subscriber of behind) subscriber.failOver?.()
-    await this.#waitUntil(isDrained, limits.patienceMs - limits.stallMs)
+    await this.#waitUntil(isDrained, limits.waitLimitMs - limits.stallMs)
     const waiting = behind.find(({ check }) => !check.hasGap)
     if (waiting) await this.#confirmLoss(waiting, published)
     const listReconnects = () => this.#subscribers.flatMap((each) => (kill ? measureReconnect(each, kill) : []))
-    await this.#waitUntil(() => listReconnects().every(Number.isFinite), limits.patienceMs)
+    await this.#waitUntil(() => listReconnects().every(Number.isFinite), limits.waitLimitMs)
     for (const { check } of this.#subscribers) check.countMissing(published)
     for (const { check } of this.#subscribers) check.excuse(failed)
     const { counts, timeline, replicas, latency, acknowledgement, cpu } = this.#tally
@@ -292,8 +292,8 @@ class LoadGenerator implements Calls {
   }
 
   async #finishPending(): Promise<void> {
-    if (await this.#waitUntil(() => this.#pending === 0, limits.patienceMs)) return
-    throw new Error(`the nodes have not responded for ${limits.patienceMs / 1000} s: ${this.#lastTrouble}`)
+    if (await this.#waitUntil(() => this.#pending === 0, limits.waitLimitMs)) return
+    throw new Error(`the nodes have not responded for ${limits.waitLimitMs / 1000} s: ${this.#lastTrouble}`)
   }
 
   /** Resolves with false if nothing at all has completed for `quietMs`. A long backlog may take as long as it needs. */

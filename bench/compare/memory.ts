@@ -1,14 +1,14 @@
 // Measures the constants in `src/core/channels/usage.ts`.
 import { randomUUID } from 'node:crypto'
 import { formatTable } from '../../src/cli/terminal.js'
-import { accountCost } from '../../src/core/channels/claim-budget.js'
+import { accountCost } from '../../src/core/channels/dedup-quota.js'
 import { costs } from '../../src/core/channels/usage.js'
 import { Engine } from '../../src/core/engine.js'
 import type { NewMessage } from '../../src/core/log/record.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Input, Poll } from '../../src/core/step.js'
-import { createClaim } from '../../src/protocols/publishing.js'
+import { createDedupKey } from '../../src/protocols/publishing.js'
 
 const count = 50_000
 const large = 2 ** 40
@@ -23,9 +23,9 @@ const publish = (channel: string, more: Partial<NewMessage> = {}): Input => {
  * Returns a publish with an idempotency key that is a UUID. The message is evicted immediately, so that only the key is
  * measured.
  */
-const claiming = (user: string, digest?: number): Input => {
-  const claim = createClaim({ user }, randomUUID(), digest, digest === undefined ? 0 : undefined)
-  return publish('a', { claim, number: 0 })
+const withDedupKey = (user: string, digest?: number): Input => {
+  const dedupKey = createDedupKey({ user }, randomUUID(), digest, digest === undefined ? 0 : undefined)
+  return publish('a', { dedupKey, number: 0 })
 }
 
 const poll = (channels: readonly string[], more: Partial<Poll> = {}): Input => {
@@ -61,11 +61,11 @@ const subscriber = measureHeap(() => poll(['a']))
 const rows = [
   ['channel', measureHeap((i) => publish(`c${i}`)), costs.channel],
   ['message, on one node', message, costs.message],
-  ['key, with its memory outside the heap', measureHeap(() => claiming('', 1), 1), costs.key],
-  ['producer, likewise', measureHeap(() => claiming(''), 1), costs.key],
+  ['key, with its memory outside the heap', measureHeap(() => withDedupKey('', 1), 1), costs.key],
+  ['producer, likewise', measureHeap(() => withDedupKey(''), 1), costs.key],
   [
     'producer with a user of its own, likewise',
-    measureHeap(() => claiming(randomUUID()), 1),
+    measureHeap(() => withDedupKey(randomUUID()), 1),
     costs.key * (1 + accountCost),
   ],
   ['subscriber, without its connection', subscriber, costs.subscriber],

@@ -117,7 +117,7 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
     if (bus.status().log.kind === 'jetstream') refuse('nodes on JetStream keep no lasting state: use --revoked-tokens')
     revoke(request, readRevocations(request, body, bus.revocations)).catch((error) => request.fail(error))
   }
-  return { path: '/{tenant}/bus/revoke', methods: ['POST'], right: 'admin', bodyLimit: 'maxMessageBytes', handle }
+  return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'admin', bodyLimit: 'maxMessageBytes', handle }
 }
 
 /** Lists the revocations that are in force at this node. It yields wherever the work may pause. */

@@ -156,7 +156,7 @@ export class Admin {
       throw new BusError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
     // Only proxies add `?balance`. If plain `/readyz` failed too, a rolling update that changes a key would stop at its
     // first node.
-    if (this.context.bus.standing?.stepsAside && new URLSearchParams(query).has('balance'))
+    if (this.context.bus.health?.isOutOfRotation && new URLSearchParams(query).has('balance'))
       throw new BusError('not_ready', 'this node leaves new clients to the other nodes; `carillon doctor` says why')
     return asJson({ status: 'ready' })
   }

@@ -3,7 +3,7 @@
 import type { Moves } from '../core/balancer.js'
 import type { Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
-import type { Standing } from '../http/bus.js'
+import type { Health } from '../http/bus.js'
 import type { Snapshot } from './metrics.js'
 
 export interface Siblings {
@@ -14,7 +14,7 @@ export interface Siblings {
   /** In a worker, true if the main process has been silent for so long that the node needs a restart. */
   readonly isMainHung?: boolean
   /** In a worker, whether the node is full or outvoted, which only the main process can tell. */
-  readonly standing?: Standing
+  readonly health?: Health
   /** Resolves with the process metrics of all processes, as one JSON text for each. */
   readonly collectMetrics: () => Promise<readonly string[]>
   /** In the main process, tells the workers to disconnect this many subscribers. */

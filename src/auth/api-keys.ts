@@ -65,9 +65,9 @@ export const readApiKey = (line: string): ApiKey => {
   const { name, ...claims } = parseClaims(settings)
   const sub = name === undefined ? 'api-key' : `api-key:${name}`
   const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
-  const namesRight = claims.publish !== undefined || claims.subscribe !== undefined || claims.admin !== undefined
+  const namesPermission = claims.publish !== undefined || claims.subscribe !== undefined || claims.admin !== undefined
   const everything = { publish: '*', subscribe: '*', patterns: true, ...(isLimited ? {} : { admin: true }) }
-  return new ApiKey(line, key, { ...(namesRight ? {} : everything), ...claims, sub })
+  return new ApiKey(line, key, { ...(namesPermission ? {} : everything), ...claims, sub })
 }
 
 /**
@@ -126,13 +126,13 @@ export class ApiKeyAuthenticator implements Authenticator {
    */
   #refuseRevoked(
     identity: Identity,
-    { tenant, right }: Pick<AuthRequest, 'tenant' | 'right'>,
+    { tenant, permission }: Pick<AuthRequest, 'tenant' | 'permission'>,
     sessionMs = Number.POSITIVE_INFINITY,
   ): Identity {
     if (!this.#isSuspect(identity)) return identity
     // The right `admin` reaches beyond one tenant, so a revocation in any tenant of the token withdraws it.
     const isAdminIn = (name: string): boolean =>
-      right === 'admin' && identity instanceof Permissions && identity.isAdmin && identity.tenants.allow(name)
+      permission === 'admin' && identity instanceof Permissions && identity.isAdmin && identity.tenants.allow(name)
     const issuedMs =
       identity instanceof TokenPermissions ? identity.source.iat && 1000 * identity.source.iat : sessionMs
     const found = this.#revocations?.find(
@@ -152,7 +152,7 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   confirm(identity: Identity, tenant: string): void | Promise<void> {
     if (!(identity instanceof ApiKey)) {
-      this.#refuseRevoked(identity, { tenant, right: 'connect' }, this.#outlivedMs.get(identity) ?? 0)
+      this.#refuseRevoked(identity, { tenant, permission: 'connect' }, this.#outlivedMs.get(identity) ?? 0)
       return this.next.confirm?.(identity, tenant)
     }
     if (!this.#keys.includes(identity)) throw invalidToken('the API key or its rights have changed')

@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import { Glob } from '../core/channels/glob.js'
 import { plainName } from '../core/channels/names.js'
-import type { AuthRequest, Identity, Right } from '../http/access/authenticator.js'
+import type { AuthRequest, Identity, Permission } from '../http/access/authenticator.js'
 import { fits } from '../http/names.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { RevocableClaims } from './revoked-tokens.js'
@@ -88,7 +88,7 @@ export class Permissions implements Identity {
   readonly user: string | undefined
   readonly publisher: string
   readonly isSender: boolean
-  readonly payer: string | undefined
+  readonly principal: string | undefined
 
   /** Throws BusError `unauthorized` if a claim has the wrong type. */
   constructor(claims: RawClaims) {
@@ -103,21 +103,21 @@ export class Permissions implements Identity {
     this.isSender = claims.sender === true
     if (this.isSender && !fits(this.user ?? '', senderBytes))
       throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)
-    // Name the payer after the tenants in the token, not the tenant of the request. Otherwise a token for many
+    // Name the principal after the tenants in the token, not the tenant of the request. Otherwise a token for many
     // tenants would get a separate quota in each.
-    this.payer = this.user === undefined ? undefined : `${this.tenants.all}\0${this.user}`
+    this.principal = this.user === undefined ? undefined : `${this.tenants.all}\0${this.user}`
   }
 
   /**
    * Returns these permissions if the token is valid for the tenant and has the requested right for at least one
    * channel. Throws BusError `forbidden` otherwise.
    */
-  admit({ right, tenant }: AuthRequest): this {
-    if (!this.#has(right)) {
-      const action = right === 'publish' ? 'publish' : 'subscribe'
+  admit({ permission, tenant }: AuthRequest): this {
+    if (!this.#has(permission)) {
+      const action = permission === 'publish' ? 'publish' : 'subscribe'
       throw refusing(this, insufficient(`the token has no right to ${action}`))
     }
-    if (right !== 'admin' && !this.tenants.allow(tenant))
+    if (permission !== 'admin' && !this.tenants.allow(tenant))
       throw refusing(
         this,
         insufficient(`the token is not for this tenant: add ${quoted(tenant)} to its claim "tenants"`),
@@ -129,9 +129,9 @@ export class Permissions implements Identity {
    * True if the token has this right for at least one channel. `ticket` and `admin` always pass: every token may ask
    * for a ticket or the list of nodes, and the other admin routes check `isAdmin` themselves.
    */
-  #has(right: Right): boolean {
-    if (right === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
-    return right === 'ticket' || right === 'admin' || !this[right].isEmpty
+  #has(permission: Permission): boolean {
+    if (permission === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
+    return permission === 'ticket' || permission === 'admin' || !this[permission].isEmpty
   }
 
   /**

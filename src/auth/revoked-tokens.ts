@@ -79,11 +79,11 @@ export const readRevokedTokens = (text: string, file: string): RevokedTokens => 
   const revoked = new RevokedTokens()
   for (const [i, line] of text.split(/\r\n?|\n/).entries()) {
     const rule = line.trim()
-    const place = `line ${i + 1} of ${file}`
+    const location = `line ${i + 1} of ${file}`
     if (/^sub\s+"?api-key(?:[:"\s]|$)/.test(rule))
-      throw new BusError('bad_option', `${place} names an API key: remove the key from --api-key-file instead`)
+      throw new BusError('bad_option', `${location} names an API key: remove the key from --api-key-file instead`)
     if (rule === '' || rule.startsWith('#') || revoked.add(rule)) continue
-    throw new BusError('bad_option', `${place} must be ${forms}. ${syntax}`)
+    throw new BusError('bad_option', `${location} must be ${forms}. ${syntax}`)
   }
   return revoked
 }

@@ -96,8 +96,8 @@ export class SessionAuthenticator implements Authenticator {
   }
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
-    const { known, right } = caller
-    if (!(known instanceof SessionPermissions) || right !== 'publish') return this.#lookUp(caller)
+    const { known, permission } = caller
+    if (!(known instanceof SessionPermissions) || permission !== 'publish') return this.#lookUp(caller)
     // For a publish on a WebSocket, reuse the login session that the socket has just checked. If each publish waited
     // for its own asynchronous check, publishes could be reordered.
     return known.admit(caller)

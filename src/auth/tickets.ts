@@ -56,8 +56,8 @@ export class Tickets {
     if (!key) throw new Error('there is always a key')
     // Round the current time up, so that the ticket lasts at least as long as `expires_in` says.
     const now = Math.ceil(nowMs / 1000)
-    const rights = { publish: publish.all, subscribe: subscribe.all, tenants: tenants.all }
-    const claims = { ...rights, patterns: readsPatterns, sender: isSender, info, until: expires, source }
+    const granted = { publish: publish.all, subscribe: subscribe.all, tenants: tenants.all }
+    const claims = { ...granted, patterns: readsPatterns, sender: isSender, info, until: expires, source }
     const { ticketTimeout } = this.options
     const exp = Math.floor(Math.min(now + Math.ceil(ticketTimeout), expires))
     // The ticket keeps the token's user, so that it shares the token's rate limit and quota.

@@ -50,10 +50,10 @@ const startHint =
 
 export const failureFor = (error: unknown, where?: Where): unknown => {
   if (!(error instanceof CarillonError)) return error
-  const place = where?.(error)
+  const location = where?.(error)
   const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && tokenOfUser() === undefined
   const message = needsToken ? `${error.server} refused: a token is needed` : error.message
-  const words = place === undefined ? (needsToken ? tokenHint : '') : ` (${place})`
+  const words = location === undefined ? (needsToken ? tokenHint : '') : ` (${location})`
   const isDown =
     error instanceof UnreachableError && error.reason.split('; ').every((why) => why.includes('connection refused'))
   const exitCode = error.code === 'unreachable' ? 3 : 1

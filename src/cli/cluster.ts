@@ -10,7 +10,7 @@ import { clusterOptions, givenOptions, kebab, toVariableName } from '../config/s
 import type { LocalCluster } from '../node/local-cluster.js'
 import { readText } from '../runtime/text-file.js'
 import { addNodeFlags, configOption, createCommand, localServers, numberFrom } from './flags.js'
-import { fetchView, host, type Layout, placesFor, plansFor, runNodes } from './local-nodes.js'
+import { fetchView, host, type Layout, placementsFor, plansFor, runNodes } from './local-nodes.js'
 import { ignoreClosedOutput, print, say } from './terminal.js'
 
 interface ClusterFlags extends Layout {
@@ -135,18 +135,18 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
     ...Object.fromEntries(Object.entries(given).filter(([name]) => !clusterOptions.includes(name as OptionName))),
     corsOrigin: [...new Set([...localPages, ...(given.corsOrigin ?? [])])],
   })
-  const places = await placesFor(flags)
-  const plans = plansFor(places, shared)
+  const placements = await placementsFor(flags)
+  const plans = plansFor(placements, shared)
   // Choose the addresses for the "add a node" command that is printed for the user. Port 0 picks a free port, so that
   // the user can run that command several times.
   const addresses = {
     listen: `${host}:0`,
     peerListen: `${host}:0`,
-    join: places.map(({ peerPort }) => `${host}:${peerPort}`),
+    join: placements.map(({ peerPort }) => `${host}:${peerPort}`),
   }
   const secret = plans[0]?.env?.[toVariableName('secret')] ?? ''
   const own = { ...shared, ...addresses, secret, ...(shared.jetstream && { join: [] }), logLevel: 'info' as const }
-  const joining = prepareJoining(own, `node-${places.length + 1}`)
+  const joining = prepareJoining(own, `node-${placements.length + 1}`)
   await useKey(shared)
   // Start the nodes with `--trial`, which adds buttons for stopping nodes to their example page.
   const trial = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))

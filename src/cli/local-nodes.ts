@@ -43,7 +43,7 @@ const checkedPort = (port: number): Promise<number> =>
   })
 
 /** Chooses the name and ports of each member, and then of each observer. Fails if one of the ports is in use. */
-export const placesFor = async ({
+export const placementsFor = async ({
   nodes,
   observers = 0,
   port = 0,
@@ -93,26 +93,26 @@ interface PlanOptions {
  * replicas) that follow them. The nodes exit when this process does.
  */
 export const plansFor = (
-  places: readonly LocalPlacement[],
+  placements: readonly LocalPlacement[],
   given: Partial<Options>,
   { env: inherited = process.env, program = startProgram, proxyPortOf }: PlanOptions = {},
 ): readonly NodePlan[] => {
   const env = environmentFor(given, inherited)
-  const members = places.filter(({ observes }) => !observes)
+  const members = placements.filter(({ observes }) => !observes)
   const directAddress = ({ peerPort }: LocalPlacement): string => `${host}:${peerPort}`
-  const address = (place: LocalPlacement): string =>
-    proxyPortOf ? `${host}:${proxyPortOf(place.name)}` : directAddress(place)
-  const peersOf = (place: LocalPlacement): Partial<Options> => {
-    const peerListen = directAddress(place)
-    if (place.observes) return { peerListen, observe: members.map(directAddress) }
+  const address = (placement: LocalPlacement): string =>
+    proxyPortOf ? `${host}:${proxyPortOf(placement.name)}` : directAddress(placement)
+  const peersOf = (placement: LocalPlacement): Partial<Options> => {
+    const peerListen = directAddress(placement)
+    if (placement.observes) return { peerListen, observe: members.map(directAddress) }
     if (given.jetstream) return {}
-    const join = members.filter((other) => other !== place).map(address)
-    return { peerListen, join, ...(proxyPortOf && { advertise: address(place) }) }
+    const join = members.filter((other) => other !== placement).map(address)
+    return { peerListen, join, ...(proxyPortOf && { advertise: address(placement) }) }
   }
-  return places.map((place) => {
-    const { name, observes } = place
-    const listen = `${host}:${place.port}`
-    const options = { drainTimeout: 3, logFormat: 'text', ...given, name, listen, ...peersOf(place) } as const
+  return placements.map((placement) => {
+    const { name, observes } = placement
+    const listen = `${host}:${placement.port}`
+    const options = { drainTimeout: 3, logFormat: 'text', ...given, name, listen, ...peersOf(placement) } as const
     const args = [...program, '--tethered', ...asArguments(options)]
     return { name, command: process.execPath, args, env, url: `http://${listen}`, observes }
   })
@@ -156,7 +156,7 @@ const checkMs = 100
 
 /** Starts nodes on free ports, and resolves when they have formed one cluster. */
 export const startCluster = async (layout: Layout, options: Partial<Options> = {}): Promise<LocalCluster> => {
-  const { cluster, failed } = runNodes(plansFor(await placesFor(layout), { logLevel: 'warn', ...options }))
+  const { cluster, failed } = runNodes(plansFor(await placementsFor(layout), { logLevel: 'warn', ...options }))
   const deadline = performance.now() + formMs
   try {
     while (!(await Promise.all(cluster.urls.map(fetchView))).every(({ length }) => length === layout.nodes)) {

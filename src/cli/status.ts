@@ -100,7 +100,7 @@ const catchUpLines = ({ members, observers = [], id: self }: NodeStatus): readon
     ({ id, name, ready, catch_up }) => (catch_up && !ready && id !== self ? `${name} is ${catch_up}` : []),
   )
 
-const describePlace = ({ view, observer }: NodeStatus): string => {
+const describeRole = ({ view, observer }: NodeStatus): string => {
   if (!observer) return formatCount(view.members.length, 'node')
   return observer.source === '' ? 'an observer without a node to follow' : `an observer that follows ${observer.source}`
 }
@@ -109,7 +109,7 @@ const describePlace = ({ view, observer }: NodeStatus): string => {
 export const statusLines = (status: NodeStatus, server: string): readonly string[] => {
   const { name, unready, skew } = status
   return [
-    `${bold(name)} at ${server} is ${unready ? `not ready: ${unready}` : `ready: ${describePlace(status)}`}`,
+    `${bold(name)} at ${server} is ${unready ? `not ready: ${unready}` : `ready: ${describeRole(status)}`}`,
     ...(skew ? [skew] : []),
     ...(status.refusals ?? []).map(({ address, reason }) => `not linked with ${address}: ${reason}`),
     ...catchUpLines(status),

@@ -13,7 +13,7 @@ import { type FaultKind, faultKinds } from '../verify/faults.js'
 import { probe, type RunProgress, type VerifyOptions, verify as verifyNodes } from '../verify/run.js'
 import { tokenOfUser } from './client.js'
 import { createCommand, numberFrom, parseServers, readGivenFile, secondsFrom, tenantOption } from './flags.js'
-import { placesFor, plansFor } from './local-nodes.js'
+import { placementsFor, plansFor } from './local-nodes.js'
 import { bar, CommandError, formatTable, ProgressLine, print, say, whole, wrapped } from './terminal.js'
 
 /**
@@ -57,14 +57,14 @@ export const ownNodes = async (
   { members, observers, areCut, quorum = 1, jetstream }: NodeCounts,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
-  const places = await placesFor({ nodes: members, observers })
+  const placements = await placementsFor({ nodes: members, observers })
   const options = { ...nodeOptions, quorum, ...(jetstream && optionsOn(jetstream)) }
   // Remove the user's `CARILLON_` environment variables, so that they do not configure the nodes under test.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
-  const network = areCut ? new ProxyNetwork(places.slice(0, members)) : undefined
+  const network = areCut ? new ProxyNetwork(placements.slice(0, members)) : undefined
   await network?.open()
   const proxyPortOf = network && ((name: string) => network.portOf(name))
-  return { plans: plansFor(places, options, { env, program, proxyPortOf }), network }
+  return { plans: plansFor(placements, options, { env, program, proxyPortOf }), network }
 }
 
 const listed = (counts: { readonly [name: string]: number }): string =>

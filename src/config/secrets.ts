@@ -53,13 +53,13 @@ const refuseSecret = (name: Secret, file: string, rule: string): never =>
 
 const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
 
-const checkApiKey = (line: string, place: string): void => {
+const checkApiKey = (line: string, location: string): void => {
   const rule = brokenRule('apiKey', keyOf(line))
-  if (rule) refuse(`${place}: the key`, rule)
+  if (rule) refuse(`${location}: the key`, rule)
   try {
     readApiKey(line)
   } catch (error) {
-    throw error instanceof BusError ? new BusError(error.code, `${place} ${error.message}`) : error
+    throw error instanceof BusError ? new BusError(error.code, `${location} ${error.message}`) : error
   }
 }
 

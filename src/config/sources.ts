@@ -83,13 +83,13 @@ const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
 
 /**
  * Returns the option that a key of the configuration file names. Throws if the key is unknown or names a secret.
- * `place` is the file and line for the error message.
+ * `location` is the file and line for the error message.
  */
-const findOption = (key: string, place: string): OptionName => {
+const findOption = (key: string, location: string): OptionName => {
   const name = byKey.get(key)
-  if (!name) throw badOption(`${place} ${key} is not an option${didYouMean(key, [...byKey.keys()])}`)
+  if (!name) throw badOption(`${location} ${key} is not an option${didYouMean(key, [...byKey.keys()])}`)
   if (!specOf(name).secret) return name
-  throw badOption(`${place} ${key} does not belong here, where many may read it: use ${key}-file`)
+  throw badOption(`${location} ${key} does not belong here, where many may read it: use ${key}-file`)
 }
 
 /** Loads the TOML parser on first use, so that a node without a TOML file starts sooner. */
@@ -132,9 +132,9 @@ export const readConfig = (file: string): Partial<Options> => {
     throw badOption(`${file}: must hold options, each with its value`)
   const given: { [name: string]: unknown } = {}
   for (const [key, raw] of Object.entries(content)) {
-    const place = `${file}:${findLine(key, text)}`
-    const name = findOption(key, place)
-    given[name] = parseValue(name, raw, `${place} ${key}`)
+    const location = `${file}:${findLine(key, text)}`
+    const name = findOption(key, location)
+    given[name] = parseValue(name, raw, `${location} ${key}`)
   }
   return given
 }

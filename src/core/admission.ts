@@ -4,7 +4,7 @@
 // duplicates with the id of their original, keeps the requests of a producer in order, and tracks accepted publishes
 // until they have a result. Every publisher gets exactly one outcome, at the latest after `publishTimeoutMs`.
 import type { Channels } from './channels/channels.js'
-import { findConflicts, type Repeat } from './channels/claims.js'
+import { findConflicts, type Repeat } from './channels/dedup-keys.js'
 import { isLeaseTenant, isPresenceName } from './channels/names.js'
 import { Headroom, shareLimits } from './channels/quota.js'
 import { revocationTenant } from './channels/revocations.js'
@@ -233,13 +233,15 @@ export class Publishing {
 
   publish(publish: Publish, sinceMs = this.#context.results.nowMs): void {
     const { results } = this.#context
-    const { claims } = this.#context.channels()
+    const { dedupKeys } = this.#context.channels()
     let repeats: readonly (Repeat | undefined)[] = []
     let refusal: Refusal | undefined = internalError
     try {
       // Only a request with keys, or a retry, has to be checked message by message.
-      const messages = publish.messages.every((block) => claims.areNew(block)) ? undefined : splitAll(publish.messages)
-      if (messages) repeats = messages.map((message) => claims.find(message, results.nowMs))
+      const messages = publish.messages.every((block) => dedupKeys.areNew(block))
+        ? undefined
+        : splitAll(publish.messages)
+      if (messages) repeats = messages.map((message) => dedupKeys.find(message, results.nowMs))
       const conflict = messages && joinConflicts(findConflicts(messages, repeats))
       refusal = this.#context.refusal() ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
@@ -248,7 +250,7 @@ export class Publishing {
     if (refusal) results.refuse(publish, refusal)
     else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)
     else if (this.#context.isOpen()) this.#append(publish, sinceMs, repeats)
-    else if (this.#queueHeadroom.take(publish.payer, 1, this.queue.size)) this.queue.addPublish(publish, sinceMs)
+    else if (this.#queueHeadroom.take(publish.principal, 1, this.queue.size)) this.queue.addPublish(publish, sinceMs)
     else
       results.refuse(
         publish,
@@ -261,9 +263,13 @@ export class Publishing {
    * must then wait to keep the producer's order.
    */
   #isEarly({ messages }: Publish): boolean {
-    const { tenant = '', claim, number = 0 } = messages.find(({ claim }) => claim?.ackedBelow !== undefined) ?? {}
-    if (!claim || number <= (claim.ackedBelow ?? missing())) return false
-    return !this.#context.channels().claims.has(tenant, claim, number - 1)
+    const {
+      tenant = '',
+      dedupKey,
+      number = 0,
+    } = messages.find(({ dedupKey }) => dedupKey?.ackedBelow !== undefined) ?? {}
+    if (!dedupKey || number <= (dedupKey.ackedBelow ?? missing())) return false
+    return !this.#context.channels().dedupKeys.has(tenant, dedupKey, number - 1)
   }
 
   #postpone(publish: Publish, sinceMs: number): void {
@@ -278,14 +284,14 @@ export class Publishing {
   }
 
   /** Returns the refusal for a publish that would exceed a limit of this node, or undefined if there is capacity. */
-  #findRefusal({ messages, minReplicas, payer }: Publish): Refusal | undefined {
+  #findRefusal({ messages, minReplicas, principal }: Publish): Refusal | undefined {
     const { results } = this.#context
     const channels = this.#context.channels()
     const replicas = this.#context.replicas()
     if (replicas < minReplicas)
       return { code: 'too_few_replicas', reason: `the view has ${replicas} of ${minReplicas} nodes` }
     const used = this.#context.unconfirmedBytes() + channels.usage.eviction.excess
-    if (!channels.usage.unconfirmed.take(payer, sizeOfAll(messages), used))
+    if (!channels.usage.unconfirmed.take(principal, sizeOfAll(messages), used))
       return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
     // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked
     // when each user joined the capacity, and a refusal here would affect every user in the batch.
@@ -330,9 +336,9 @@ export class Publishing {
   }
 }
 
-/** Returns who is charged for an early request. One that an observer or a worker has forwarded has no payer. */
-const userOf = ({ payer, messages: [first] }: Publish): string | undefined =>
-  payer ?? (first?.publisher && `${first.tenant}\0${first.publisher}`)
+/** Returns who is charged for an early request. One that an observer or a worker has forwarded has no principal. */
+const userOf = ({ principal, messages: [first] }: Publish): string | undefined =>
+  principal ?? (first?.publisher && `${first.tenant}\0${first.publisher}`)
 
 /** Returns one refusal for the conflicts of a request's messages, if there are any. For a batch, it names them all. */
 const joinConflicts = (conflicts: readonly (Refusal | undefined)[]): Refusal | undefined => {

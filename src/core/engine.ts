@@ -5,7 +5,7 @@
 import { stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
 import type { Channels, PresenceListener } from './channels/channels.js'
-import { auditHolders, auditPayers } from './channels/invariants.js'
+import { auditDedupRecords, auditPrincipals } from './channels/invariants.js'
 import { isLeaseTenant, leaseName, leaseTenantOf, siblingName, splitPresenceName } from './channels/names.js'
 import type { Quota } from './channels/quota.js'
 import type { Revocations } from './channels/revocations.js'
@@ -88,9 +88,9 @@ export interface ReplicatedLog {
   announces?(tenant: string): boolean
   /**
    * Returns the message store of a tenant, or undefined if the tenant is not open at this node. If `open` is true,
-   * the tenant is opened when necessary, at the expense of `payer`.
+   * the tenant is opened when necessary, at the expense of `principal`.
    */
-  storeOf(tenant: string, open?: boolean, payer?: string): MessageStore | undefined
+  storeOf(tenant: string, open?: boolean, principal?: string): MessageStore | undefined
   /** Called at the start of every engine step, with the current time. */
   begin(now: Now): void
   publish(publish: Publish): void
@@ -266,7 +266,7 @@ export class Engine {
 
   /**
    * Checks a publish against the publisher's memory quota, and passes it to the log. The quota is charged here, at
-   * the node that the client is connected to, because the log does not know the payer of a message.
+   * the node that the client is connected to, because the log does not know the principal of a message.
    */
   #publish(publish: Publish): void {
     const { messages } = publish
@@ -282,13 +282,13 @@ export class Engine {
    * Checks a publish against the quotas, and reserves memory for its channels. An update of a user's presence state
    * also reserves a second channel, to which the cluster will later copy that state.
    */
-  #admit({ messages, payer }: Publish): Refusal | undefined {
+  #admit({ messages, principal }: Publish): Refusal | undefined {
     const tenant = messages[0]?.tenant ?? ''
-    if (!isLeaseTenant(tenant)) return payer === undefined ? undefined : this.#reserve(tenant, messages, payer)
+    if (!isLeaseTenant(tenant)) return principal === undefined ? undefined : this.#reserve(tenant, messages, principal)
     if (this.#leases.mayBeOutdated(this.#results.nowMs)) return outdated
     const updates = messages.filter(({ channel }) => splitPresenceName(channel)[3] === 'update')
     const replicas = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
-    return this.#reserve(tenant, [...messages, ...replicas], payer)
+    return this.#reserve(tenant, [...messages, ...replicas], principal)
   }
 
   /**
@@ -324,7 +324,7 @@ export class Engine {
     }
   }
 
-  /** Ends subscriptions and patterns of the payer who holds most, at whose expense this step has admitted a request. */
+  /** Ends subscriptions and patterns of the principal who holds most, at whose expense this step has admitted a request. */
   #takeBack(quota: Quota<Holding>): void {
     const workMax = this.#results.work + this.#options.stepWorkMax
     for (const held of quota.takeBack()) {
@@ -338,15 +338,15 @@ export class Engine {
     }
   }
 
-  #reserveRooms({ subscriber: { payer }, tenant, memberships }: Poll): Refusal | undefined {
+  #reserveRooms({ subscriber: { principal }, tenant, memberships }: Poll): Refusal | undefined {
     if (!memberships) return undefined
     const leases = memberships.map((membership) => ({ channel: leaseName(membership) }))
-    return this.#reserve(leaseTenantOf(tenant), leases, payer) ?? this.#reserve(tenant, memberships, payer)
+    return this.#reserve(leaseTenantOf(tenant), leases, principal) ?? this.#reserve(tenant, memberships, principal)
   }
 
-  #reserve(tenant: string, items: readonly { readonly channel: string }[], payer?: string): Refusal | undefined {
+  #reserve(tenant: string, items: readonly { readonly channel: string }[], principal?: string): Refusal | undefined {
     if (!this.#log.serves) return undefined
-    return this.#log.storeOf(tenant, true, payer)?.channels.reserve(tenant, items, payer, this.#results.nowMs)
+    return this.#log.storeOf(tenant, true, principal)?.channels.reserve(tenant, items, principal, this.#results.nowMs)
   }
 
   #tick(nowMs: number): void {
@@ -400,12 +400,12 @@ export class Engine {
     const rooms = { capacity_memory: memoryCapacity, capacity_subscribers: subscribers.leastCapacity }
     const { maxMemory, maxChannels, retentionBytes } = this.#options
     const limits = { max_memory: maxMemory, max_channels: maxChannels, max_retained_bytes: retentionBytes }
-    const claims = { keys: budgets.keys.holders, producers: budgets.producers.holders }
+    const dedupKeys = { keys: budgets.keys.dedupRecords, producers: budgets.producers.dedupRecords }
     const gauges = {
       ...kept,
       ...rooms,
       ...limits,
-      ...claims,
+      ...dedupKeys,
       streams: 0,
       channels: 0,
       retained_messages: 0,
@@ -435,7 +435,7 @@ export class Engine {
 
   /** Returns a description of each broken invariant. This is slow, and meant for the simulator and for debugging. */
   audit(): readonly string[] {
-    const shared = [auditHolders, auditPayers].flatMap((audit) => audit(this.channels, this.#usage))
+    const shared = [auditDedupRecords, auditPrincipals].flatMap((audit) => audit(this.channels, this.#usage))
     return [...this.#log.audit(), ...this.#log.stores.flatMap((store) => store.audit()), ...shared]
   }
 }

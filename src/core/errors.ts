@@ -64,7 +64,7 @@ export interface MessageError {
 }
 
 /** Optional details of an error, which are passed on to the client. */
-export interface Circumstances {
+export interface ErrorDetails {
   readonly limit?: Limit | undefined
   /** The number of seconds after which a retry may succeed. It becomes the header `Retry-After`. */
   readonly retryAfterSeconds?: number | undefined
@@ -158,7 +158,7 @@ export class BusError extends Error {
   constructor(
     readonly code: Code,
     message: string,
-    options: ErrorOptions & Circumstances = {},
+    options: ErrorOptions & ErrorDetails = {},
   ) {
     // Capturing a stack trace costs more than serving a request. Only a bad option needs one, for the caller's program.
     const stackTraceLimit = Reflect.get(Error, 'stackTraceLimit')

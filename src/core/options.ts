@@ -82,7 +82,7 @@ export const coreDefaults = {
   membersMax: 64,
   cursorOriginsMax: 256,
   /** The maximum total size of the messages in one response to a subscriber. A single larger message is still sent. */
-  answerBytes: 2 ** 18,
+  deliveryBytes: 2 ** 18,
   /** The maximum total size of the messages in one frame between nodes. A single larger message is still sent. */
   frameBytes: 512 * 1024,
   /** The maximum number of messages in one batch to a stream. Further messages follow immediately in the next batch. */

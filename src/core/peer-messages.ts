@@ -140,13 +140,13 @@ export interface Heartbeat {
 }
 
 /**
- * Carries the sender's new records, starting at sequence number `first`. `row` is the acknowledgement: for each member
+ * Carries the sender's new records, starting at sequence number `first`. `ackVector` is the acknowledgement: for each member
  * of the view, the last sequence number that the sender holds of that member's log.
  */
 export interface RecordBatch {
   readonly type: 'batch'
   readonly view: ViewId
-  readonly row: readonly number[]
+  readonly ackVector: readonly number[]
   readonly first: number
   readonly records: readonly StampedBlock[]
 }
@@ -386,7 +386,7 @@ export interface Unfollow {
  * A member's sign of life, which observers pass on to their own followers. It proves that a chain of observers still
  * ends at a member.
  */
-export interface Pulse {
+export interface MemberHeartbeat {
   readonly member: NodeId
   /** Increases with every pulse that the member sends. */
   readonly counter: number
@@ -438,7 +438,7 @@ export interface SourceClocks {
 export interface Following {
   readonly type: 'following'
   readonly stream: number
-  readonly pulse: Pulse
+  readonly memberHeartbeat: MemberHeartbeat
   /** The sequence number up to which the source has committed each origin. */
   readonly committed: readonly LogEnd[]
   /**
@@ -497,7 +497,7 @@ export interface CommittedRun {
  */
 export interface Committed {
   readonly type: 'committed'
-  readonly pulse: Pulse
+  readonly memberHeartbeat: MemberHeartbeat
   /**
    * The sequence number up to which each origin was committed before the first record in `runs`. From it, observers
    * compute the same message ids as the members.

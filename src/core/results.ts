@@ -7,8 +7,8 @@ import type { ForwardId } from './peer-messages.js'
 import type { Report } from './report.js'
 import type { HistogramData } from './status.js'
 import type {
-  Answer,
   DeliveredMessage,
+  Delivery,
   Effect,
   GapReason,
   Outcome,
@@ -132,7 +132,7 @@ export class Results {
    * Creates an answer for subscribers. If `reason` is given, the answer reports a gap (missed messages), which is also
    * counted for the metrics. `oldest` is the id of the oldest message that can still be read.
    */
-  makeAnswer(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Answer {
+  makeDelivery(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Delivery {
     if (reason === undefined) return { messages, cursor }
     this.counters.gaps++
     if (reason === 'unknown_cursor') this.counters.gaps_unknown_cursor++
@@ -141,18 +141,18 @@ export class Results {
   }
 
   /** Answers these polls, or gives these streams a page of the messages that they have missed. */
-  answer(subscribers: readonly Subscriber[], answer: Answer, isStream = false): void {
-    this.#count(subscribers, answer, isStream)
-    this.emit({ type: 'answer', subscribers, answer })
+  answer(subscribers: readonly Subscriber[], delivery: Delivery, isStream = false): void {
+    this.#count(subscribers, delivery, isStream)
+    this.emit({ type: 'answer', subscribers, delivery })
   }
 
   /** Sends new messages to streams that are up to date. */
-  push(subscribers: readonly Subscriber[], answer: Answer): void {
-    this.#count(subscribers, answer, true)
-    this.emit({ type: 'push', subscribers, answer })
+  push(subscribers: readonly Subscriber[], delivery: Delivery): void {
+    this.#count(subscribers, delivery, true)
+    this.emit({ type: 'push', subscribers, delivery })
   }
 
-  #count(subscribers: readonly Subscriber[], { messages }: Answer, isStream: boolean): void {
+  #count(subscribers: readonly Subscriber[], { messages }: Delivery, isStream: boolean): void {
     const count = messages.length * subscribers.length
     this.counters.delivered += count
     if (isStream) this.counters.delivered_to_streams += count

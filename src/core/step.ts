@@ -21,7 +21,7 @@ export interface Publish {
   readonly ack: 'all' | 'local'
   readonly minReplicas: number
   /** Who is charged for the memory of any channels that these messages create. Undefined for trusted clients. */
-  readonly payer?: string | undefined
+  readonly principal?: string | undefined
 }
 
 /** A request or stream that waits for messages. The core stores its subscription in `subscription`. */
@@ -33,7 +33,7 @@ export interface Subscriber {
    */
   readonly headBytes?: number
   /** Who is charged for the memory that this subscriber takes. Undefined for API keys, and without access control. */
-  readonly payer?: string | undefined
+  readonly principal?: string | undefined
 }
 
 export type { Outcome } from './errors.js'
@@ -183,7 +183,7 @@ export type GapReason = 'evicted' | 'unknown_cursor' | 'log_replaced'
  * The answer to a poll, or a batch for a stream. Many subscribers may share one answer, and its encoding is cached, so
  * it must not be modified.
  */
-export interface Answer {
+export interface Delivery {
   readonly messages: readonly DeliveredMessage[]
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
@@ -194,9 +194,9 @@ export interface Answer {
 export type Effect =
   /** Send a message to these peers. The shell encodes it once, and writes it to each peer's link. */
   | { readonly type: 'send'; readonly to: readonly NodeId[]; readonly message: PeerMessage }
-  | { readonly type: 'answer'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }
+  | { readonly type: 'answer'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
   /** Send new messages to open streams. After `refreshCursors`, the answer has no messages and only a new cursor. */
-  | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }
+  | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
   /** The subscriber has caught up, and its stream is now live at this cursor. */
   | {
       readonly type: 'subscribed'

@@ -5,12 +5,18 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import { sizeOfAll } from '../core/log/block.js'
-import type { Answer, Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
+import type { Delivery, Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
 import { refuse } from '../json/fields.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
 import type { WriteBatch } from '../runtime/write-batch.js'
 import type { AllowedHosts } from './access/allowed-hosts.js'
-import { type Authenticator, type AuthRequest, anonymous, type Identity, type Right } from './access/authenticator.js'
+import {
+  type Authenticator,
+  type AuthRequest,
+  anonymous,
+  type Identity,
+  type Permission,
+} from './access/authenticator.js'
 import { addressKey, type TrustedProxies } from './access/client-address.js'
 import type { Cors } from './access/cors.js'
 import type { PublishRate } from './access/publish-rate.js'
@@ -48,7 +54,7 @@ export interface BusContext {
 export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => string
 
 /** A publish request in the form that the core expects, plus the function that formats its response. */
-export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'payer'> {
+export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'principal'> {
   readonly format: PublishFormat
 }
 
@@ -91,22 +97,22 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /** Records for the operator that the client is told of a gap in its subscription to these channels. */
-  reportGap({ reason }: NonNullable<Answer['gap']>, channels: readonly string[]): void {
+  reportGap({ reason }: NonNullable<Delivery['gap']>, channels: readonly string[]): void {
     const names = channels.slice(0, 3).map(plainName).join(', ') + (channels.length > 3 ? ' or others' : '')
     this.context.counters.events.add('gap', `${reason}: ${names}`, this.concerned)
   }
 
   /** Who is charged for this request's CPU time: the user that its token names, or else the client's address. */
-  get payer(): string {
-    return this.identity.payer ?? addressKey(this.clientAddress)
+  get principal(): string {
+    return this.identity.principal ?? addressKey(this.clientAddress)
   }
 
   /**
    * Who is charged for this request's memory. Undefined for API keys, which are trusted. Also undefined
    * without access control, because many users may then share one address.
    */
-  get memoryPayer(): string | undefined {
-    return isUnnamed(this.identity) ? undefined : this.payer
+  get memoryPrincipal(): string | undefined {
+    return isUnnamed(this.identity) ? undefined : this.principal
   }
 
   /**
@@ -114,29 +120,32 @@ export abstract class BusRequest implements ResultHandler {
    * the one that is charged for the connection's further input.
    */
   tryNow(work: () => void): boolean {
-    const { payer } = this
-    this.connection.payer = payer
-    return this.context.workQueue.tryNow(payer, work)
+    const { principal } = this
+    this.connection.principal = principal
+    return this.context.workQueue.tryNow(principal, work)
   }
 
   /** Authenticates the client and sets `identity`. Throws or rejects with a BusError if the client lacks this right. */
-  authenticate(right: Right, more?: Pick<AuthRequest, 'path' | 'query' | 'known'>): Promise<void> | undefined {
+  authenticate(
+    permission: Permission,
+    more?: Pick<AuthRequest, 'path' | 'query' | 'known'>,
+  ): Promise<void> | undefined {
     const { authenticator } = this.context
     if (!authenticator) return undefined
     const { tenant, headers, clientAddress } = this
     const { address } = this.connection
     const { path, query, known } = more ?? {}
     try {
-      const identity = authenticator.admit({ right, tenant, headers, address, clientAddress, path, query, known })
+      const identity = authenticator.admit({ permission, tenant, headers, address, clientAddress, path, query, known })
       if (identity instanceof Promise)
         return identity.then(
           (admitted) => void Object.assign(this, { identity: admitted }),
-          (error) => this.deny(right, error),
+          (error) => this.deny(permission, error),
         )
       this.identity = identity
       return undefined
     } catch (error) {
-      return this.deny(right, error)
+      return this.deny(permission, error)
     }
   }
 
@@ -145,14 +154,18 @@ export abstract class BusRequest implements ResultHandler {
    * BusError and changes nothing if the user has changed, if a room member's `info` has changed, or if the client
    * may no longer read its current subscriptions (`wanted`).
    */
-  async readmit(right: Right, token: string | undefined, wanted: Authorized & { hasMember: boolean }): Promise<void> {
+  async readmit(
+    permission: Permission,
+    token: string | undefined,
+    wanted: Authorized & { hasMember: boolean },
+  ): Promise<void> {
     const { authenticator } = this.context
     if (!authenticator) return
     const { tenant, clientAddress } = this
     const { address } = this.connection
     const headers = token === undefined ? this.headers : { ...this.headers, authorization: `Bearer ${token}` }
     try {
-      const identity = await authenticator.admit({ right, tenant, headers, address, clientAddress })
+      const identity = await authenticator.admit({ permission, tenant, headers, address, clientAddress })
       if (identity.user !== this.identity.user)
         throw new BusError('forbidden', 'this token is for another user: open a new connection with it')
       // Refuse the token if it changes a room member's `info`. Member lists show the `info` from the time of
@@ -162,9 +175,9 @@ export abstract class BusRequest implements ResultHandler {
       checkAccess(identity, wanted)
       this.identity = identity
       if (!identity.isSelfContained) this.headers = headers
-      this.reportAccess(right)
+      this.reportAccess(permission)
     } catch (error) {
-      this.deny(right, error)
+      this.deny(permission, error)
     }
   }
 
@@ -193,7 +206,7 @@ export abstract class BusRequest implements ResultHandler {
     if (authenticator) this.#authorizePublish(messages)
     if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages))
     this.#format = format
-    bus.step({ type: 'publish', publisher: this, messages, ack, minReplicas, payer: this.memoryPayer })
+    bus.step({ type: 'publish', publisher: this, messages, ack, minReplicas, principal: this.memoryPrincipal })
   }
 
   /**
@@ -219,9 +232,9 @@ export abstract class BusRequest implements ResultHandler {
    * Logs that access was denied, and throws the error. A node with outvoted access settings throws a temporary error
    * for credentials that it does not recognize, because clients and proxies take a 401 as the answer of all nodes.
    */
-  deny(action: Right, error: unknown, channels?: readonly string[]): never {
+  deny(action: Permission, error: unknown, channels?: readonly string[]): never {
     this.reportAccess(action, channels, error)
-    if (!this.context.bus.standing?.isOutvoted || action === 'admin' || !isUnrecognized(error)) throw error
+    if (!this.context.bus.health?.hasAuthMismatch || action === 'admin' || !isUnrecognized(error)) throw error
     // nginx has no health checks, and cannot tell by a status that a publish is safe to repeat. So the configuration in
     // docs/proxies.md asks for an internal redirect.
     const redirects = action === 'publish' && this.headers['x-carillon-redirect'] !== undefined
@@ -231,7 +244,7 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /** Logs one access decision. The action `connected` means that a client lost its rights while it was connected. */
-  reportAccess(action: Right | 'connected', channels?: readonly string[], error?: unknown): void {
+  reportAccess(action: Permission | 'connected', channels?: readonly string[], error?: unknown): void {
     const identity = (error instanceof ErrorWithHeaders && error.identity) || this.identity
     const detail = {
       allowed: error === undefined,

@@ -6,12 +6,12 @@ import type { Status } from '../core/status.js'
 import type { Effect, Input, Membership, Subscriber } from '../core/step.js'
 
 /** Whether clients would be better served by another node. `node/monitor.ts` decides it. */
-export interface Standing {
+export interface Health {
   readonly isFull?: boolean
   /** True if the access settings of this node differ from those that prevail in its cluster. */
-  readonly isOutvoted?: boolean
+  readonly hasAuthMismatch?: boolean
   /** True if this node is full or outvoted, and the other nodes have enough capacity to do without it. */
-  readonly stepsAside?: boolean
+  readonly isOutOfRotation?: boolean
 }
 
 /** The methods of a node that its client port may call. */
@@ -27,7 +27,7 @@ export interface NodeHandle {
    */
   readonly serves: boolean
   readonly draining: boolean
-  readonly standing?: Standing
+  readonly health?: Health
   /** The users that are locked out. Undefined while the node is starting. */
   readonly revocations?: Revocations | undefined
   status(): Status

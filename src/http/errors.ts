@@ -1,6 +1,6 @@
 // Turns errors into HTTP responses: the status of each error code, and the JSON body that clients get.
 
-import { BusError, type Circumstances, type Code, internalError, type Limit } from '../core/errors.js'
+import { BusError, type Code, type ErrorDetails, internalError, type Limit } from '../core/errors.js'
 import { toByteString } from '../json/latin1.js'
 import type { Identity } from './access/authenticator.js'
 import type { NodeHandle } from './bus.js'
@@ -87,7 +87,7 @@ export class ErrorWithHeaders extends BusError {
   }
 }
 
-interface More extends Circumstances {
+interface More extends ErrorDetails {
   /** True if the publish may have succeeded despite this error. */
   readonly unknown?: boolean
   /** For a batch that is stored except for its `errors`: the JSON text that a success would have had. */

@@ -7,7 +7,7 @@
 import { performance } from 'node:perf_hooks'
 import { parseCursor } from '../core/log/cursor.js'
 import { coreDefaults } from '../core/options.js'
-import type { Answer, Effect, From, Poll } from '../core/step.js'
+import type { Delivery, Effect, From, Poll } from '../core/step.js'
 import type { ResultHandler } from './bus.js'
 import type { Authorized } from './bus-request.js'
 import { createErrorResponse, type ErrorResponse } from './errors.js'
@@ -56,7 +56,7 @@ export abstract class LongPoll<Wanted extends Asked> {
    * Adds the result of one subscription to the response. Returns true if the response has no capacity for further
    * results.
    */
-  protected abstract take(wanted: Wanted, result: Answer | ErrorResponse): boolean
+  protected abstract take(wanted: Wanted, result: Delivery | ErrorResponse): boolean
   /** Sends the collected response. A subclass that responds in `take` need not override this. */
   protected respond(): void {}
 
@@ -65,7 +65,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     const { connections, workQueue } = request.context
     request.stream = this
     if (request.reader) request.reader.hasPolled = true
-    if (workQueue.isBusy && connections.isBacklogged(request.payer)) request.refuse(backlogged)
+    if (workQueue.isBusy && connections.isBacklogged(request.principal)) request.refuse(backlogged)
     else this.#send(this.terms.waitMs)
     // Let the connection check its input. If the client has already closed its sending side, that check ends the poll.
     request.connection.proceed()
@@ -104,7 +104,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     this.request.context.workQueue.defer(() => {
       this.#isScheduled = false
       this.#send(Math.max(0, Math.round(this.#untilMs - performance.now())))
-    }, this.request.payer)
+    }, this.request.principal)
   }
 
   /**
@@ -135,7 +135,7 @@ export abstract class LongPoll<Wanted extends Asked> {
   }
 
   settle(part: PollPart<Wanted>, effect: Effect): void {
-    if (effect.type === 'answer') this.#finish(part, effect.answer)
+    if (effect.type === 'answer') this.#finish(part, effect.delivery)
     else if (effect.type === 'refuse') this.#finish(part, createErrorResponse(effect.code, effect.reason, effect))
     else if (effect.type === 'deferred') {
       if (effect.cursor !== undefined) part.from = { cursor: effect.cursor }
@@ -146,7 +146,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     }
   }
 
-  #finish(part: PollPart<Wanted>, result: Answer | ErrorResponse): void {
+  #finish(part: PollPart<Wanted>, result: Delivery | ErrorResponse): void {
     part.isSettled = true
     this.#unsettled--
     if ('gap' in result) this.request.reportGap(result.gap, part.authorized?.channels ?? [])
@@ -195,7 +195,7 @@ export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorize
     return authorized
   }
 
-  protected take(_: Asked, result: Answer | ErrorResponse): boolean {
+  protected take(_: Asked, result: Delivery | ErrorResponse): boolean {
     if ('status' in result) this.request.refuse(result)
     else this.request.deliver(result, this.format)
     return true
@@ -214,7 +214,7 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
   from: From
   /** The channels that the client may read in this subscription. Undefined until its rights have been checked. */
   authorized: Authorized | undefined
-  readonly payer: string | undefined
+  readonly principal: string | undefined
 
   constructor(
     private readonly poll: LongPoll<Wanted>,
@@ -222,7 +222,7 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
     readonly headBytes: number,
   ) {
     this.from = wanted.from
-    this.payer = poll.request.memoryPayer
+    this.principal = poll.request.memoryPrincipal
   }
 
   get subscription(): object | undefined {

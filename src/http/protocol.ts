@@ -165,8 +165,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   #queueSubscriber(bytes: Buffer, at: number, size: number): boolean {
     const { router, workQueue } = this.context.requests
     const path = /^[A-Z]+ ([^ ?]+)[ ?]/.exec(bytes.toString('latin1', at, Math.min(size, at + pathMax)))?.[1] ?? ''
-    const right = router.findBelowTenant(path)?.right
-    if (right !== 'subscribe' && right !== 'connect') return false
+    const permission = router.findBelowTenant(path)?.permission
+    if (permission !== 'subscribe' && permission !== 'connect') return false
     this.#isNew = false
     this.connection.pause()
     // If the client has given up in the accept queue, the end of its input is read only in the next turn of the event loop.

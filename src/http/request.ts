@@ -6,12 +6,12 @@
 import { performance } from 'node:perf_hooks'
 import { BusError } from '../core/errors.js'
 import { detachString } from '../core/log/block.js'
-import type { Answer } from '../core/step.js'
+import type { Delivery } from '../core/step.js'
 import { JsonReader } from '../json/reader.js'
 import { type Output, plain } from '../runtime/rope.js'
 import { type Sheddable, sheddingLimits } from '../runtime/work-queue.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
-import { anonymous, type Identity, type Right } from './access/authenticator.js'
+import { anonymous, type Identity, type Permission } from './access/authenticator.js'
 import { type Authorized, type BusContext, BusRequest, type PublishCommand } from './bus-request.js'
 import { RequestBody } from './connections/body.js'
 import type { Connection } from './connections/connection.js'
@@ -32,7 +32,7 @@ export interface Route extends Routable {
    * The permission that a client needs for this route. If it is set, the node must also be ready to serve. If it is not
    * set, the handler does its own access checks.
    */
-  readonly right?: Right
+  readonly permission?: Permission
   /** Set if a POST to this route has a JSON body. It names the option that limits the size of that body. */
   readonly bodyLimit?: 'maxMessageBytes' | 'maxBatchBytes'
   /** Handles a request whose whole body has arrived. It may throw BusError to refuse the request. */
@@ -165,7 +165,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
       if (this.answered) return
       if (target.query !== '') this.#checkCluster(target)
       // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
-      if (route.right) this.#admit(route.right, target, before)
+      if (route.permission) this.#admit(route.permission, target, before)
       const bodyLimit = this.#bodyLimit
       if (!bodyLimit) this.#handleIfDue()
       else if (!known) {
@@ -208,7 +208,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
       throw new BusError('wrong_cluster', 'this address now belongs to another cluster: ask another node')
   }
 
-  #admit(right: Right, { route, query }: RouteMatch<Route>, before: Identity): void {
+  #admit(permission: Permission, { route, query }: RouteMatch<Route>, before: Identity): void {
     const { bus, authenticator } = this.context
     checkReady(bus)
     if (!authenticator) return
@@ -218,7 +218,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     }
     // Accept a ticket (a short-lived credential) in the query only for requests without a body. Only those need one,
     // because browsers cannot set headers for an EventSource or a WebSocket.
-    const pending = this.authenticate(right, { path: route.path, query: this.#bodyLimit ? undefined : query })
+    const pending = this.authenticate(permission, { path: route.path, query: this.#bodyLimit ? undefined : query })
     if (!pending) return
     this.#isAuthenticating = true
     const admitted = (): void => {
@@ -233,8 +233,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
    * route needs.
    */
   authenticateAgain(): Promise<void> | undefined {
-    const right = this.#target?.route.right
-    return right && this.authenticate(right, { known: this.identity })
+    const permission = this.#target?.route.permission
+    return permission && this.authenticate(permission, { known: this.identity })
   }
 
   /**
@@ -264,7 +264,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     // Nearly always the body arrives in one piece. It is then parsed in the read buffer, without a copy.
     const isWhole = this.missingBytes === 0 && !this.#body && end - from <= options[bodyLimit]
     if (isWhole && !this.#isAuthenticating && this.tryNow(() => this.#handle(bytes, from, end))) return
-    if (!this.#body && this.#isSheddable && this.context.workQueue.rejects(this.payer)) {
+    if (!this.#body && this.#isSheddable && this.context.workQueue.rejects(this.principal)) {
       this.shed(sheddingLimits.holdMs)
       return
     }
@@ -288,7 +288,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
       this.#handle(bytes, 0, bytes.length)
       this.#dropBody()
     }
-    if (!this.tryNow(handle)) this.context.workQueue.defer(handle, this.payer, this.#isSheddable ? this : undefined)
+    if (!this.tryNow(handle)) this.context.workQueue.defer(handle, this.principal, this.#isSheddable ? this : undefined)
   }
 
   /**
@@ -296,8 +296,11 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
    * one poll at a time, so the delay alone slows it down.
    */
   get #isSheddable(): boolean {
-    const right = this.#target?.route.right
-    return right === 'publish' || ((right === 'subscribe' || right === 'connect') && this.priority !== 'connected')
+    const permission = this.#target?.route.permission
+    return (
+      permission === 'publish' ||
+      ((permission === 'subscribe' || permission === 'connect') && this.priority !== 'connected')
+    )
   }
 
   get isAbandoned(): boolean {
@@ -317,7 +320,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     try {
       this.#target?.route.handle(this, new JsonReader(bytes, this.context.options, from, end))
     } catch (error) {
-      if (this.#target?.route.right === 'publish') this.failPublish(error, end - from)
+      if (this.#target?.route.permission === 'publish') this.failPublish(error, end - from)
       else this.fail(error)
     }
   }
@@ -333,10 +336,10 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /** Sends the core's answer to a poll as the response, in the given format. */
-  deliver(answer: Answer, format: PollFormat): void {
+  deliver(delivery: Delivery, format: PollFormat): void {
     const { responses } = this.context
-    if (this.#hasCommonHead()) this.#send(responses.shared(format, answer))
-    else this.#send(this.#buildResponse(200, json, responses.pollBody(format, answer)))
+    if (this.#hasCommonHead()) this.#send(responses.shared(format, delivery))
+    else this.#send(this.#buildResponse(200, json, responses.pollBody(format, delivery)))
   }
 
   protected succeed(body: string): void {
@@ -360,8 +363,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
       return
     }
     // Behind a TCP balancer, the client reaches another node only on a new connection.
-    const { isOutvoted = false, isFull = false } = bus.standing ?? {}
-    this.#isLast ||= refusal.status === 503 && (isOutvoted || isFull)
+    const { hasAuthMismatch = false, isFull = false } = bus.health ?? {}
+    this.#isLast ||= refusal.status === 503 && (hasAuthMismatch || isFull)
     const reply = this.#buildResponse(refusal.status, [...json, ...refusal.headers], refusal.body)
     const pauseMs = holdMs || publishRate.pauseMs(refusal, this.connection.address)
     this.abandon()

@@ -1,6 +1,6 @@
 // Builds HTTP responses as strings, and shares them among subscribers that get the same answer.
 import { STATUS_CODES } from 'node:http'
-import type { Answer } from '../core/step.js'
+import type { Delivery } from '../core/step.js'
 import { framed, type Output } from '../runtime/rope.js'
 
 /** Memoizes a function for its most recent argument. */
@@ -45,11 +45,11 @@ interface ResponseParts {
 }
 
 /** Formats the core's answer to a poll as the body of the response. */
-export type PollFormat = (answer: Answer) => Output
+export type PollFormat = (delivery: Delivery) => Output
 
 /** A cache entry: the latest poll result that was formatted in one format, with the resulting body. */
 interface SharedResponse {
-  readonly answer: Answer
+  readonly delivery: Delivery
   readonly body: Output
   /** The complete HTTP response without CORS headers. It is built when first needed. */
   text: Output | undefined
@@ -93,16 +93,16 @@ export class Responses {
   }
 
   /** Returns only the body of the response to a poll, for a client that needs headers of its own. */
-  pollBody(format: PollFormat, answer: Answer): Output {
-    return this.#getShared(format, answer).body
+  pollBody(format: PollFormat, delivery: Delivery): Output {
+    return this.#getShared(format, delivery).body
   }
 
   /**
    * Returns the complete response to a poll, for clients that need no CORS headers. Polls with the same answer get the
    * same string.
    */
-  shared(format: PollFormat, answer: Answer): Output {
-    const shared = this.#getShared(format, answer)
+  shared(format: PollFormat, delivery: Delivery): Output {
+    const shared = this.#getShared(format, delivery)
     shared.text ??= this.ok(shared.body)
     // Flatten the concatenated string once when a second subscriber needs it, so that V8 does not do that for every
     // write.
@@ -111,10 +111,10 @@ export class Responses {
     return shared.text
   }
 
-  #getShared(format: PollFormat, answer: Answer): SharedResponse {
+  #getShared(format: PollFormat, delivery: Delivery): SharedResponse {
     const last = this.#shared.get(format)
-    if (last?.answer === answer) return last
-    const shared = { answer, body: format(answer), text: undefined, subscribers: 0 }
+    if (last?.delivery === delivery) return last
+    const shared = { delivery, body: format(delivery), text: undefined, subscribers: 0 }
     this.#shared.set(format, shared)
     return shared
   }

@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import { Quota } from '../core/channels/quota.js'
 import { BusError, displaced, shareHint } from '../core/errors.js'
-import type { Answer, Effect, From, Membership } from '../core/step.js'
+import type { Delivery, Effect, From, Membership } from '../core/step.js'
 import { type Output, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
 import type { NodeHandle, ResultHandler } from './bus.js'
@@ -29,7 +29,7 @@ export interface Format {
    * Encodes a batch of messages, preceded by a gap event if the subscriber has missed some. `at` is the subscriber's
    * cursor before this batch.
    */
-  answer(answer: Answer, at: string): Output
+  answer(delivery: Delivery, at: string): Output
   /** Encodes a heartbeat. `moved` is true if the cursor differs from the last one that the subscriber was sent. */
   heartbeat(cursor: string, moved: boolean): Output
 }
@@ -111,7 +111,7 @@ export class Stream implements ResultHandler {
   watch: DirectoryWatch | undefined
   readonly request: HttpRequest
   /** Copied from the request, because a new token or a reload may change it there while the stream is counted. */
-  readonly payer: string | undefined
+  readonly principal: string | undefined
   readonly transport: StreamTransport
   /**
    * A connection can carry several subscriptions, each with its own `Stream`. For such a stream, this is the stream
@@ -135,7 +135,7 @@ export class Stream implements ResultHandler {
     this.#counts = transport.counts
     this.#streams = streams
     this.request = request
-    this.payer = request.memoryPayer
+    this.principal = request.memoryPrincipal
     this.transport = transport
     this.parent = parent
     if (parent) {
@@ -234,15 +234,15 @@ export class Stream implements ResultHandler {
         this.#streams.resumeSoon(this)
         break
       case 'answer':
-        this.#takePage(effect.answer)
+        this.#takePage(effect.delivery)
         this.#streams.resumeSoon(this)
         break
       case 'push':
-        if (this.socket.writableNeedDrain) this.#skip(effect.answer)
+        if (this.socket.writableNeedDrain) this.#skip(effect.delivery)
         else if (this.#streams.isBacklogged(this)) {
-          this.#skip(effect.answer)
+          this.#skip(effect.delivery)
           this.#streams.resumeSoon(this)
-        } else if (this.#flow !== 'blocked') this.#deliver(effect.answer)
+        } else if (this.#flow !== 'blocked') this.#deliver(effect.delivery)
         break
       case 'refuse':
         this.end(createErrorResponse(effect.code, effect.reason, effect))
@@ -318,7 +318,7 @@ export class Stream implements ResultHandler {
     })
   }
 
-  #takePage(page: Answer): void {
+  #takePage(page: Delivery): void {
     this.#tellStarted()
     // Another subscription on the same connection may have filled the socket since this page was requested.
     if (page.messages.length > 0 && this.socket.writableNeedDrain) this.#flow = 'blocked'
@@ -346,19 +346,19 @@ export class Stream implements ResultHandler {
     this.transport.caughtUp(this.#resumeText)
   }
 
-  #deliver(answer: Answer): void {
-    if (answer.messages.length === 0 && !answer.gap) this.heartbeat(answer.cursor)
+  #deliver(delivery: Delivery): void {
+    if (delivery.messages.length === 0 && !delivery.gap) this.heartbeat(delivery.cursor)
     else {
-      if (answer.gap) this.request.reportGap(answer.gap, this.channels)
-      this.write(this.#format.answer(answer, this.#resumeText))
-      this.#counts.delivered += answer.messages.length
-      this.#cursor = answer.cursor
+      if (delivery.gap) this.request.reportGap(delivery.gap, this.channels)
+      this.write(this.#format.answer(delivery, this.#resumeText))
+      this.#counts.delivered += delivery.messages.length
+      this.#cursor = delivery.cursor
     }
   }
 
-  #skip(answer: Answer): void {
+  #skip(delivery: Delivery): void {
     this.#flow = 'blocked'
-    this.skippedBytes += sizeOf(answer)
+    this.skippedBytes += sizeOf(delivery)
   }
 }
 
@@ -390,7 +390,7 @@ export class Streams {
   readonly #quota: Quota<Stream>
   /** Streams for which a call of `resume` is waiting in the work queue. */
   readonly #resuming = new Set<Stream>()
-  /** Streams whose catching up is postponed, because their payer has too much unread data on its connections. */
+  /** Streams whose catching up is postponed, because their principal has too much unread data on its connections. */
   readonly #postponed = new Set<Stream>()
   #timer: NodeJS.Timeout | undefined
 
@@ -430,8 +430,8 @@ export class Streams {
   }
 
   /** Throws BusError if this tenant or this user has too many streams. */
-  checkCapacity({ tenant, memoryPayer: payer }: HttpRequest): void {
-    if (!this.#quota.admits(tenant, 1, payer))
+  checkCapacity({ tenant, memoryPrincipal: principal }: HttpRequest): void {
+    if (!this.#quota.admits(tenant, 1, principal))
       throw new BusError('overloaded', `too many streaming connections are open; ${shareHint}`, {
         limit: 'streaming_connections',
       })
@@ -462,17 +462,17 @@ export class Streams {
   }
 
   #count(stream: Stream, count: 1 | -1): void {
-    const { request, payer, transport } = stream
-    this.#quota.add(request.tenant, count, payer)
-    if (count > 0) this.#quota.holdings.hold(payer, stream)
-    else this.#quota.holdings.release(payer, stream)
+    const { request, principal, transport } = stream
+    this.#quota.add(request.tenant, count, principal)
+    if (count > 0) this.#quota.holdings.hold(principal, stream)
+    else this.#quota.holdings.release(principal, stream)
     transport.counts.open += count
   }
 
-  /** True if this stream's payer has too many unread bytes, summed over all of its connections. */
+  /** True if this stream's principal has too many unread bytes, summed over all of its connections. */
   isBacklogged({ request }: Stream): boolean {
     const { connections } = this.context
-    return connections.unsent.used > 0 && connections.isBacklogged(request.payer)
+    return connections.unsent.used > 0 && connections.isBacklogged(request.principal)
   }
 
   /** Lets the stream read one page of missed messages soon. Other work runs between two pages. */
@@ -483,7 +483,7 @@ export class Streams {
       this.#resuming.delete(stream)
       if (!this.isBacklogged(stream)) stream.resume()
       else if (!stream.isClosed) this.#postponed.add(stream)
-    }, stream.request.payer)
+    }, stream.request.principal)
   }
 
   check(ms: number): void {
@@ -591,7 +591,7 @@ export class Streams {
   }
 }
 
-const sizeOf = ({ messages }: Answer): number =>
+const sizeOf = ({ messages }: Delivery): number =>
   messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
 
 /** Reads `now`, `earliest`, `last`, `last:N`, `last:Ns` or a cursor. Throws BusError for an invalid N. */

@@ -116,8 +116,8 @@ const findInCopy = (bytes: Buffer, start: number, end: number, by: number): numb
     const base = sharedBytes - from
     const found = find(base + at, base + Math.min(to, end))
     high |= found & signBit
-    const place = decodeIndex(found) - base
-    if (place < Math.min(to, end)) return place | high
+    const offset = decodeIndex(found) - base
+    if (offset < Math.min(to, end)) return offset | high
   }
   return end | high
 }

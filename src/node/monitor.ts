@@ -7,7 +7,7 @@ import { accessOf, compareSettings } from '../config/shared-settings.js'
 import { balancerLimits, MixedBalancer, type Moves, measureSkew } from '../core/balancer.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { Status } from '../core/status.js'
-import type { NodeHandle, Standing } from '../http/bus.js'
+import type { Health, NodeHandle } from '../http/bus.js'
 import { version } from '../runtime/version.js'
 import type { ClientPort } from './client-port.js'
 
@@ -60,7 +60,7 @@ const overloaded =
   'it is overloaded, and sheds requests: give it more CPU or workers, or reduce the load. See docs/overload.md'
 
 export class Monitor {
-  standing: Standing = {}
+  health: Health = {}
   /** A warning for each setting that differs between this node and others. */
   #differences: readonly string[] = []
   /** When the node last reloaded its configuration, by `performance.now()`. */
@@ -99,8 +99,8 @@ export class Monitor {
 
   /** The warnings about this node that `carillon status` and `carillon doctor` show. */
   get warnings(): readonly string[] {
-    const { isFull, isOutvoted } = this.standing
-    const own = [isOutvoted && outvoted, isFull && describeFull(this.#reached), this.#isOverloaded && overloaded]
+    const { isFull, hasAuthMismatch } = this.health
+    const own = [hasAuthMismatch && outvoted, isFull && describeFull(this.#reached), this.#isOverloaded && overloaded]
     return [...this.#differences, ...own.flatMap((warning) => warning || [])]
   }
 
@@ -156,7 +156,7 @@ export class Monitor {
     this.#reached = traffic.reached
     const workers = status.workers?.filter(({ ready }) => ready).length ?? 1
     const processes = http.isReachable && !http.admin.isStopping ? workers : 0
-    this.standing = this.#assess(subscribers, processes > 0 && capacity === 0, nowMs)
+    this.health = this.#assess(subscribers, processes > 0 && capacity === 0, nowMs)
     const info = {
       version,
       uptime_seconds: Math.round((nowMs - this.#startedMs) / 1000),
@@ -164,7 +164,7 @@ export class Monitor {
       polls,
       capacity,
       processes,
-      weight: capacity === 0 || this.standing.isOutvoted || this.#isOverloaded ? 0 : processes,
+      weight: capacity === 0 || this.health.hasAuthMismatch || this.#isOverloaded ? 0 : processes,
       ...this.#rates,
       catch_up: status.catch_up ?? '',
       settings: [...settings.values()],
@@ -173,15 +173,15 @@ export class Monitor {
     this.node.step({ type: 'info', info })
   }
 
-  #assess(subscribers: number, isFull: boolean, nowMs: number): Standing {
+  #assess(subscribers: number, isFull: boolean, nowMs: number): Health {
     const status = this.node.status()
     const own = { id: status.id, access: accessOf([...this.node.settings.values()]) }
     // Just after a view change, such as the one that admits this node, the other members still seem to be apart.
     const others = loadsIn(status, ['alive', 'partitioned']).filter(({ id }) => id !== own.id)
     const prevailing = findPrevailing([own, ...others])
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
-    const isSure = this.standing.isOutvoted || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
-    const isOutvoted = isSure && differs(own)
+    const isSure = this.health.hasAuthMismatch || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
+    const hasAuthMismatch = isSure && differs(own)
     // A node that steps aside gets no requests at all from the proxy, not even polls or publishes. So the remaining
     // nodes must have capacity for the subscribers of all full or outvoted nodes. Otherwise, in a nearly full cluster,
     // the one node with a free place would receive every request.
@@ -191,7 +191,7 @@ export class Monitor {
     )
     const capacity = others.reduce((sum, load) => sum + (differs(load) ? 0 : load.capacity), 0)
     this.shortfall = others.length > 0 ? Math.max(0, subscribers - capacity) : 0
-    return { isFull, isOutvoted, stepsAside: (isFull || isOutvoted) && spare > subscribers }
+    return { isFull, hasAuthMismatch, isOutOfRotation: (isFull || hasAuthMismatch) && spare > subscribers }
   }
 
   #compareSettings({ members, observers = [] }: Status): void {

@@ -23,7 +23,7 @@ import type { NodeId } from '../core/log/node-id.js'
 import type { Report } from '../core/report.js'
 import type { Status } from '../core/status.js'
 import type { Input, Membership } from '../core/step.js'
-import type { NodeHandle, Standing } from '../http/bus.js'
+import type { Health, NodeHandle } from '../http/bus.js'
 import { parseTrytondUrl, TrytondAuthenticator } from '../protocols/tryton/authenticator.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
@@ -177,8 +177,8 @@ export class NodeRuntime implements NodeHandle {
     return this.#engine?.serves === true && this.#parts.siblings?.unready?.code !== 'not_ready'
   }
 
-  get standing(): Standing {
-    return this.#parts.siblings?.standing ?? this.monitor.standing
+  get health(): Health {
+    return this.#parts.siblings?.health ?? this.monitor.health
   }
 
   get draining(): boolean {

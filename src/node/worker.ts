@@ -12,7 +12,7 @@ import type { Moves } from '../core/balancer.js'
 import type { Refusal } from '../core/errors.js'
 import { missing } from '../core/log/missing.js'
 import type { NodeId } from '../core/log/node-id.js'
-import type { Standing } from '../http/bus.js'
+import type { Health } from '../http/bus.js'
 import { resolveAddresses, sharedPort } from '../runtime/listening.js'
 import { startNode } from './create-node.js'
 import type { NodeRuntime, ProcessRole } from './node.js'
@@ -70,7 +70,7 @@ interface NodeMessage {
   readonly keys: FetchedKeys | undefined
   /** How many subscribers the worker should move to other workers or nodes. */
   readonly move: Partial<Moves>
-  readonly standing: Standing
+  readonly health: Health
 }
 
 /**
@@ -128,7 +128,7 @@ const silent: Refusal = { code: 'not_ready', reason: 'the main process of the no
 class MainProcess implements Siblings {
   wholeNode: Snapshot | undefined
   unready: Refusal | undefined
-  standing: Standing = {}
+  health: Health = {}
   isMainHung = false
   #node: NodeRuntime | undefined
   /** The number of reports that this worker has sent since it last heard from the main process. */
@@ -184,7 +184,7 @@ class MainProcess implements Siblings {
     this.wholeNode = message.node
     this.unready = message.unready
     this.isMainHung = false
-    this.standing = message.standing
+    this.health = message.health
     server.move(message.move)
     node.config.remoteKeys?.adopt(message.keys)
     // Stop listening if this worker is not ready but another one is, so that clients reach the ready workers. If no

@@ -223,7 +223,7 @@ export class Workers implements Siblings {
    * changed, the worker is sent that first.
    */
   #tell(moves?: ReadonlyMap<SupervisedProcess, Moves>): void {
-    const { http, config, standing } = this.node
+    const { http, config, health } = this.node
     const { unready } = http.admin
     const reporting = this.#reporting
     const workers = reporting.map(({ worker: { name, pid = 0 }, report: { status, traffic }, ready }) => ({
@@ -247,7 +247,7 @@ export class Workers implements Siblings {
     for (const { worker } of reporting) {
       this.#configure(worker)
       const move = moves?.get(worker) ?? {}
-      worker.send({ node, unready, standing, keys: config.remoteKeys?.known, move } satisfies PrimaryMessage)
+      worker.send({ node, unready, health, keys: config.remoteKeys?.known, move } satisfies PrimaryMessage)
     }
   }
 }

@@ -7,7 +7,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, isPresenceName, joinNames } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import { detachString } from '../core/log/block.js'
-import type { Claim, Mutable, NewMessage } from '../core/log/record.js'
+import type { DedupKey, Mutable, NewMessage } from '../core/log/record.js'
 import type { BusRequest, PublishFormat } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
 import { checkChannel, checkKey, fits } from '../http/names.js'
@@ -74,7 +74,7 @@ const computeDigest = (channel: string, { head, tail }: MessagePayload): number 
 }
 
 /** What all messages of a request have in common. */
-export interface ClaimSource {
+export interface DedupKeySource {
   readonly options: HttpOptions
   readonly tenant: string
   /** Who publishes. See `Identity.publisher`. */
@@ -88,7 +88,7 @@ export interface ClaimSource {
   readonly sender?: string | undefined
 }
 
-export const createClaimSource = ({ context, tenant, identity }: BusRequest): ClaimSource => ({
+export const createDedupKeySource = ({ context, tenant, identity }: BusRequest): DedupKeySource => ({
   options: context.options,
   tenant,
   user: identity.publisher,
@@ -121,12 +121,12 @@ const toPublisher = (user: string, { channelBytes }: HttpOptions): string =>
  * Creates the claim (a user's idempotency key) by which a repeated publish is recognized. Keys are scoped to the
  * token's user, or one user could suppress or detect another's messages by guessing their keys.
  */
-export const createClaim = (
-  { user }: Pick<ClaimSource, 'user'>,
+export const createDedupKey = (
+  { user }: Pick<DedupKeySource, 'user'>,
   key: string,
   digest?: number,
   ackedBelow?: number,
-): Claim => ({
+): DedupKey => ({
   // A producer's id, which comes without a digest, cannot be guessed. It must stay valid when a token without `sub` is
   // renewed with other rights, or a retry would be stored twice.
   user:
@@ -146,10 +146,10 @@ const producerKey = /^carillon:([\w-]{16,64}):(\d{1,15})$/
 export interface Defaults {
   readonly traceparent?: string | undefined
   /**
-   * Set if the client numbers its messages so that retries can be recognized. `claim` identifies the client, and
+   * Set if the client numbers its messages so that retries can be recognized. `dedupKey` identifies the client, and
    * `number` is the sequence number for the next message that has no idempotency key.
    */
-  readonly producer?: { readonly claim: Claim; number: number } | undefined
+  readonly producer?: { readonly dedupKey: DedupKey; number: number } | undefined
 }
 
 export interface PublishItem {
@@ -191,7 +191,7 @@ const readTtl = (reader: JsonReader): number | undefined => {
  * Converts one item of a publish request to a message for the core. Throws BusError if the channel or the message is
  * missing.
  */
-export const toNewMessage = (item: PublishItem, source: ClaimSource, defaults: Defaults = {}): NewMessage => {
+export const toNewMessage = (item: PublishItem, source: DedupKeySource, defaults: Defaults = {}): NewMessage => {
   const { message, key, traceparent, ttl } = item
   const channel = isLeaseTenant(source.tenant) ? item.channel : resolveChannel(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are needed')
@@ -203,10 +203,12 @@ export const toNewMessage = (item: PublishItem, source: ClaimSource, defaults: D
   const givenKey = producer ? key : (key ?? ownId)
   if (givenKey !== undefined) {
     const [, id, number] = producerKey.exec(checkKey(givenKey, options)) ?? []
-    newMessage.claim = id ? createClaim(source, id) : createClaim(source, givenKey, computeDigest(channel, message))
+    newMessage.dedupKey = id
+      ? createDedupKey(source, id)
+      : createDedupKey(source, givenKey, computeDigest(channel, message))
     if (id) newMessage.number = Number(number)
   } else if (producer) {
-    newMessage.claim = producer.claim
+    newMessage.dedupKey = producer.dedupKey
     newMessage.number = producer.number++
   }
   const trace = traceparent ?? defaults.traceparent
@@ -217,17 +219,17 @@ export const toNewMessage = (item: PublishItem, source: ClaimSource, defaults: D
 }
 
 export const itemReaders = {
-  channel: (reader: JsonReader, { options }: ClaimSource) => checkChannel(readString(reader, 'channel'), options),
-  message: (reader: JsonReader, { options }: ClaimSource) => readMessage(reader, options.maxMessageBytes),
+  channel: (reader: JsonReader, { options }: DedupKeySource) => checkChannel(readString(reader, 'channel'), options),
+  message: (reader: JsonReader, { options }: DedupKeySource) => readMessage(reader, options.maxMessageBytes),
   key: (reader: JsonReader): string | undefined => readString(reader, 'key'),
   // An invalid `traceparent` field is ignored, as W3C Trace Context requires for the header.
   traceparent: (reader: JsonReader) => parseTraceparent(readStringOrNone(reader)),
-  channels: (reader: JsonReader, { options }: ClaimSource): readonly string[] | undefined =>
+  channels: (reader: JsonReader, { options }: DedupKeySource): readonly string[] | undefined =>
     readChannels(reader, options),
   ttl: readTtl,
 }
 
-export const itemFields = new Fields<Required<PublishItem>, ClaimSource>(itemReaders)
+export const itemFields = new Fields<Required<PublishItem>, DedupKeySource>(itemReaders)
 
 /** Returns the header `Idempotency-Key`. node:http decodes headers as latin1, but keys are UTF-8, as in a body. */
 export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {

@@ -1,14 +1,14 @@
-// Shares the time of the event loop among payers (users or addresses), so that one payer's expensive requests never
+// Shares the time of the event loop among principals (users or addresses), so that one principal's expensive requests never
 // hold up the others.
 //
 // Requests are handled immediately until they have used `immediateMs` in one turn of the loop. Further requests wait in
-// this queue, as do the remaining parts of long tasks. Waiting payers are served by deficit round robin (Shreedhar and
-// Varghese, 1995): each payer is charged the time that its work took, and a payer that has had more time than the
-// others is skipped until they have caught up. A payer that waits alone gets all the time. The work of one payer runs
+// this queue, as do the remaining parts of long tasks. Waiting principals are served by deficit round robin (Shreedhar and
+// Varghese, 1995): each principal is charged the time that its work took, and a principal that has had more time than the
+// others is skipped until they have caught up. A principal that waits alone gets all the time. The work of one principal runs
 // in the order in which it was added. The node's own work, such as pings and deliveries, goes first.
 //
 // The queue also sheds load, by the time that requests have waited in it (Maurer, "Fail at Scale", ACM Queue, 2015).
-// Only the requests of a payer who wants more than its share grow old, so the other payers lose nothing.
+// Only the requests of a principal who wants more than its share grow old, so the other principals lose nothing.
 import { performance } from 'node:perf_hooks'
 import { missing } from '../core/log/missing.js'
 import { Queue } from './queue.js'
@@ -36,7 +36,7 @@ export const sheddingLimits = {
    */
   delayMaxMs: 2000,
   /**
-   * During overload, a payer's new requests are rejected on arrival while its oldest has waited this long. A request
+   * During overload, a principal's new requests are rejected on arrival while its oldest has waited this long. A request
    * whose client has gone is shed after this time, too.
    */
   targetMs: 500,
@@ -63,18 +63,18 @@ export const sheddingLimits = {
   windowMs: 5000,
 }
 
-/** One payer's waiting work, and the time that the payer owes. */
+/** One principal's waiting work, and the time that the principal owes. */
 interface WorkAccount {
-  readonly payer: string
+  readonly principal: string
   readonly tasks: Queue<Task>
-  /** How much more time this payer has used than the other waiting payers. */
+  /** How much more time this principal has used than the other waiting principals. */
   debtMs: number
 }
 
-/** The CPU time that each waiting payer gets before it is the next payer's turn. */
+/** The CPU time that each waiting principal gets before it is the next principal's turn. */
 const quantumMs = 0.25
 
-/** While payers are waiting too, the node's own work gets this many times as much CPU time as all of them together. */
+/** While principals are waiting too, the node's own work gets this many times as much CPU time as all of them together. */
 const ownWeight = 3
 
 /** Requests that bypass the queue may take this many milliseconds in total in one turn of the event loop. */
@@ -87,7 +87,7 @@ export const immediateMs = 1
 const stretchMax = 20
 
 /**
- * The names of pseudo-payers, which are charged for work that no client has caused. `node` is for pings,
+ * The names of pseudo-principals, which are charged for work that no client has caused. `node` is for pings,
  * deliveries and timeouts. `connections` is for new subscribers, which may arrive in floods. `tasks` is for the long
  * tasks of `complete`.
  */
@@ -99,14 +99,14 @@ const stepsPerCheck = 16
 export class WorkQueue {
   readonly #accounts = new Map<string, WorkAccount>()
   /**
-   * The payers that have work waiting, in the order in which they will be served. The one being served, `#current`, is
+   * The principals that have work waiting, in the order in which they will be served. The one being served, `#current`, is
    * not included.
    */
   readonly #round = new Queue<WorkAccount>()
   #current: WorkAccount | undefined
   /** The account of the node's own work, which takes no part in the round. */
-  readonly #own: WorkAccount = { payer: ownWork.node, tasks: new Queue(), debtMs: 0 }
-  /** The payer whose queued work is running right now. */
+  readonly #own: WorkAccount = { principal: ownWork.node, tasks: new Queue(), debtMs: 0 }
+  /** The principal whose queued work is running right now. */
   #running: string | undefined
   #waiting = 0
   #immediate: NodeJS.Immediate | undefined
@@ -168,12 +168,12 @@ export class WorkQueue {
   }
 
   /**
-   * Runs a payer's work immediately and returns true, if there is time left in this turn of the event loop. If it
+   * Runs a principal's work immediately and returns true, if there is time left in this turn of the event loop. If it
    * returns false, the caller must pass the work to `defer`.
    */
-  tryNow(payer: string, work: Work): boolean {
-    if (payer === this.#running) work()
-    else if (this.#spentMs >= immediateMs || (this.isBusy && this.#accounts.has(payer))) return false
+  tryNow(principal: string, work: Work): boolean {
+    if (principal === this.#running) work()
+    else if (this.#spentMs >= immediateMs || (this.isBusy && this.#accounts.has(principal))) return false
     else {
       const startMs = this.now()
       work()
@@ -190,11 +190,11 @@ export class WorkQueue {
   }
 
   /** Queues work. If it belongs to a `request` and waits too long, that request is shed and the work is dropped. */
-  defer(work: Work, payer = ownWork.node, request?: Sheddable): void {
-    let account = payer === ownWork.node ? this.#own : this.#accounts.get(payer)
+  defer(work: Work, principal = ownWork.node, request?: Sheddable): void {
+    let account = principal === ownWork.node ? this.#own : this.#accounts.get(principal)
     if (!account) {
-      account = { payer, tasks: new Queue(), debtMs: 0 }
-      this.#accounts.set(payer, account)
+      account = { principal, tasks: new Queue(), debtMs: 0 }
+      this.#accounts.set(principal, account)
       this.#round.add(account)
     }
     account.tasks.add({ work, request, queuedMs: this.now() })
@@ -208,9 +208,9 @@ export class WorkQueue {
     this.#immediate = setImmediate(this.#run)
   }
 
-  /** True if this payer's new request would only be shed later. The caller then rejects it without keeping its body. */
-  rejects(payer: string): boolean {
-    const oldest = this.isBusy ? this.#accounts.get(payer)?.tasks.first : undefined
+  /** True if this principal's new request would only be shed later. The caller then rejects it without keeping its body. */
+  rejects(principal: string): boolean {
+    const oldest = this.isBusy ? this.#accounts.get(principal)?.tasks.first : undefined
     if (!oldest || !this.#isOverloaded || this.now() - oldest.queuedMs < sheddingLimits.targetMs) return false
     this.#overloadedUntilMs = this.now() + sheddingLimits.overloadMs
     return true
@@ -234,7 +234,7 @@ export class WorkQueue {
     })
   }
 
-  /** Queues the first request of a new subscriber. For fair scheduling, all of them together count as one payer. */
+  /** Queues the first request of a new subscriber. For fair scheduling, all of them together count as one principal. */
   deferConnection(work: Work, request?: Sheddable): void {
     this.defer(work, ownWork.connections, request)
   }
@@ -275,12 +275,12 @@ export class WorkQueue {
    * Runs or sheds one task of an account. During overload the newest connection is served first (adaptive LIFO),
    * because its client has the most time left for the rest of its handshake.
    */
-  #serve({ payer, tasks }: WorkAccount, nowMs: number): void {
+  #serve({ principal, tasks }: WorkAccount, nowMs: number): void {
     const oldest = tasks.first ?? missing()
     const ms = nowMs - oldest.queuedMs
     if (ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs)
       this.#longestWait = { ms, untilMs: nowMs + sheddingLimits.windowMs }
-    const isLifo = payer === ownWork.connections && this.#isOverloaded && !this.#isLate(oldest, nowMs)
+    const isLifo = principal === ownWork.connections && this.#isOverloaded && !this.#isLate(oldest, nowMs)
     const task = (isLifo ? tasks.takeLast() : tasks.take()) ?? missing()
     if (this.#isLate(task, nowMs)) {
       this.#overloadedUntilMs = nowMs + sheddingLimits.overloadMs
@@ -293,12 +293,12 @@ export class WorkQueue {
     const [account, own] = [this.#next(), this.#own]
     if (!account) return startMs
     this.#waiting--
-    this.#running = account.payer
+    this.#running = account.principal
     try {
       this.#serve(account, startMs)
     } finally {
       this.#running = undefined
-      if (account.tasks.length === 0 && this.#accounts.delete(account.payer)) this.#current = undefined
+      if (account.tasks.length === 0 && this.#accounts.delete(account.principal)) this.#current = undefined
     }
     const endMs = this.now()
     account.debtMs += endMs - startMs

@@ -123,21 +123,21 @@ export class CheckedPublisher {
     const { name, context, random, isProducer } = this.options
     const node: VerifiedNode = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
-    const place = this.#tries++
+    const attemptNumber = this.#tries++
     // Put the channel into the idempotency key, because other runs on the same nodes use the same message names.
     const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
-    const claim = isProducer ? this.#numbering : keyed
+    const dedupKey = isProducer ? this.#numbering : keyed
     const least = minReplicas > 1 ? { minReplicas } : {}
     const sum = computeChecksum(text)
-    const sent = { message, try: place, publisher: name, node: node.name, by, channel, sum } as const
-    context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...claim, ...least })
+    const sent = { message, try: attemptNumber, publisher: name, node: node.name, by, channel, sum } as const
+    context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...dedupKey, ...least })
     const terms = minReplicas > 1 ? `,"min_replicas":${minReplicas}` : ''
     // Shuffle the channels, to test that a retry is recognized whatever their order.
     const target = also ? { channels: random.shuffled([channel, also]) } : { channel }
-    const body = `${JSON.stringify({ ...target, ...claim }).slice(0, -1)},"message":${text}${terms}}`
+    const body = `${JSON.stringify({ ...target, ...dedupKey }).slice(0, -1)},"message":${text}${terms}}`
     const outcome = await (by === 'ws' ? bySocket : byHttp)(context, node, body)
     const { isFinal: _, ...result } = outcome
-    context.recorder.add({ type: 'result', message, try: place, ...result })
+    context.recorder.add({ type: 'result', message, try: attemptNumber, ...result })
     return outcome
   }
 }

@@ -8,7 +8,7 @@ import type { Prng } from './prng.js'
 const transports: readonly TransportName[] = ['ws', 'sse', 'poll']
 
 /** The number of members that are in the room at the same time. */
-const seats = 6
+const slots = 6
 const stayMs = { least: 1000, most: 6000 }
 const reloadMaxMs = 3000
 /**
@@ -36,7 +36,7 @@ export class CheckedRoom {
   readonly #present = new Set<string>()
   readonly #stop = new AbortController()
   readonly #stopped = once(this.#stop.signal, 'abort')
-  #seated: Promise<unknown> = Promise.resolve()
+  #joined: Promise<unknown> = Promise.resolve()
 
   constructor(
     private readonly context: RunContext,
@@ -58,8 +58,8 @@ export class CheckedRoom {
       this.#watchers.push(this.#connect([url], random.pick(transports)).presence(context.room, { onChange }))
     }
     const leaveByMs = performance.now() + durationMs - presenceTimes.leave
-    const all = Array.from({ length: seats }, (_, i) => this.#seat(`m${i + 1}`, random.fork(`seat ${i}`), leaveByMs))
-    this.#seated = Promise.all(all)
+    const all = Array.from({ length: slots }, (_, i) => this.#slot(`m${i + 1}`, random.fork(`seat ${i}`), leaveByMs))
+    this.#joined = Promise.all(all)
   }
 
   /**
@@ -68,7 +68,7 @@ export class CheckedRoom {
    */
   async converge(signal: AbortSignal): Promise<void> {
     this.#stop.abort()
-    await this.#seated
+    await this.#joined
     const present = this.#present
     const isRight = ({ members }: Presence): boolean =>
       members.length === present.size && members.every(({ id }) => present.has(id))
@@ -78,7 +78,7 @@ export class CheckedRoom {
 
   async close(): Promise<void> {
     this.#stop.abort()
-    await this.#seated
+    await this.#joined
     await Promise.all([...this.#clients].map((client) => client.close()))
   }
 
@@ -86,15 +86,15 @@ export class CheckedRoom {
    * Simulates one member at a time until the run ends. Each member reloads its page and switches tabs at random, and
    * finally leaves. A new member then takes its place.
    */
-  async #seat(seat: string, random: Prng, leaveByMs: number): Promise<void> {
+  async #slot(slot: string, random: Prng, leaveByMs: number): Promise<void> {
     const { recorder, targets } = this.context
     const { signal } = this.#stop
     let count = 1
-    let tab = await this.#open(`${seat}-${count}`, random)
+    let tab = await this.#open(`${slot}-${count}`, random)
     for (;;) {
       await sleep(random.between(stayMs.least, stayMs.most), signal)
       if (signal.aborted) return
-      const member = `${seat}-${count}`
+      const member = `${slot}-${count}`
       const action = random.pick(['reload', 'change tabs', 'leave'] as const)
       const next = action === 'change tabs' ? await this.#open(member, random) : undefined
       const leaves = action === 'leave' && performance.now() < leaveByMs
@@ -112,7 +112,7 @@ export class CheckedRoom {
         this.#present.delete(member)
         count++
       } else if (!next) await sleep(random.between(0, reloadMaxMs), signal)
-      tab = next ?? (await this.#open(`${seat}-${count}`, random))
+      tab = next ?? (await this.#open(`${slot}-${count}`, random))
     }
   }
 

@@ -21,7 +21,7 @@ interface SubscriberOptions {
   readonly onMessage: () => void
 }
 
-type SubscriberPlace = Pick<ReadStart, 'subscriber' | 'node' | 'transport'>
+type SubscriberLocation = Pick<ReadStart, 'subscriber' | 'node' | 'transport'>
 
 const pauseMs = { least: 10, most: 60 }
 
@@ -102,7 +102,7 @@ export class CheckedSubscriber {
    * Records the entries of one response. To simulate an interrupted client, it sometimes stops partway and returns
    * false. The nodes must then deliver the remaining entries again.
    */
-  #handle(entries: readonly ReceivedEntry[], at: SubscriberPlace): boolean {
+  #handle(entries: readonly ReceivedEntry[], at: SubscriberLocation): boolean {
     const { random } = this.options
     const count = random.chance(0.05) ? random.whole(1, entries.length) : entries.length
     const [{ event, cursor } = {}] = entries
@@ -112,7 +112,7 @@ export class CheckedSubscriber {
     return count === entries.length
   }
 
-  #handleEntry({ event, cursor }: ReceivedEntry, at: SubscriberPlace): void {
+  #handleEntry({ event, cursor }: ReceivedEntry, at: SubscriberLocation): void {
     const { recorder } = this.options.context
     if (event?.type === 'message') this.#handleMessage(event, at)
     else if (event) recorder.add({ ...event, type: 'gap', ...at })
@@ -122,7 +122,7 @@ export class CheckedSubscriber {
     this.#isBased()
   }
 
-  #handleMessage(event: Message, at: SubscriberPlace): void {
+  #handleMessage(event: Message, at: SubscriberLocation): void {
     const { context, onMessage } = this.options
     const { id, channel, channels, late } = event
     const message = String(event.message['n'])

@@ -3,7 +3,7 @@ import { parse } from 'yaml'
 import { families, Metrics, type Snapshot } from '../../src/admin/metrics.js'
 import { Histogram } from '../../src/core/results.js'
 import type { Status } from '../../src/core/status.js'
-import type { Answer } from '../../src/core/step.js'
+import type { Delivery } from '../../src/core/step.js'
 import { readText } from '../support/paths.js'
 import { TestServer } from '../support/test-server.js'
 
@@ -190,8 +190,8 @@ test('they are well-formed', (t) => {
 test('GET /metrics', async (t) => {
   const server = await TestServer.set(t)
   await server.post('/main/bus/poll', '{')
-  const answer: Answer = { messages: [], cursor: 'c' }
-  server.bus.answer(answer)
+  const delivery: Delivery = { messages: [], cursor: 'c' }
+  server.bus.answer(delivery)
   const reply = await server.ask('GET', '/metrics')
   t.equal(reply.status, 200)
   t.match(reply.headers.get('content-type'), /^text\/plain; version=0\.0\.4/)

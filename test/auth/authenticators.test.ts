@@ -19,7 +19,7 @@ import { SingleNode } from '../support/single-node.js'
 
 const apiKey = 'a-key-of-a-server'
 const ann = { sub: 'ann', subscribe: '*' }
-const caller: AuthRequest = { right: 'connect', tenant: 'main', headers: {}, address: '', clientAddress: '' }
+const caller: AuthRequest = { permission: 'connect', tenant: 'main', headers: {}, address: '', clientAddress: '' }
 const bearing = (token: string) => ({ headers: { authorization: `Bearer ${token}` } })
 const signed = async (claims: object = {}) => bearing(await signToken({ ...ann, ...claims }, secret))
 const foreignPage = { host: 'site', origin: 'http://other' }
@@ -140,9 +140,9 @@ test('a revocation refuses older tokens in its tenant, and the admins of that te
   await t.rejects(ask({ tenant: 'shop' }), /revoked/)
   await t.resolves(ask({ tenant: 'shop' }, { iat: 1000 }))
   await t.resolves(ask({ tenant: 'main' }))
-  await t.rejects(ask({ right: 'admin' }), /revoked/)
-  await t.resolves(ask({ right: 'admin' }, { tenants: 'main' }))
-  await t.resolves(ask({ right: 'admin' }, { admin: false }))
+  await t.rejects(ask({ permission: 'admin' }), /revoked/)
+  await t.resolves(ask({ permission: 'admin' }, { tenants: 'main' }))
+  await t.resolves(ask({ permission: 'admin' }, { admin: false }))
 })
 
 test('a cookie counts behind a proxy that sends Forwarded, and a foreign page is told why its cookie does not', async (t) => {
@@ -175,8 +175,8 @@ test('a session has its rights only, and holds only while they stay the same', a
   const session = { ...ann }
   const { admit } = withSessions(() => session)
   const known = await admit()
-  await t.rejects(admit({ right: 'publish' }), { code: 'forbidden' })
-  await t.rejects(admit({ right: 'publish', known }), { code: 'forbidden' })
+  await t.rejects(admit({ permission: 'publish' }), { code: 'forbidden' })
+  await t.rejects(admit({ permission: 'publish', known }), { code: 'forbidden' })
   await t.resolves(admit({ known }))
   session.subscribe = 'news'
   await t.rejects(admit({ known }), /rights of the session have changed/)

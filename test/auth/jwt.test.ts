@@ -247,7 +247,7 @@ test('the cache of tokens drops the oldest when it is full', async (t) => {
   )
   const padding = 'x'.repeat(cachedTokenBytes / 4)
   const tokens = await Promise.all(['1', '2', '3'].map((sub) => mint({ sub, subscribe: '*', padding })))
-  const caller = { right: 'subscribe', tenant: 'main', address: '', clientAddress: '' } as const
+  const caller = { permission: 'subscribe', tenant: 'main', address: '', clientAddress: '' } as const
   for (const i of [0, 1, 0, 1, 2, 0])
     await authenticator.admit({ ...caller, headers: { authorization: `Bearer ${tokens[i]}` } })
   t.equal(authenticator.counters().auth_checks, 4)

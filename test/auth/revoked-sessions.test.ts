@@ -13,7 +13,7 @@ test('a session that connects after a revocation stays until the next one in its
   const lookUp = () => ({ sub: 'ann', publish: '*' })
   const authenticator = new ApiKeyAuthenticator([], new SessionAuthenticator(lookUp, options, () => {}))
   authenticator.enforce(node.engine.revocations)
-  const caller = { right: 'publish', tenant: 'main', headers: {}, address: '', clientAddress: '' } as const
+  const caller = { permission: 'publish', tenant: 'main', headers: {}, address: '', clientAddress: '' } as const
   const before = await authenticator.admit(caller)
   revokeIn('main')
   await authenticator.admit({ ...caller, known: before })

@@ -1,4 +1,4 @@
-// What the engine does around its log: it takes back what a large payer holds, wakes in time, and contains bugs.
+// What the engine does around its log: it takes back what a large principal holds, wakes in time, and contains bugs.
 import { test } from 'tap'
 import { leaseTenantOf, patternName } from '../../src/core/channels/names.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
@@ -8,24 +8,24 @@ import { compare } from '../support/compare.js'
 import { SimulatedNetwork } from '../support/simulated-network.js'
 import { message, nodeId, type PollResult, SingleNode } from '../support/single-node.js'
 
-const wait = (node: SingleNode, payer: string | undefined, ...channels: string[]): PollResult =>
-  node.poll('now', channels, { subscriber: { payer } })
+const wait = (node: SingleNode, principal: string | undefined, ...channels: string[]): PollResult =>
+  node.poll('now', channels, { subscriber: { principal } })
 
 /** Lets one user, and then trusted clients, subscribe until they are refused. Returns that user's polls. */
 const fill = (node: SingleNode): PollResult[] => {
   const held: PollResult[] = []
-  for (const payer of ['eve', undefined])
+  for (const principal of ['eve', undefined])
     for (let n = 0; ; n++) {
-      const poll = wait(node, payer, `${payer}${n}`)
+      const poll = wait(node, principal, `${principal}${n}`)
       if (poll.refusal || held[0]?.refusal) break
-      if (payer) held.push(poll)
+      if (principal) held.push(poll)
     }
   return held
 }
 
 const limits: Partial<CoreOptions>[] = [{ subscribersMax: 40 }, { subscriptionsMax: 40 }, { maxMemory: 200_000 }]
 for (const options of limits)
-  test(`at the limit ${Object.keys(options)}, the largest payer loses its oldest poll to a newcomer`, (t) => {
+  test(`at the limit ${Object.keys(options)}, the largest principal loses its oldest poll to a newcomer`, (t) => {
     const node = new SingleNode(options)
     const held = fill(node)
     const kept = (): number => held.filter(({ refusal }) => !refusal).length
@@ -46,9 +46,9 @@ test('a poll ends when its time is over, and not only at the next sweep', (t) =>
   node.pass(1)
   const poll = node.poll('now', ['a'], { waitMs: 30 })
   node.pass(29)
-  t.equal(poll.answer, undefined)
+  t.equal(poll.delivery, undefined)
   node.pass(30)
-  t.match(poll.answer, { messages: { length: 0 } })
+  t.match(poll.delivery, { messages: { length: 0 } })
   t.end()
 })
 
@@ -107,16 +107,17 @@ test('after a long pause, a node refuses presence messages, but no others', (t) 
 test('a node that is not ready reserves no channels for the requests that it refuses', (t) => {
   const node = new SimulatedNetwork().add('a', { founder: false })
   const memberships = [{ channel: 'presence:a', id: 'ann', entry: '{}' }]
-  const subscriber = { payer: 'ann' }
+  const subscriber = { principal: 'ann' }
   node.poll('now', ['presence:a'], { subscriber, memberships })
   t.equal(node.refusals.get(subscriber), 'not_ready')
   t.equal(node.gauge('channels'), 0)
   t.end()
 })
 
-test('the patterns of the largest payer give way, too', (t) => {
+test('the patterns of the largest principal give way, too', (t) => {
   const node = new SingleNode({ maxMemory: 200_000 })
-  for (let n = 0; n < 200; n++) node.poll('now', [patternName(`${n}*`)], { subscriber: { payer: 'eve' }, waitMs: 0 })
+  for (let n = 0; n < 200; n++)
+    node.poll('now', [patternName(`${n}*`)], { subscriber: { principal: 'eve' }, waitMs: 0 })
   for (let n = 0; n < 20; n++) t.equal(wait(node, `user${n}`, 'news').refusal, undefined)
   t.strictSame(node.engine.audit(), [])
   t.end()
@@ -124,13 +125,13 @@ test('the patterns of the largest payer give way, too', (t) => {
 
 test('a bug in the checks of a publish fails only that publish, and is reported', (t) => {
   const node = new SingleNode()
-  const claim = {
+  const dedupKey = {
     user: '',
     get key(): string {
       throw new Error('a bug')
     },
   }
-  t.match(node.publish(message('a', 1, { claim })), { code: 'internal', unknown: false })
+  t.match(node.publish(message('a', 1, { dedupKey })), { code: 'internal', unknown: false })
   t.match(
     node.effects.find((each) => each.type === 'report' && each.report.event === 'request_failed'),
     { report: { detail: { error: /a bug/ } } },
@@ -141,7 +142,7 @@ test('a bug in the checks of a publish fails only that publish, and is reported'
 
 test('a node without capacity for channels still takes the leases and lists that are forwarded to it', (t) => {
   const node = new SingleNode({ maxChannels: 10, maxTenantShare: 100 })
-  for (let n = 0; n < 20; n++) node.publish(message(`${n}`, n), { payer: `user${n}` })
+  for (let n = 0; n < 20; n++) node.publish(message(`${n}`, n), { principal: `user${n}` })
   const messages = [
     message('new', 1),
     message('presence:a', 1),

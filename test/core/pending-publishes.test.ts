@@ -56,9 +56,9 @@ test('a publish fails with an unknown outcome if the view shrinks below its numb
 
 test('forwarded requests that overtake their predecessors are charged to their publisher in their tenant', (t) => {
   const node = new SingleNode({ unacknowledgedBytes: 10_000 / earlyLimits.bytesShare })
-  const claim = { user: '', key: 'producer', ackedBelow: 1 }
+  const dedupKey = { user: '', key: 'producer', ackedBelow: 1 }
   const waits = (tenant: string, bytes: number): boolean =>
-    !node.publish(message('a', 'x'.repeat(bytes), { tenant, publisher: 'eve', claim, number: 5 }))
+    !node.publish(message('a', 'x'.repeat(bytes), { tenant, publisher: 'eve', dedupKey, number: 5 }))
   t.strictSame([waits('main', 7000), waits('main', 1000), waits('other', 1000)], [true, false, true])
   t.end()
 })
@@ -69,6 +69,6 @@ test('a subscriber can continue from the id of a local acknowledgement', (t) => 
   const outcome = a.outcomes.get(a.publish([message('a', 1), message('a', 2)], { ack: 'local' }))
   net.pass(50)
   const [first = ''] = outcome?.ok ? outcome.ids : []
-  t.match(b.answers.get(b.poll({ cursor: first }, ['a']))?.messages, { length: 1, 0: { tail: '"text":2}' } })
+  t.match(b.deliveries.get(b.poll({ cursor: first }, ['a']))?.messages, { length: 1, 0: { tail: '"text":2}' } })
   t.end()
 })

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import type { Answer, DeliveredMessage } from '../../src/core/step.js'
+import type { DeliveredMessage, Delivery } from '../../src/core/step.js'
 import { compare } from '../support/compare.js'
 import { codeOf, jsonOf } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
@@ -10,7 +10,7 @@ const shown = (message: string, more: Partial<DeliveredMessage> = {}): Delivered
   return { channel: 'a', head, tail, id: 'id-1', late: false, ...more }
 }
 
-const one: Answer = { messages: [shown('{"message_id":ID,"n":1.0}')], cursor: 'c-1' }
+const one: Delivery = { messages: [shown('{"message_id":ID,"n":1.0}')], cursor: 'c-1' }
 
 /** Resolves when the request waits in the core. */
 const waiting = (server: TestServer, count: number): Promise<unknown> =>
@@ -43,10 +43,10 @@ test('headers that stay in memory while a poll waits count as its own', async (t
 test('a Tryton client gets an empty answer, and a gap', async (t) => {
   const server = await TestServer.set(t)
   const connection = await server.open()
-  const ask = async (answer: Answer): Promise<string> => {
+  const ask = async (delivery: Delivery): Promise<string> => {
     connection.send('POST', '/main/bus', '{"channels":["a"],"last_message":"x"}')
     await waiting(server, 1)
-    server.bus.answer(answer)
+    server.bus.answer(delivery)
     return (await connection.reply()).body
   }
   t.equal(await ask({ messages: [], cursor: 'c' }), '{"channel":null,"message":null}')
@@ -59,10 +59,10 @@ test('a Tryton client gets an empty answer, and a gap', async (t) => {
 test('a page of messages with gap and late marks', async (t) => {
   const server = await TestServer.set(t)
   const connection = await server.open()
-  const ask = async (answer: Answer): Promise<string> => {
+  const ask = async (delivery: Delivery): Promise<string> => {
     connection.send('POST', '/main/bus/poll', '{"channels":["a"],"cursor":"x"}')
     await waiting(server, 1)
-    server.bus.answer(answer)
+    server.bus.answer(delivery)
     return (await connection.reply()).body
   }
   t.equal(await ask({ messages: [], cursor: 'c' }), '{"messages":[],"cursor":"c"}')
@@ -105,7 +105,7 @@ test('a publish is answered with id and replicas', async (t) => {
   t.equal(reply.status, 200)
   t.equal(reply.body, '{"message_id":"id-0","replicas":3}')
   t.match(server.bus.publishes[0], {
-    messages: [{ tenant: 'main', channel: 'a', claim: { key: 'k' } }],
+    messages: [{ tenant: 'main', channel: 'a', dedupKey: { key: 'k' } }],
     ack: 'all',
     minReplicas: 1,
   })
@@ -154,7 +154,7 @@ test('a request that is cut at any byte is the same as one in a piece', async (t
   }
   const [first, ...others] = server.bus.publishes.map(({ messages }) => messages[0])
   t.equal(others.length, bytes.length - 2)
-  t.match(first, { channel: 'a', claim: { key: String } })
+  t.match(first, { channel: 'a', dedupKey: { key: String } })
   for (const other of others) t.strictSame(other, first)
 })
 

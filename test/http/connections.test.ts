@@ -73,11 +73,11 @@ test('a response must be read in a time that grows with its size, and the next r
 
 test('unread responses beyond the total limit cut their client off, unless they are small', async (t) => {
   const { bus, connect } = openPort(t, { outboundTotalBytes: 100 })
-  for (const answer of [empty, large]) {
+  for (const delivery of [empty, large]) {
     const socket = await connect().stopReading().send(poll())
-    bus.answer(answer)
+    bus.answer(delivery)
     await rest()
-    t.equal(socket.state, answer === large ? 'closed' : 'open')
+    t.equal(socket.state, delivery === large ? 'closed' : 'open')
   }
 })
 
@@ -143,8 +143,8 @@ test('a node that is full or outvoted ends a connection after a 503, so that a b
   const { bus, connect } = openPort(t)
   bus.ready = false
   t.equal((await connect().send(publish())).state, 'open')
-  for (const standing of [{ isFull: true }, { isOutvoted: true }]) {
-    bus.standing = standing
+  for (const health of [{ isFull: true }, { hasAuthMismatch: true }]) {
+    bus.health = health
     const socket = await connect().send(get('/nowhere'), publish())
     t.strictSame(socket.statuses, [404, 503])
     t.equal(socket.state, 'ended')

@@ -70,7 +70,7 @@ test('a tenant and a user leave inbound bytes to others, but the largest request
   const sender = (tenant: string, user: string) => ({
     tenant,
     identity: { ...anonymous, user },
-    payer: `${tenant} ${user}`,
+    principal: `${tenant} ${user}`,
   })
   const take = (tenant: string, user: string): number => {
     const hold = inbound.openAccount(sender(tenant, user), () => hold(0))

@@ -5,7 +5,7 @@ import { Duplex } from 'node:stream'
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
 import type { Authenticator } from '../../src/http/access/authenticator.js'
-import type { Standing } from '../../src/http/bus.js'
+import type { Health } from '../../src/http/bus.js'
 import { type HttpOptions, httpDefaults } from '../../src/http/limits.js'
 import { ClientPort } from '../../src/node/client-port.js'
 import { stopClock } from '../support/clock.js'
@@ -83,7 +83,7 @@ export class MemorySocket extends Duplex {
 
 export const openPort = (t: Test, given: Partial<HttpOptions> = {}, authenticator?: Authenticator) => {
   const clock = stopClock(t)
-  const bus = Object.assign(new FakeBus(), { standing: {} as Standing })
+  const bus = Object.assign(new FakeBus(), { health: {} as Health })
   const options = { ...httpDefaults, checkMs: 1, lingerMs: 600_000, ...given }
   const { server } = new ClientPort({ bus, options, authenticator })
   t.teardown(() => server.close(0))

@@ -1,11 +1,14 @@
 import { once } from 'node:events'
 import { test } from 'tap'
-import type { Answer } from '../../src/core/step.js'
+import type { Delivery } from '../../src/core/step.js'
 import { StreamingNode } from '../support/streaming-node.js'
 import { TestServer } from '../support/test-server.js'
 
 const tail = `,"x":"${'x'.repeat(2 ** 20)}"}`
-const large: Answer = { messages: [{ channel: 'a', head: '{"message_id":', tail, id: 'i', late: false }], cursor: 'i' }
+const large: Delivery = {
+  messages: [{ channel: 'a', head: '{"message_id":', tail, id: 'i', late: false }],
+  cursor: 'i',
+}
 const poll = '{"channels":["a"],"timeout":1}'
 
 for (const fastPath of [true, false]) {

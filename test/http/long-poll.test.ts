@@ -23,11 +23,11 @@ test('after one result, the other subscriptions are read without waiting, unless
   b.subscriber.subscription = undefined
   bus.waiting.clear()
   bus.inputs.length = 0
-  for (const _ of [1, 2]) tell(a, { type: 'answer', answer: empty })
+  for (const _ of [1, 2]) tell(a, { type: 'answer', delivery: empty })
   await rest()
   t.strictSame(bus.polls.map(describe), ['c 0'])
   t.strictSame(socket.statuses, [])
-  tell(b, { type: 'answer', answer: empty })
+  tell(b, { type: 'answer', delivery: empty })
   await rest()
   t.strictSame(socket.statuses, [200])
   t.equal(bus.inputs.length, 1, 'nothing is left to cancel')

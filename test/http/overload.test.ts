@@ -24,7 +24,7 @@ const upgrade = (...headers: readonly string[]): string =>
 
 const openBusyPort = (t: Test, options: Partial<HttpOptions> = {}) => {
   const checked: string[] = []
-  const admit = ({ right }: { right: string }) => checked.push(right) && anonymous
+  const admit = ({ permission }: { permission: string }) => checked.push(permission) && anonymous
   const port = openPort(t, options, { admit, validMs: Number.POSITIVE_INFINITY } as never)
   const { workQueue } = port.server.context
   /** Sends a request, and returns as soon as the port has read it. */
@@ -168,7 +168,7 @@ test('probes and publishes do not wait behind new subscribers, and probes are ne
 test('a revocation is never shed', async (t) => {
   const { ask, server } = openBusyPort(t)
   const handle = (request: HttpRequest): void => request.respond(200, [], '')
-  server.context.router.add([{ path: '/{tenant}/bus/revoke', methods: ['POST'], right: 'admin', handle }])
+  server.context.router.add([{ path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'admin', handle }])
   t.strictSame((await ask(post('/main/bus/revoke', {}))).statuses, [200])
 })
 

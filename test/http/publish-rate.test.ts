@@ -22,7 +22,7 @@ const rateOf = (publishRate: number, publishBurst: number, more = {}) => {
   const rate = new PublishRate(options, new TrustedProxies(options), () => clock.ms)
   const charge = (messages: number, address = '10.0.0.1', identity: Identity = anonymous): number | undefined => {
     try {
-      rate.charge(messages, { identity, payer: identity.user ?? address })
+      rate.charge(messages, { identity, principal: identity.user ?? address })
       return undefined
     } catch (error) {
       return (error as { retryAfterSeconds: number }).retryAfterSeconds
@@ -242,9 +242,9 @@ test('sockets and requests share one rate, and refusals are counted', async (t) 
 
 test('large and bad requests cost by their size, but bad ones deepen no debt', (t) => {
   const { rate, charge } = rateOf(1, 1, { publishUnitBytes: 100 })
-  rate.charge(1, { identity: anonymous, payer: 'large' }, 500)
-  rate.chargeRefused({ payer: 'small and bad' }, 0)
-  for (const _ of [1, 2]) rate.chargeRefused({ payer: 'large and bad' }, 300)
+  rate.charge(1, { identity: anonymous, principal: 'large' }, 500)
+  rate.chargeRefused({ principal: 'small and bad' }, 0)
+  for (const _ of [1, 2]) rate.chargeRefused({ principal: 'large and bad' }, 300)
   rate.expire()
   t.equal(charge(1, 'large'), 5)
   t.equal(charge(1, 'small and bad'), 1)
@@ -254,7 +254,7 @@ test('large and bad requests cost by their size, but bad ones deepen no debt', (
 
 test('without a limit, bad requests are not tracked either', (t) => {
   const { rate } = rateOf(0, 1)
-  rate.chargeRefused({ payer: 'ann' }, 0)
+  rate.chargeRefused({ principal: 'ann' }, 0)
   t.equal(rate.clients, 0)
   t.end()
 })

@@ -22,7 +22,7 @@ const lines: ResponseFormat = {
 const linesRoute = (streams: Streams): Route => ({
   path: '/{tenant}/lines',
   methods: ['GET'],
-  right: 'subscribe',
+  permission: 'subscribe',
   handle(request) {
     const wanted = authorize(request, { channels: new URLSearchParams(request.query).getAll('channel') })
     new ResponseStream(request, streams, lines, streams.countsOf('lines')).stream.follow(wanted)

@@ -1,7 +1,7 @@
 // What a stream writes to its client for each result of the engine, above all while the socket is full. A real socket
 // cannot be made full at a chosen moment, so these tests use a stand-in.
 import { type Test, test } from 'tap'
-import type { Answer, Effect, From } from '../../src/core/step.js'
+import type { Delivery, Effect, From } from '../../src/core/step.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { formatFrom, Stream, Streams } from '../../src/http/stream.js'
 import { FakeBus } from '../support/fake-bus.js'
@@ -34,9 +34,9 @@ const open = (t: Test, from: From) => {
   t.teardown(() => stream.close())
   stream.follow({ channels: ['a'] } as never, from)
   /** Passes a result whose only message, if its type has messages, has the id `cursor`. */
-  const give = (type: Effect['type'], cursor: string, more: Partial<Answer> = {}): void => {
-    const answer = { messages: [{ id: cursor, head: '', tail: '' }], cursor, ...more }
-    stream.settle({ type, cursor, channels: ['a'], answer } as never)
+  const give = (type: Effect['type'], cursor: string, more: Partial<Delivery> = {}): void => {
+    const delivery = { messages: [{ id: cursor, head: '', tail: '' }], cursor, ...more }
+    stream.settle({ type, cursor, channels: ['a'], delivery } as never)
   }
   /** Runs the deferred work, and returns the positions from which the stream has asked so far. */
   const asked = (): string[] => {

@@ -29,18 +29,18 @@ const openGuarded = (t: Test, options: Partial<HttpOptions> = {}) => {
 test('each user pays for its own memory, and a backend or a client of an open node has no budget', async (t) => {
   const [guarded, open] = [openGuarded(t), openPort(t)]
   for (const who of [ann, bo, backend]) await guarded.connect().send(publish(who), poll(who))
-  const payers = ['main\0ann', 'main\0bo', undefined]
+  const principals = ['main\0ann', 'main\0bo', undefined]
   t.strictSame(
-    guarded.bus.publishes.map(({ payer }) => payer),
-    payers,
+    guarded.bus.publishes.map(({ principal }) => principal),
+    principals,
   )
   t.strictSame(
-    guarded.bus.polls.map(({ subscriber }) => subscriber.payer),
-    payers,
+    guarded.bus.polls.map(({ subscriber }) => subscriber.principal),
+    principals,
   )
   await open.connect().send(publish())
   t.strictSame(
-    open.bus.publishes.map(({ payer }) => payer),
+    open.bus.publishes.map(({ principal }) => principal),
     [undefined],
   )
 })
@@ -73,7 +73,7 @@ test('the access log names each channel of a batch once, and the user of a refus
 test('an outvoted node sends a client to another node only if it does not recognize its token', async (t) => {
   const { bus, connect } = openGuarded(t)
   const [unknown, redirect] = [bearer('unknown'), 'X-Carillon-Redirect: 1']
-  bus.standing = { isOutvoted: true }
+  bus.health = { hasAuthMismatch: true }
   const cases = [
     [publish(unknown), / 503 .*Retry-After/s],
     [publish(unknown, redirect), / 503 .*X-Accel-Redirect/s],
@@ -87,7 +87,7 @@ test('an outvoted node sends a client to another node only if it does not recogn
 
 test('an outvoted node refuses a revoked token itself, because no other node would accept it', async (t) => {
   const { bus, connect, guard } = openGuarded(t)
-  bus.standing = { isOutvoted: true }
+  bus.health = { hasAuthMismatch: true }
   t.capture(guard, 'admit', () => {
     throw refusing(anonymous, invalidToken('the token was revoked'))
   })

@@ -241,9 +241,9 @@ test('a session whose user has changed makes the client connect again', async (t
 
 test('claims that differ at every lookup do not keep a WebSocket from working', async (t) => {
   let calls = 0
-  const rights = { subscribe: ['news', 'presence:*'], publish: '*' }
+  const permissions = { subscribe: ['news', 'presence:*'], publish: '*' }
   for (const differing of [() => ({ sub: `guest-${calls++}` }), () => ({ sub: 'ann', info: { seen: calls++ } })]) {
-    const { server, url } = await startProgram(t, { authenticate: () => ({ ...rights, ...differing() }) })
+    const { server, url } = await startProgram(t, { authenticate: () => ({ ...permissions, ...differing() }) })
     let sockets = 0
     server.on('connection', () => sockets++)
     const bus = open(t, { servers: [url], token: 'session-1', discover: false })

@@ -3,7 +3,7 @@ import tap, { type Test, test } from 'tap'
 import type { CarillonError } from '../../src/client/index.js'
 import { Channel, Ring } from '../../src/core/channels/channel.js'
 import { Channels } from '../../src/core/channels/channels.js'
-import { AnswerBuilder } from '../../src/core/delivery/answer-builder.js'
+import { DeliveryBuilder } from '../../src/core/delivery/delivery-builder.js'
 import { DirectPush } from '../../src/core/delivery/direct-push.js'
 import { Arena } from '../../src/core/log/arena.js'
 import { OrderedLog } from '../../src/core/log/ordered-log.js'
@@ -103,7 +103,7 @@ for (const [where, plantPoison] of Object.entries(poisons))
 
 test('a message that throws when it is delivered fails the polls that meet it, and no others', async (t) => {
   const node = await startNode(t)
-  plant(t, AnswerBuilder.prototype, 'make', (_, [, , entries]) => (entries as Entry[]).some(isPoison))
+  plant(t, DeliveryBuilder.prototype, 'make', (_, [, , entries]) => (entries as Entry[]).some(isPoison))
   plant(t, DirectPush.prototype, 'answer', (_, [channel]) =>
     [(channel as Channel).ring.last ?? []].flat().some(isPoison),
   )

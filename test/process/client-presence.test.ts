@@ -60,14 +60,14 @@ test('members come and go, with tokens', async (t) => {
   for (const [i, way] of ways.entries())
     t.test(way.name, async (t) => {
       const room = `room:${i}`
-      const rights = { subscribe: ['presence:room:*', 'news'], publish: 'presence:room:*' }
+      const permissions = { subscribe: ['presence:room:*', 'news'], publish: 'presence:room:*' }
       const elsewhere = ways[(i + 4) % ways.length] ?? way
       const watcher = watch(clientAt(t, way, { subscribe: 'presence:*' }), room)
       await watcher.presence.ready
       t.equal(watcher.presence.count, 0)
       t.strictSame(watcher.presence.members, [])
 
-      const ann = { ...rights, sub: 'ann', info: { name: 'Ann' } }
+      const ann = { ...permissions, sub: 'ann', info: { name: 'Ann' } }
       const bus = clientAt(t, way, ann)
       const first = bus.presence(room, { member: 'ann' })
       await watcher.sees('+ann')
@@ -86,7 +86,7 @@ test('members come and go, with tokens', async (t) => {
       await sleep((grace + 2) * 1000)
       t.strictSame(watcher.events, ['+ann', 'ann=here', 'ann=busy'], 'it stays while one tab is open')
 
-      clientAt(t, elsewhere, { ...rights, sub: 'bo' }).presence(room, { member: 'bo' })
+      clientAt(t, elsewhere, { ...permissions, sub: 'bo' }).presence(room, { member: 'bo' })
       await watcher.sees('+bo')
       await first.close({ grace: true })
       await watcher.sees('-ann')

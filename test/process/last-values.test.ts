@@ -12,14 +12,14 @@ tap.setTimeout(2 * timeout)
 
 const rule = 'sensor:*=newest:30d'
 const options = { channelRetention: [rule], retentionSeconds: 1 }
-const rights = { publish: ['*'], subscribe: ['*'], patterns: true }
+const permissions = { publish: ['*'], subscribe: ['*'], patterns: true }
 const sensors = { patterns: ['sensor:*'] }
 
 test('a dashboard opens with its values long after the retention time', { timeout }, async (t) => {
   const ways = await startWays(t, options, ['--channel-retention', rule, '--retention-seconds', '1'])
   const embedded = await embed(t, options)
   const numbers = Array.from({ length: 1200 }, (_, n) => n)
-  for (const bus of [clientAt(t, ways[3] as Way, { sub: 'backend', ...rights }), embedded]) {
+  for (const bus of [clientAt(t, ways[3] as Way, { sub: 'backend', ...permissions }), embedded]) {
     await bus.publish('sensor:gone', { n: -1 })
     await Promise.all(numbers.map((n) => bus.publish(`sensor:${n}`, { n })))
     await bus.publish('sensor:gone', {}, { ttlMs: 1 })
@@ -27,7 +27,7 @@ test('a dashboard opens with its values long after the retention time', { timeou
   }
   // After four retention times, the eviction of the chat has become a mark for all channels.
   await sleep(5000)
-  for (const bus of [...ways.map((way) => clientAt(t, way, { sub: 'ann', ...rights })), embedded]) {
+  for (const bus of [...ways.map((way) => clientAt(t, way, { sub: 'ann', ...permissions })), embedded]) {
     const all = await bus.history(sensors, { from: 'last' })
     const rest = await bus.history(sensors, { from: all.messages[99]?.id ?? '' })
     t.equal(all.gap, undefined)
@@ -48,10 +48,10 @@ test('a token that fills its share harms nobody else', { timeout }, async (t) =>
   const shared = { channelRetention: [rule], retentionBytes: 2 ** 20, auth: 'jwt', jwtSecret, secret } as const
   const member = await startNode(t, shared)
   const observer = await startNode(t, { ...shared, observe: [member.address] })
-  const reader = clientAt(t, { name: '', url: observer.url, transport: 'poll' }, { sub: 'ann', ...rights })
+  const reader = clientAt(t, { name: '', url: observer.url, transport: 'poll' }, { sub: 'ann', ...permissions })
   await reader.publish('sensor:first', { n: 1 })
   const publish = async (sub: string, body: object, tenant = 'main'): Promise<string> => {
-    const token = await signToken({ sub, tenants: [tenant], ...rights }, jwtSecret)
+    const token = await signToken({ sub, tenants: [tenant], ...permissions }, jwtSecret)
     const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
     const request = { method: 'POST', headers, body: JSON.stringify({ message: {}, ...body }) }
     const response = await fetch(`${observer.url}/${tenant}/bus/publish`, request)

@@ -12,7 +12,7 @@ const memberCount = 3
 const countBefore = 20
 const countAfter = 20
 /** For processes that start on a busy machine. */
-const patienceMs = 120_000
+const waitLimitMs = 120_000
 
 const observerOf = async (name: string, sources: readonly TestProcess[]): Promise<TestProcess> => {
   const [port, peerPort] = await Promise.all([freePort(), freePort()])
@@ -60,7 +60,7 @@ test('observers serve clients, and go on when the member that they follow is kil
     await until(
       `${observer.name} is ready`,
       async () => (await ask(observer.url, 'GET', '/readyz').catch(() => undefined))?.status === 200,
-      patienceMs,
+      waitLimitMs,
     )
 
   const first = await publish(far, 0)
@@ -78,7 +78,7 @@ test('observers serve clients, and go on when the member that they follow is kil
 
   const others = cluster.nodes.filter((node) => node !== source)
   const areTwo = async (): Promise<boolean> => (await Promise.all(others.map((node) => node.joined(2)))).every(Boolean)
-  await until('the members go on', areTwo, patienceMs)
+  await until('the members go on', areTwo, waitLimitMs)
   const next = (await near.status())?.observer?.source
   t.not(next, followed, 'it follows another member')
   const [expected = []] = await Promise.all(others.map(keptAt))

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import tap, { test } from 'tap'
 import { freePort, host } from '../support/free-port.js'
-import { askAnew, patienceMs, StartedNode } from '../support/started-node.js'
+import { askAnew, StartedNode, waitLimitMs } from '../support/started-node.js'
 import { EventReader } from '../support/stream-clients.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNode } from '../support/test-nodes.js'
@@ -77,7 +77,7 @@ test('a worker that is not ready leaves new connections to the others', async (t
   const node = await StartedNode.start(t, ['--workers', '2'])
   const [worker = 0] = await node.workers(2)
   process.kill(worker, 'SIGTERM')
-  await until('it is not ready', async () => (await node.status())?.workers?.some(({ ready }) => !ready), patienceMs)
+  await until('it is not ready', async () => (await node.status())?.workers?.some(({ ready }) => !ready), waitLimitMs)
   const statuses = new Set<number>()
   await until(
     'it has ended',
@@ -85,7 +85,7 @@ test('a worker that is not ready leaves new connections to the others', async (t
       statuses.add((await node.publish()).status)
       return node.cli.stderr.includes('worker_ended')
     },
-    patienceMs,
+    waitLimitMs,
   )
   // The system resets a connection that waits at a socket when that closes.
   statuses.delete(0)
@@ -100,7 +100,7 @@ test('SIGTERM drains the first worker while the second one still starts', async 
       .split(' ')
       .filter((child) => child !== '' && readFileSync(`/proc/${child}/cmdline`, 'utf8').includes('--tethered'))
       .map(Number)
-  process.kill(await until('both are forked', () => startedWorkers()[1], patienceMs), 'SIGSTOP')
+  process.kill(await until('both are forked', () => startedWorkers()[1], waitLimitMs), 'SIGSTOP')
   await node.answers('/readyz', 200)
   const reader = new EventReader(node.port, '/main/bus/events?channel=a')
   await reader.events.first(1)

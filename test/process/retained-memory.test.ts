@@ -12,7 +12,7 @@ import { OriginLog } from '../../src/core/log/record-store.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { fitToMemory } from '../../src/node/memory-budget.js'
-import { createClaim } from '../../src/protocols/publishing.js'
+import { createDedupKey } from '../../src/protocols/publishing.js'
 import { readNewMessage } from '../../src/protocols/tryton/database-bridge.js'
 import { compare } from '../support/compare.js'
 import { heapUsed } from '../support/fuzz.js'
@@ -130,7 +130,7 @@ test('an idempotency key stays within its cost, also if three nodes publish in t
   const publish = (rounds: number): void => {
     for (let n = 0; n < rounds; n++) {
       for (const node of nodes)
-        node.publish({ ...message('c', 'x'), claim: createClaim({ user: '' }, randomUUID(), 1) })
+        node.publish({ ...message('c', 'x'), dedupKey: createDedupKey({ user: '' }, randomUUID(), 1) })
       if (n % 50 === 49) net.until(() => nodes.every(({ outcomes }) => outcomes.size === 50))
       if (n % 50 === 49) for (const { outcomes } of nodes) outcomes.clear()
     }

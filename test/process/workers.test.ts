@@ -17,7 +17,7 @@ const messageCount = 40
 /** As long as a name can be. */
 const name = 'n'.repeat(128)
 /** For processes that start on a busy machine. */
-const patienceMs = 120_000
+const waitLimitMs = 120_000
 
 interface Page {
   readonly messages: readonly { readonly message: { readonly n: number } }[]
@@ -74,7 +74,7 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
         const now = (await node.status())?.workers?.filter(({ ready }) => ready) ?? []
         return now.length === workerCount && now
       },
-      patienceMs,
+      waitLimitMs,
     )
   node.start()
   const before = await workers()
@@ -88,7 +88,7 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
   await until(
     'the dead worker is replaced',
     async () => (await workers()).every(({ pid }) => pid !== before[0]?.pid),
-    patienceMs,
+    waitLimitMs,
   )
   const status = await until(
     'the status adds up all processes',
@@ -96,7 +96,7 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
       const now = await node.status()
       return now?.counters['published'] === messageCount && now
     },
-    patienceMs,
+    waitLimitMs,
   )
   t.match(status.members, [{ in_view: true }])
   t.equal(status.observers, undefined, 'workers are not listed as observers')
@@ -112,9 +112,9 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
       const { text } = await ask(node.url, 'GET', '/metrics')
       return wanted.every((line) => text.includes(line))
     },
-    patienceMs,
+    waitLimitMs,
   )
-  await until('the workers use fast sockets', async () => (await node.status())?.node_internals, patienceMs)
+  await until('the workers use fast sockets', async () => (await node.status())?.node_internals, waitLimitMs)
   const body = '{"channel":"b","message":{}}'
   const head = `Host: ${host}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`
   const socket = connect(port, host).end(`POST /main/bus/publish HTTP/1.1\r\n${head}\r\n\r\n${body}`)
@@ -136,13 +136,13 @@ test('a hung worker is replaced with the options of its node, and SIGHUP meanwhi
     until(
       'a new worker is ready',
       async () => (await node.status())?.workers?.find(({ ready, pid }) => ready && pid !== old)?.pid,
-      patienceMs,
+      waitLimitMs,
     )
   node.start()
   const first = await workerAfter(0)
   process.kill(first, 'SIGSTOP')
   t.match((await ask(node.url, 'GET', '/metrics')).text, 'process_cpu_seconds_total', 'the metrics do not hang')
-  await until('the worker has ended', () => node.said.includes('worker_ended'), patienceMs)
+  await until('the worker has ended', () => node.said.includes('worker_ended'), waitLimitMs)
   process.kill(node.pid, 'SIGHUP')
   const second = await workerAfter(first)
   await writeFile(config, '{"wrokers":1}')

@@ -16,10 +16,10 @@ const setUp = () => {
     clock.ms += ms
   }
   const request = (name: string, isAbandoned: boolean) => ({ isAbandoned, shed: work(`-${name}`, 0) })
-  const add = (payer: string, name: string, { ms = 1, isAbandoned = false } = {}): void =>
-    payer === 'new'
+  const add = (principal: string, name: string, { ms = 1, isAbandoned = false } = {}): void =>
+    principal === 'new'
       ? queue.deferConnection(work(name, ms), request(name, isAbandoned))
-      : queue.defer(work(name, ms), payer, request(name, isAbandoned))
+      : queue.defer(work(name, ms), principal, request(name, isAbandoned))
   const drain = async (): Promise<string> => {
     while (queue.isBusy) await nextTurn()
     return log.splice(0).join(' ')
@@ -52,7 +52,7 @@ test('work that is no request is never shed', async (t) => {
   t.equal(await drain(), 'page')
 })
 
-test('only the payer that wants more than its share is shed', async (t) => {
+test('only the principal that wants more than its share is shed', async (t) => {
   const { add, drain, queue, log, clock } = setUp()
   for (let i = 0; i < 3000; i++) add('heavy', 'heavy')
   for (let nextMs = 0; queue.isBusy; await nextTurn())
@@ -64,7 +64,7 @@ test('only the payer that wants more than its share is shed', async (t) => {
   t.notMatch(await drain(), '-light')
 })
 
-test('during overload, new requests are rejected while their payer has an old one waiting', async (t) => {
+test('during overload, new requests are rejected while their principal has an old one waiting', async (t) => {
   const { add, drain, queue, clock, overload } = setUp()
   add('ann', 'a')
   clock.ms += targetMs

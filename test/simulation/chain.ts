@@ -1,5 +1,5 @@
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Answer } from '../../src/core/step.js'
+import type { Delivery } from '../../src/core/step.js'
 import { type Attempt, precedes, type Truth, type Vector, vectorOf } from './model.js'
 import { Violation } from './violation.js'
 
@@ -114,19 +114,19 @@ export class Chain {
     this.#basedMs = atMs
   }
 
-  accept(answer: Answer, { taken, cursor, by, atMs, kept, tip }: Taken): void {
+  accept(delivery: Delivery, { taken, cursor, by, atMs, kept, tip }: Taken): void {
     this.answers++
     const { vector, time, reported, horizon } = vectorOf(cursor)
-    if (this.#based && !answer.gap && horizon > Math.max(time, this.#horizon))
+    if (this.#based && !delivery.gap && horizon > Math.max(time, this.#horizon))
       this.#fail('gap', 'passes losses of forgotten origins without a gap')
     for (const [origin, seq] of reported)
-      if (this.#based && !answer.gap && seq > (this.#reported.get(origin) ?? 0))
+      if (this.#based && !delivery.gap && seq > (this.#reported.get(origin) ?? 0))
         this.#fail('gap', `passes losses of ${origin} without a gap`)
-    const given = answer.messages
+    const given = delivery.messages
       .slice(0, taken)
       .map((delivered) => ({ delivered, attempt: this.#facts.truth.of(delivered) }))
-    if (answer.gap) this.#gap(answer.gap.reason, atMs, kept)
-    if (answer.gap && kept) this.#noteEvicted(vector, kept)
+    if (delivery.gap) this.#gap(delivery.gap.reason, atMs, kept)
+    if (delivery.gap && kept) this.#noteEvicted(vector, kept)
     const fresh = new Set(given.map(({ attempt }) => attempt))
     for (const { delivered, attempt } of given) {
       if (!this.#channels.has(delivered.channel) || attempt.payload.channel !== delivered.channel)
@@ -135,10 +135,11 @@ export class Chain {
       const hasGap = this.gaps > 0 || cursor.includes('~~')
       if (this.#facts.quorum > 1 && !hasGap && this.#last && precedes(attempt, this.#last))
         this.#fail('majority', `is given ${attempt} after ${this.#last}, without a gap`)
-      this.#give(attempt, delivered.late, answer.gap !== undefined)
+      this.#give(attempt, delivered.late, delivery.gap !== undefined)
     }
-    this.#grow(vector, fresh, answer.gap !== undefined)
-    if (this.#based && !answer.gap && answer.messages.length === 0 && !answer.more) this.#forgotten(vector, by, atMs)
+    this.#grow(vector, fresh, delivery.gap !== undefined)
+    if (this.#based && !delivery.gap && delivery.messages.length === 0 && !delivery.more)
+      this.#forgotten(vector, by, atMs)
     this.#reported = reported
     this.#horizon = horizon
     this.cursor = cursor

@@ -11,16 +11,16 @@ import { Violation } from './violation.js'
 export const copy = <T>(value: T): T => copyOf(value, new Map()) as T
 
 /** Records share their claim and position in a copy as they do after the wire, and their content no longer lies in the sender's store. */
-const copyOf = (value: unknown, claims: Map<unknown, unknown>): unknown => {
+const copyOf = (value: unknown, dedupKeys: Map<unknown, unknown>): unknown => {
   if (typeof value !== 'object' || value === null) return value
   if (value instanceof Piece) return value.toString()
-  if (Array.isArray(value)) return Object.freeze(value.map((each) => copyOf(each, claims)))
+  if (Array.isArray(value)) return Object.freeze(value.map((each) => copyOf(each, dedupKeys)))
   const made: Record<string, unknown> = { ...value }
   for (const name in made) {
     const field = made[name]
     if (typeof field !== 'object') continue
-    made[name] = claims.get(field) ?? copyOf(field, claims)
-    if (name === 'claim' || name === 'position') claims.set(field, made[name])
+    made[name] = dedupKeys.get(field) ?? copyOf(field, dedupKeys)
+    if (name === 'dedupKey' || name === 'position') dedupKeys.set(field, made[name])
   }
   return Object.freeze(made)
 }

@@ -2,7 +2,7 @@
 import { patternName } from '../../src/core/channels/names.js'
 import type { From, Poll } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
-import type { Life } from './life.js'
+import type { Incarnation } from './incarnation.js'
 import { vectorOf } from './model.js'
 import { Request } from './request.js'
 import { Violation } from './violation.js'
@@ -61,7 +61,7 @@ export class Crowding {
     const sentMs = run.world.nowMs
     new Request(run.world, {
       host: prng.pick(run.world.hosts),
-      patienceMs: 12_000,
+      waitLimitMs: 12_000,
       deadlineMs: 12_000,
       lost: 0,
       input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
@@ -77,35 +77,40 @@ export class Crowding {
     const { prng } = this
     const { world } = this.run
     world.schedule.after(prng.scaled(20, 200), () => this.#check())
-    const { life, pausedUntilMs } = prng.pick(world.hosts)
-    if (life && pausedUntilMs <= world.nowMs) world.input(life, { type: 'tick' })
-    if (!life?.alive || !life.engine.ready || pausedUntilMs > world.nowMs) return
-    const tip = this.#read(life, 'chat', 'now')
+    const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
+    if (incarnation && pausedUntilMs <= world.nowMs) world.input(incarnation, { type: 'tick' })
+    if (!incarnation?.alive || !incarnation.engine.ready || pausedUntilMs > world.nowMs) return
+    const tip = this.#read(incarnation, 'chat', 'now')
     if (!tip) return
     this.#cursors.push({ cursor: tip.cursor, atMs: world.nowMs })
     const start = prng.pick(this.#cursors)
     const owed = this.#sent.filter(({ sentMs, id }) => sentMs > start.atMs && covers(tip.cursor, id))
     if (owed.length === 0) return
     const { channel } = prng.pick(owed)
-    const read = this.#read(life, prng.chance(0.3) ? patternName(`${channel}*`) : channel, start)
+    const read = this.#read(incarnation, prng.chance(0.3) ? patternName(`${channel}*`) : channel, start)
     for (const { tail, publisher, sentMs } of owed.filter((each) => each.channel === channel)) {
       if (!read || read.tails.has(tail)) continue
-      if (!read.hasGap) throw new Violation('silent', `${life.host.name} has lost ${tail} of ${channel} without a gap`)
+      if (!read.hasGap)
+        throw new Violation('silent', `${incarnation.host.name} has lost ${tail} of ${channel} without a gap`)
       if (publisher === 'light' && !this.run.facts.mayLose(sentMs))
-        throw new Violation('fair', `${life.host.name} has evicted ${tail} of the light publisher`)
+        throw new Violation('fair', `${incarnation.host.name} has evicted ${tail} of the light publisher`)
     }
   }
 
   /** Reads up to the present. Returns undefined if the node has no capacity for a pattern. */
-  #read(life: Life, channel: string, start: From): { tails: Set<string>; hasGap: boolean; cursor: string } | undefined {
+  #read(
+    incarnation: Incarnation,
+    channel: string,
+    start: From,
+  ): { tails: Set<string>; hasGap: boolean; cursor: string } | undefined {
     const tails = new Set<string>()
     let hasGap = false
     for (let from = start; ; ) {
       const poll: Poll = { type: 'poll', subscriber: {}, tenant, channels: [channel], from, limit: 20, waitMs: 0 }
-      const [effect] = life.engine.step(poll, life.now(this.run.world.nowMs))
+      const [effect] = incarnation.engine.step(poll, incarnation.now(this.run.world.nowMs))
       if (effect?.type === 'deferred') continue
       if (effect?.type !== 'answer') return undefined
-      const { messages, gap, more, cursor } = effect.answer
+      const { messages, gap, more, cursor } = effect.delivery
       for (const { tail } of messages) tails.add(tail)
       hasGap ||= gap !== undefined
       if (!more) return { tails, hasGap, cursor }

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import type { Link } from './link.js'
 import type { Network } from './network.js'
 
@@ -32,7 +32,7 @@ export class Dialer {
   #told = JSON.stringify({ refusals: [], isUndecided: false })
 
   constructor(
-    readonly life: Life,
+    readonly incarnation: Incarnation,
     readonly network: Network,
     readonly random: () => number,
     seeds: readonly Host[],
@@ -54,21 +54,21 @@ export class Dialer {
 
   /** Joins by a name that leads to any of these hosts: each time to others, and perhaps to this one alone. */
   join(hosts: readonly Host[], isResolved = false): void {
-    const { life, network } = this
+    const { incarnation, network } = this
     this.#isNamed = true
     if (isResolved) {
       const found = hosts.filter(() => network.isHealed || this.random() < 0.5)
       for (const [host, target] of this.#targets)
         if (target.peers.size === 0 && !found.includes(host)) this.#targets.delete(host)
       for (const host of found) {
-        if (host === life.host) continue
+        if (host === incarnation.host) continue
         const target = this.#target(host, true)
         target.seed = true
         this.#attempt(target)
       }
     }
     this.#tell(!isResolved)
-    network.schedule.after(resolveMs * this.random(), () => network.when(life, () => this.join(hosts, true)))
+    network.schedule.after(resolveMs * this.random(), () => network.when(incarnation, () => this.join(hosts, true)))
   }
 
   /** Hosts that answered the last attempt with a refusal, and have not linked to this one since. */
@@ -93,7 +93,7 @@ export class Dialer {
     const text = JSON.stringify(dialled)
     if (text === this.#told) return
     this.#told = text
-    this.network.input(this.life, { type: 'dialled', ...dialled })
+    this.network.input(this.incarnation, { type: 'dialled', ...dialled })
   }
 
   dial(host: Host, peer: NodeId): void {
@@ -110,15 +110,15 @@ export class Dialer {
   }
 
   hangup(peer: NodeId): void {
-    const link = this.life.links.get(peer)
+    const link = this.incarnation.links.get(peer)
     if (!link) return
-    const { host } = link.ends[link.sideOf(this.life) === 0 ? 1 : 0].life
+    const { host } = link.ends[link.sideOf(this.incarnation) === 0 ? 1 : 0].incarnation
     const target = this.#targets.get(host)
     if (target) target.notBeforeMs = this.network.schedule.nowMs + keepAwayMs
-    link.close(this.life, true)
+    link.close(this.incarnation, true)
   }
 
-  closed({ host }: Life): void {
+  closed({ host }: Incarnation): void {
     const target = this.#targets.get(host)
     if (!target) return
     target.tries = 0
@@ -127,25 +127,25 @@ export class Dialer {
 
   /** Dials beside a link that is quiet. The new one takes its place, if it still is quiet then. */
   again(quiet: Link): void {
-    const { life, network } = this
-    const { host } = quiet.ends[quiet.sideOf(life) === 0 ? 1 : 0].life
-    if (network.blocked(life.host, host) || network.blocked(host, life.host)) return
-    network.schedule.after(network.delayMs(life.host, host) * 2, () =>
-      network.when(life, () => {
-        const there = host.life
-        if (there && this.#mayMeet(there)) network.connect(life, there)
+    const { incarnation, network } = this
+    const { host } = quiet.ends[quiet.sideOf(incarnation) === 0 ? 1 : 0].incarnation
+    if (network.blocked(incarnation.host, host) || network.blocked(host, incarnation.host)) return
+    network.schedule.after(network.delayMs(incarnation.host, host) * 2, () =>
+      network.when(incarnation, () => {
+        const there = host.incarnation
+        if (there && this.#mayMeet(there)) network.connect(incarnation, there)
       }),
     )
   }
 
   #isRefusedBy(host: Host): boolean {
-    return host.life !== undefined && this.life.host.refusals + host.refusals > 0
+    return host.incarnation !== undefined && this.incarnation.host.refusals + host.refusals > 0
   }
 
-  #mayMeet(there: Life): boolean {
-    const { life, network } = this
+  #mayMeet(there: Incarnation): boolean {
+    const { incarnation, network } = this
     if (this.#isRefusedBy(there.host)) return false
-    return network.schedule.nowMs >= there.host.pausedUntilMs && !life.leaving && !there.leaving
+    return network.schedule.nowMs >= there.host.pausedUntilMs && !incarnation.leaving && !there.leaving
   }
 
   #later(target: Target): void {
@@ -154,7 +154,7 @@ export class Dialer {
     const { schedule } = this.network
     const backoffMs = Math.min(lastRetryMs, firstRetryMs * 2 ** target.tries++) * (0.5 + this.random())
     schedule.at(Math.max(schedule.nowMs + backoffMs, target.notBeforeMs), () =>
-      this.network.when(this.life, () => {
+      this.network.when(this.incarnation, () => {
         target.busy = false
         this.#attempt(target)
       }),
@@ -162,20 +162,20 @@ export class Dialer {
   }
 
   #linked({ host }: Target): boolean {
-    for (const link of this.life.links.values())
-      if (link.ends[0].life.host === host || link.ends[1].life.host === host) return true
+    for (const link of this.incarnation.links.values())
+      if (link.ends[0].incarnation.host === host || link.ends[1].incarnation.host === host) return true
     return false
   }
 
   #attempt(target: Target): void {
-    const { life, network } = this
+    const { incarnation, network } = this
     if (target.busy || this.#linked(target) || this.#targets.get(target.host) !== target) return
     target.busy = true
-    const ways = network.delayMs(life.host, target.host)
-    const cut = network.blocked(life.host, target.host) || network.blocked(target.host, life.host)
+    const ways = network.delayMs(incarnation.host, target.host)
+    const cut = network.blocked(incarnation.host, target.host) || network.blocked(target.host, incarnation.host)
     const lateMs = cut ? handshakeTimeoutMs : ways * 2
     network.schedule.after(lateMs, () =>
-      network.when(life, () => {
+      network.when(incarnation, () => {
         target.busy = false
         target.result = !cut && this.#isRefusedBy(target.host) ? 'refused' : 'other'
         if (!cut) this.#arrive(target)
@@ -186,10 +186,10 @@ export class Dialer {
   }
 
   #arrive(target: Target): void {
-    const { life, network } = this
-    const there = target.host.life
+    const { incarnation, network } = this
+    const there = target.host.incarnation
     if (there === undefined) {
-      for (const peer of [...target.peers]) network.input(life, { type: 'refused', peer })
-    } else if (this.#mayMeet(there)) network.connect(life, there)
+      for (const peer of [...target.peers]) network.input(incarnation, { type: 'refused', peer })
+    } else if (this.#mayMeet(there)) network.connect(incarnation, there)
   }
 }

@@ -1,5 +1,5 @@
 import type { Prng } from '../../src/verify/prng.js'
-import type { Weakness } from './life.js'
+import type { Weakness } from './incarnation.js'
 
 /** A fault with its start and duration. `host` is an index. */
 export type Fault = { readonly atMs: number; readonly forMs: number } /**
@@ -138,16 +138,16 @@ const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[]
  * One node, or one on each side of a split, starts and dies again and again; then, if there was no split, all others are
  * restarted, too.
  */
-export const manyLives = (hosts: number, lives: number, prng: Prng): Fault[] => {
-  const lifeMs = 1200
-  const forMs = lives * lifeMs
+export const manyIncarnations = (hosts: number, incarnations: number, prng: Prng): Fault[] => {
+  const lifetimeMs = 1200
+  const forMs = incarnations * lifetimeMs
   const isSplit = hosts > 3 && prng.chance(0.5)
-  const faults = Array.from({ length: lives }, (_, i) =>
+  const faults = Array.from({ length: incarnations }, (_, i) =>
     (isSplit ? [1, 3] : [1]).map((host): Fault => {
       return {
         kind: 'crash',
         host,
-        atMs: 3000 + i * lifeMs,
+        atMs: 3000 + i * lifetimeMs,
         forMs: 1,
         silent: false,
         lost: prng.chance(0.5),
@@ -177,7 +177,7 @@ const drawWeakness = (prng: Prng): Weakness => ({
 })
 
 /** One host is weak until everything heals. Now and then it dies, is restarted, or stands still. */
-export const weakLife = (host: number, untilMs: number, prng: Prng): Fault[] => {
+export const weakIncarnation = (host: number, untilMs: number, prng: Prng): Fault[] => {
   const faults: Fault[] = [
     { kind: 'weak', host, weakness: drawWeakness(prng), atMs: prng.scaled(1, 8000), forMs: untilMs },
   ]

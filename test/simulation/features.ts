@@ -1,7 +1,7 @@
 import { joinNames, patternName } from '../../src/core/channels/names.js'
-import type { Answer, DeliveredMessage, From, Poll } from '../../src/core/step.js'
+import type { DeliveredMessage, Delivery, From, Poll } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
-import type { Life } from './life.js'
+import type { Incarnation } from './incarnation.js'
 import { Request } from './request.js'
 import { Subscription } from './subscription.js'
 import { Violation } from './violation.js'
@@ -57,8 +57,8 @@ export class Features {
     this.#compare()
   }
 
-  died(life: Life): void {
-    for (const stream of this.#streams) stream.subscription?.died(life)
+  died(incarnation: Incarnation): void {
+    for (const stream of this.#streams) stream.subscription?.died(incarnation)
   }
 
   #publish(): void {
@@ -73,7 +73,7 @@ export class Features {
     const messages = [{ tenant, channel: joinNames(channels), head: '', tail, ...(ttlMs && { ttlMs }) }]
     new Request(run.world, {
       host: prng.pick(run.world.hosts),
-      patienceMs: 12_000,
+      waitLimitMs: 12_000,
       deadlineMs: 12_000,
       lost: 0,
       input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
@@ -84,19 +84,20 @@ export class Features {
     })
   }
 
-  #read(life: Life, channels: readonly string[], start: From, limit: number): Reading {
+  #read(incarnation: Incarnation, channels: readonly string[], start: From, limit: number): Reading {
     const messages: DeliveredMessage[] = []
     let gaps = 0
     for (let from = start; ; ) {
       const poll: Poll = { type: 'poll', subscriber: {}, tenant, channels, from, limit, waitMs: 0 }
-      const [effect] = life.engine.step(poll, life.now(this.run.world.nowMs))
+      const [effect] = incarnation.engine.step(poll, incarnation.now(this.run.world.nowMs))
       if (effect?.type === 'deferred') continue
-      if (effect?.type !== 'answer') throw new Violation('pattern', `${life.host.name} gives ${JSON.stringify(effect)}`)
-      const { answer } = effect
-      messages.push(...answer.messages)
-      if (answer.gap) gaps++
-      if (!answer.more) return { messages, gaps, cursor: answer.cursor }
-      from = { cursor: answer.cursor }
+      if (effect?.type !== 'answer')
+        throw new Violation('pattern', `${incarnation.host.name} gives ${JSON.stringify(effect)}`)
+      const { delivery } = effect
+      messages.push(...delivery.messages)
+      if (delivery.gap) gaps++
+      if (!delivery.more) return { messages, gaps, cursor: delivery.cursor }
+      from = { cursor: delivery.cursor }
     }
   }
 
@@ -104,17 +105,22 @@ export class Features {
     const { prng } = this
     const { world } = this.run
     world.schedule.after(prng.scaled(30, 600), () => this.#compare())
-    const { life, pausedUntilMs } = prng.pick(world.hosts)
-    if (life && pausedUntilMs <= world.nowMs) world.input(life, { type: 'tick' })
-    if (!life?.alive || !life.engine.ready || pausedUntilMs > world.nowMs) return
+    const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
+    if (incarnation && pausedUntilMs <= world.nowMs) world.input(incarnation, { type: 'tick' })
+    if (!incarnation?.alive || !incarnation.engine.ready || pausedUntilMs > world.nowMs) return
     const pattern = prng.pick(patterns)
     const own = names.filter((name) => matches(pattern, name))
     const last = { last: prng.whole(1, 3) }
     const from = prng.pick<From>(['earliest', last, ...this.#cursors.slice(-30).map((cursor) => ({ cursor }))])
-    const byName = this.#read(life, own, from, 10_000)
-    const byPattern = this.#read(life, [patternName(pattern)], from, from === last ? 10_000 : prng.pick([1, 3, 10_000]))
+    const byName = this.#read(incarnation, own, from, 10_000)
+    const byPattern = this.#read(
+      incarnation,
+      [patternName(pattern)],
+      from,
+      from === last ? 10_000 : prng.pick([1, 3, 10_000]),
+    )
     const fail = (what: string): never => {
-      throw new Violation('pattern', `${pattern} from ${JSON.stringify(from)} at ${life.host.name}: ${what}`)
+      throw new Violation('pattern', `${pattern} from ${JSON.stringify(from)} at ${incarnation.host.name}: ${what}`)
     }
     const [expected, got] = [summary(byName.messages), summary(byPattern.messages)]
     if (got !== expected) fail(`${got}, and by name ${expected}`)
@@ -124,7 +130,7 @@ export class Features {
     this.check(pattern, byName.messages, new Set(), world.nowMs)
     this.#cursors.push(byPattern.cursor)
     if (from !== last) return
-    const newest = own.flatMap((name) => this.#read(life, [name], 'earliest', 10_000).messages.slice(-last.last))
+    const newest = own.flatMap((name) => this.#read(incarnation, [name], 'earliest', 10_000).messages.slice(-last.last))
     const tails = (messages: readonly DeliveredMessage[]) =>
       [...new Set(messages.map(({ tail }) => tail))].sort().join()
     if (tails(newest) !== tails(byName.messages)) fail(`${expected} are not the newest: ${summary(newest)}`)
@@ -191,7 +197,7 @@ class PatternStream {
   #connect(): void {
     const { prng, run } = this.features
     const { world } = run
-    const givenMs = new WeakMap<Answer, number>()
+    const givenMs = new WeakMap<Delivery, number>()
     const again = (): void => {
       if (this.subscription !== subscription) return
       subscription.cut()
@@ -204,17 +210,17 @@ class PatternStream {
       channels: [patternName(this.pattern)],
       limit: prng.pick([1, 3, 1000]),
       from: () => (this.#cursor === undefined ? 'now' : { cursor: this.#cursor }),
-      emitted: (_, answer) => givenMs.set(answer, world.nowMs),
+      emitted: (_, delivery) => givenMs.set(delivery, world.nowMs),
       placed: (cursor) => {
         if (this.#cursor === undefined) this.owedFromMs = world.nowMs
         this.#cursor ??= cursor
       },
-      got: (answer) => {
-        const atMs = givenMs.get(answer) ?? 0
-        this.features.check(this.pattern, answer.messages, this.seen, atMs)
-        if (answer.gap) this.owedFromMs = atMs
-        else if (answer.messages.length === 0 && !answer.more) this.restingMs = atMs
-        this.#cursor = answer.cursor
+      got: (delivery) => {
+        const atMs = givenMs.get(delivery) ?? 0
+        this.features.check(this.pattern, delivery.messages, this.seen, atMs)
+        if (delivery.gap) this.owedFromMs = atMs
+        else if (delivery.messages.length === 0 && !delivery.more) this.restingMs = atMs
+        this.#cursor = delivery.cursor
       },
       ended: again,
     })

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Life } from './life.js'
+import type { Incarnation } from './incarnation.js'
 import { type Attempt, precedes, vectorOf } from './model.js'
 import type { Run } from './run.js'
 import { Violation } from './violation.js'
@@ -38,29 +38,30 @@ class Eviction {
 /** Why the cluster is not yet one again; undefined when it is (C7). */
 export const unsettled = (run: Run): string | undefined => {
   const { world, views } = run
-  const { lives, members } = world
-  const missing = world.hosts.find((host) => !host.life && !host.abandoned)
+  const { incarnations, members } = world
+  const missing = world.hosts.find((host) => !host.incarnation && !host.abandoned)
   if (run.underWay > 0) return 'publishers wait for an answer'
   if (missing) return `${missing.name} is not up`
-  for (const life of lives) {
-    const { ready, state, view, gauges } = life.engine.status(life.now(world.nowMs))
-    if (!ready || state !== 'ready') return `${life.host.name} is ${state}`
-    if (!life.host.isObserver && views.of(life).members.length !== members.length)
-      return `${life.host.name} is in a view of ${view.members}`
-    if (gauges['unacknowledged_bytes'] || gauges['publishing']) return `${life.host.name} has publishes under way`
+  for (const incarnation of incarnations) {
+    const { ready, state, view, gauges } = incarnation.engine.status(incarnation.now(world.nowMs))
+    if (!ready || state !== 'ready') return `${incarnation.host.name} is ${state}`
+    if (!incarnation.host.isObserver && views.of(incarnation).members.length !== members.length)
+      return `${incarnation.host.name} is in a view of ${view.members}`
+    if (gauges['unacknowledged_bytes'] || gauges['publishing'])
+      return `${incarnation.host.name} has publishes under way`
   }
-  const [first] = lives
-  const apart = members.find((life) => first && views.of(life).text !== views.of(first).text)
+  const [first] = incarnations
+  const apart = members.find((incarnation) => first && views.of(incarnation).text !== views.of(first).text)
   if (apart && first) return `${first.host.name} and ${apart.host.name} are in different views`
-  const tips = members.map((life) => JSON.stringify([...vectorOf(run.tip(life)).vector].sort()))
+  const tips = members.map((incarnation) => JSON.stringify([...vectorOf(run.tip(incarnation)).vector].sort()))
   const odd = tips.findIndex((tip) => tip !== tips[0])
   if (odd > 0) return `${members[odd]?.host.name} has shown ${tips[odd]}, ${first?.host.name} ${tips[0]}`
-  const behind = lives.find((life) => life.host.isObserver && !hasAll(run, life))
+  const behind = incarnations.find((incarnation) => incarnation.host.isObserver && !hasAll(run, incarnation))
   return behind && `${behind.host.name} has shown ${run.tip(behind)}, ${first?.host.name} ${tips[0]}`
 }
 
 /** An observer has what members have, and perhaps records of members that are all dead. */
-const hasAll = (run: Run, observer: Life): boolean => {
+const hasAll = (run: Run, observer: Incarnation): boolean => {
   const { vector } = vectorOf(run.tip(observer))
   const [member] = run.world.members
   return !member || [...vectorOf(run.tip(member)).vector].every(([id, seq]) => (vector.get(id) ?? 0) >= seq)
@@ -73,9 +74,9 @@ interface Kept {
 }
 
 const ringsOf = (run: Run): Kept[] =>
-  run.world.lives.map((life) => ({
-    name: life.host.name,
-    kept: new Set(run.kept(life).map(({ attempt }) => attempt)),
+  run.world.incarnations.map((incarnation) => ({
+    name: incarnation.host.name,
+    kept: new Set(run.kept(incarnation).map(({ attempt }) => attempt)),
   }))
 
 /**
@@ -101,7 +102,7 @@ const sameRings = (run: Run): void => {
 const sameIds = (run: Run): void => {
   if (run.views.splitSince(0)) return
   const ids = new Map<Attempt, string>()
-  for (const { attempt, id } of run.world.lives.flatMap((life) => run.kept(life))) {
+  for (const { attempt, id } of run.world.incarnations.flatMap((incarnation) => run.kept(incarnation))) {
     const other = ids.get(attempt) ?? id
     if (id !== other) throw new Violation('ids', `${attempt} has the ids ${id} and ${other}`)
     ids.set(attempt, id)
@@ -134,7 +135,7 @@ export const stillKept = (run: Run): readonly Attempt[] => {
  */
 const nothingLost = (run: Run): void => {
   const eviction = new Eviction(run)
-  const alive = new Set<NodeId>(run.world.lives.map(({ id }) => id))
+  const alive = new Set<NodeId>(run.world.incarnations.map(({ id }) => id))
   const rings = ringsOf(run)
   for (const { attempts } of run.truth.payloads)
     for (const attempt of attempts) {
@@ -161,7 +162,7 @@ const wholeBatches = (run: Run): void => {
 
 /** What all nodes keep, after everything has healed and settled; they must agree on it. */
 export const keptByAll = (run: Run): readonly Attempt[] => {
-  for (const life of run.world.lives) run.world.audit(life)
+  for (const incarnation of run.world.incarnations) run.world.audit(incarnation)
   sameRings(run)
   sameIds(run)
   nothingLost(run)

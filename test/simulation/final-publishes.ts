@@ -1,4 +1,4 @@
-import type { Host } from './life.js'
+import type { Host } from './incarnation.js'
 import type { Attempt } from './model.js'
 import type { Job } from './publisher.js'
 import type { Run } from './run.js'
@@ -16,7 +16,7 @@ export const askEveryNode = (run: Run): (() => void) => {
     const again = keys.map((key) => truth.payload(key.channel, key))
     return publisher.ask(host, again.length > 0 ? again : [truth.payload(channels[0] ?? '')])
   }
-  const jobs = world.lives.map(({ host }) => ask(host))
+  const jobs = world.incarnations.map(({ host }) => ask(host))
   return () => {
     for (const i of keys.keys()) {
       const holders = jobs.flatMap(({ told }) => told[i] ?? [])

@@ -1,7 +1,7 @@
-import type { Answer, From } from '../../src/core/step.js'
+import type { Delivery, From } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { Chain, type Given } from './chain.js'
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import type { Vector } from './model.js'
 import type { Run } from './run.js'
 import { Subscription } from './subscription.js'
@@ -17,7 +17,7 @@ export class Follower {
   readonly #prng: Prng
   readonly #channels: readonly string[]
   readonly #limit: number
-  readonly #given = new WeakMap<Answer, Given>()
+  readonly #given = new WeakMap<Delivery, Given>()
   #home: Host
   #draining = false
   #subscription: Subscription | undefined
@@ -47,8 +47,8 @@ export class Follower {
     return this.chain.reaches(vector)
   }
 
-  died(life: Life): void {
-    this.#subscription?.died(life)
+  died(incarnation: Incarnation): void {
+    this.#subscription?.died(incarnation)
   }
 
   #connect(): void {
@@ -59,11 +59,11 @@ export class Follower {
       channels: this.#run.namesFor(this.#channels, this.#prng),
       limit: this.#limit,
       from: () => this.#from(),
-      emitted: (life, answer) => {
-        this.#given.set(answer, this.#run.vouch(life, answer))
+      emitted: (incarnation, delivery) => {
+        this.#given.set(delivery, this.#run.vouch(incarnation, delivery))
       },
       placed: (cursor) => this.#placed(cursor),
-      got: (answer) => this.#got(answer),
+      got: (delivery) => this.#got(delivery),
       ended: () => this.#again(),
     })
     this.#subscription = subscription
@@ -84,15 +84,15 @@ export class Follower {
     this.chain.cursor = cursor
   }
 
-  #got(answer: Answer): void {
-    const given = this.#given.get(answer)
+  #got(delivery: Delivery): void {
+    const given = this.#given.get(delivery)
     if (!given) return
-    const { messages } = answer
+    const { messages } = delivery
     // Cut off in the middle of an answer.
     const some = !this.#draining && messages.length > 0 && this.#prng.chance(0.05)
     const taken = some ? this.#prng.whole(1, messages.length) : messages.length
-    const cursor = (some ? messages[taken - 1]?.id : undefined) ?? answer.cursor
-    this.chain.accept(answer, { taken, cursor, ...given })
+    const cursor = (some ? messages[taken - 1]?.id : undefined) ?? delivery.cursor
+    this.chain.accept(delivery, { taken, cursor, ...given })
     if (some) this.#cut()
   }
 

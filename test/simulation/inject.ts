@@ -1,7 +1,7 @@
 import { noInfo } from '../../src/core/status.js'
 import type { Fault } from './faults.js'
 import { faultText } from './faults.js'
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import type { World } from './world.js'
 
 /** As long as in production. */
@@ -94,8 +94,8 @@ export class Inject {
 
   #crash(host: Host, fault: Fault & { readonly kind: 'crash' }): void {
     const world = this.#world
-    if (!host.life) return
-    if (fault.effects > 0) host.life.effectsLeft = fault.effects
+    if (!host.incarnation) return
+    if (fault.effects > 0) host.incarnation.effectsLeft = fault.effects
     else world.crash(host, fault)
     this.#for(fault.forMs, () => world.start(host))
   }
@@ -118,7 +118,7 @@ export class Inject {
 
   #suspend(host: Host, { forMs, lagMs }: Fault & { readonly kind: 'suspend' }): void {
     const world = this.#world
-    if (!host.life) return
+    if (!host.incarnation) return
     this.#cut(this.#across([host.index]), forMs)
     host.suspend(world.nowMs)
     this.#for(forMs, () => {
@@ -148,35 +148,35 @@ export class Inject {
       host.weakness = undefined
       // Frames that were sent over the narrow line still take their full time, and block those behind them.
       const { schedule, nowMs } = this.#world
-      const ends = [...(host.life?.links.values() ?? [])].flatMap((link) => link.ends)
+      const ends = [...(host.incarnation?.links.values() ?? [])].flatMap((link) => link.ends)
       schedule.at(Math.max(nowMs, ...ends.map(({ freeMs }) => freeMs)), () => this.#world.changed())
     })
   }
 
   #leave(host: Host, fault: Fault & { readonly kind: 'leave' }): void {
     const world = this.#world
-    const { life } = host
-    if (!life) return
-    world.when(life, () => world.input(life, { type: 'drain' }))
+    const { incarnation } = host
+    if (!incarnation) return
+    world.when(incarnation, () => world.input(incarnation, { type: 'drain' }))
     world.schedule.after(fault.drainMs, () =>
-      world.when(life, () => {
-        life.leaving = true
-        world.input(life, { type: 'leave' })
-        this.#end(life, fault.forMs, world.nowMs + releaseMs)
+      world.when(incarnation, () => {
+        incarnation.leaving = true
+        world.input(incarnation, { type: 'leave' })
+        this.#end(incarnation, fault.forMs, world.nowMs + releaseMs)
       }),
     )
   }
 
   /** Ends a node that has said goodbye, when the others go on without it or the time is over. */
-  #end(life: Life, forMs: number, untilMs: number): void {
+  #end(incarnation: Incarnation, forMs: number, untilMs: number): void {
     const world = this.#world
-    if (!life.alive) return
-    if (!life.engine.hasLeft && world.nowMs < untilMs) {
-      world.schedule.after(20, () => world.when(life, () => this.#end(life, forMs, untilMs)))
+    if (!incarnation.alive) return
+    if (!incarnation.engine.hasLeft && world.nowMs < untilMs) {
+      world.schedule.after(20, () => world.when(incarnation, () => this.#end(incarnation, forMs, untilMs)))
       return
     }
-    world.crash(life.host, { silent: false, lost: false })
-    this.#for(forMs, () => world.start(life.host))
+    world.crash(incarnation.host, { silent: false, lost: false })
+    this.#for(forMs, () => world.start(incarnation.host))
   }
 
   /** Puts everything right, but for as many hosts as are to stay down among those that are. */
@@ -184,12 +184,12 @@ export class Inject {
     const world = this.#world
     this.#healed = true
     const members = world.hosts.filter(({ isObserver }) => !isObserver)
-    const down = members.filter(({ life }) => !life)
+    const down = members.filter(({ incarnation }) => !incarnation)
     for (const host of down.slice(0, Math.min(abandon, members.length - (world.scenario.core.quorum ?? 1))))
       host.abandoned = true
     for (const undo of [...this.#undo]) undo()
     for (const host of world.hosts) {
-      if (host.life) host.life.effectsLeft = Number.POSITIVE_INFINITY
+      if (host.incarnation) host.incarnation.effectsLeft = Number.POSITIVE_INFINITY
       world.resume(host)
       world.start(host)
     }
@@ -202,11 +202,11 @@ export class Inject {
   #removeAbandoned(): void {
     const world = this.#world
     world.schedule.after(operatorMs, () => {
-      for (const life of world.members) {
-        const { members, unready = '' } = life.engine.status(life.now(world.nowMs))
+      for (const incarnation of world.members) {
+        const { members, unready = '' } = incarnation.engine.status(incarnation.now(world.nowMs))
         const gone = members.filter(({ name }) => world.hosts.some((host) => host.abandoned && host.name === name))
         if (!unready.includes('carillon remove')) continue
-        world.input(life, { type: 'info', info: { ...noInfo, removed: gone.map(({ id }) => id) } })
+        world.input(incarnation, { type: 'info', info: { ...noInfo, removed: gone.map(({ id }) => id) } })
       }
       this.#removeAbandoned()
     })

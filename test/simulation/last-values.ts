@@ -2,9 +2,9 @@
 // happens to its origin, and a subscriber gets it exactly once or gets a gap.
 import { patternName } from '../../src/core/channels/names.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Answer, DeliveredMessage, From, Poll } from '../../src/core/step.js'
+import type { DeliveredMessage, Delivery, From, Poll } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
-import type { Life } from './life.js'
+import type { Incarnation } from './incarnation.js'
 import { vectorOf } from './model.js'
 import { Request } from './request.js'
 import type { Views } from './views.js'
@@ -28,8 +28,8 @@ interface Reader {
   readonly seen: Set<string>
 }
 
-const fail = (life: Life, what: string): never => {
-  throw new Violation('lastValue', `at ${life.host.name}, ${what}`)
+const fail = (incarnation: Incarnation, what: string): never => {
+  throw new Violation('lastValue', `at ${incarnation.host.name}, ${what}`)
 }
 
 const summary = (messages: readonly DeliveredMessage[]): string => messages.map(({ tail }) => tail).join(' ')
@@ -60,38 +60,38 @@ export class LastValue {
     const messages = [{ tenant, channel, head: '', tail, ...(write.isDeletion && { ttlMs: 1 }) }]
     new Request(run.world, {
       host: prng.pick(run.world.hosts),
-      patienceMs: 12_000,
+      waitLimitMs: 12_000,
       deadlineMs: 12_000,
       lost: 0,
       input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
-      emitted: (life, settled) => {
+      emitted: (incarnation, settled) => {
         if (settled.type !== 'published') return
-        if (settled.outcome.ok) this.#acknowledged(life, write, settled.outcome.ids[0] ?? '')
+        if (settled.outcome.ok) this.#acknowledged(incarnation, write, settled.outcome.ids[0] ?? '')
         else if (!settled.outcome.unknown) write.time = 0
       },
       got: () => {},
     })
   }
 
-  #acknowledged(life: Life, write: Write, id: string): void {
+  #acknowledged(incarnation: Incarnation, write: Write, id: string): void {
     write.time = vectorOf(id).time
-    if (life.host.isObserver) return
-    const all = [...(this.#held.get(life.id) ?? []), write]
-    for (const member of this.run.views.of(life).members)
+    if (incarnation.host.isObserver) return
+    const all = [...(this.#held.get(incarnation.id) ?? []), write]
+    for (const member of this.run.views.of(incarnation).members)
       this.#held.set(member, new Set([...(this.#held.get(member) ?? []), ...all]))
   }
 
-  #ask(life: Life, channels: readonly string[], from: From, limit: number): Answer {
+  #ask(incarnation: Incarnation, channels: readonly string[], from: From, limit: number): Delivery {
     const poll: Poll = { type: 'poll', subscriber: {}, tenant, channels, from, limit, waitMs: 0 }
-    const [effect] = life.engine.step(poll, life.now(this.run.world.nowMs))
-    if (effect?.type === 'deferred') return this.#ask(life, channels, from, limit)
-    return effect?.type === 'answer' ? effect.answer : fail(life, `a poll gets ${JSON.stringify(effect)}`)
+    const [effect] = incarnation.engine.step(poll, incarnation.now(this.run.world.nowMs))
+    if (effect?.type === 'deferred') return this.#ask(incarnation, channels, from, limit)
+    return effect?.type === 'answer' ? effect.delivery : fail(incarnation, `a poll gets ${JSON.stringify(effect)}`)
   }
 
   /** Reads one page. The reader may lose its connection within the page, and then keeps the id of a message. */
-  #turn(life: Life, reader: Reader): 'gap' | 'more' | 'end' {
+  #turn(incarnation: Incarnation, reader: Reader): 'gap' | 'more' | 'end' {
     const { prng } = this
-    const { messages, cursor, gap, more } = this.#ask(life, pattern, reader.from, prng.pick([1, 3, 1000]))
+    const { messages, cursor, gap, more } = this.#ask(incarnation, pattern, reader.from, prng.pick([1, 3, 1000]))
     if (gap) {
       reader.from = { last: 1 }
       reader.seen.clear()
@@ -99,7 +99,7 @@ export class LastValue {
     }
     const last = messages.length > 0 && prng.chance(0.3) ? prng.pick(messages) : undefined
     for (const { tail } of last ? messages.slice(0, messages.indexOf(last) + 1) : messages) {
-      if (reader.seen.has(tail)) fail(life, `${tail} comes twice, now from ${JSON.stringify(reader.from)}`)
+      if (reader.seen.has(tail)) fail(incarnation, `${tail} comes twice, now from ${JSON.stringify(reader.from)}`)
       reader.seen.add(tail)
     }
     reader.from = { cursor: last?.id ?? cursor }
@@ -110,57 +110,57 @@ export class LastValue {
     const { prng } = this
     const { world } = this.run
     world.schedule.after(prng.scaled(10, 200), () => this.#visit())
-    const { life, pausedUntilMs } = prng.pick(world.hosts)
-    if (!life || pausedUntilMs > world.nowMs) return
-    world.input(life, { type: 'tick' })
-    if (!life.alive || !life.engine.ready) return
-    this.#turn(life, prng.pick(this.#readers))
-    if (prng.chance(0.05)) this.#snapshot(life)
+    const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
+    if (!incarnation || pausedUntilMs > world.nowMs) return
+    world.input(incarnation, { type: 'tick' })
+    if (!incarnation.alive || !incarnation.engine.ready) return
+    this.#turn(incarnation, prng.pick(this.#readers))
+    if (prng.chance(0.05)) this.#snapshot(incarnation)
   }
 
   /** Returns the values of a node, and checks that pages of a pattern give the same without a gap. */
-  #snapshot(life: Life): readonly DeliveredMessage[] {
-    const { messages } = this.#ask(life, names, { last: 1 }, 1000)
+  #snapshot(incarnation: Incarnation): readonly DeliveredMessage[] {
+    const { messages } = this.#ask(incarnation, names, { last: 1 }, 1000)
     const reader: Reader = { from: { last: 1 }, seen: new Set() }
-    for (let result = 'more'; result !== 'end'; result = this.#turn(life, reader))
-      if (result === 'gap') fail(life, 'a new subscriber gets a gap')
+    for (let result = 'more'; result !== 'end'; result = this.#turn(incarnation, reader))
+      if (result === 'gap') fail(incarnation, 'a new subscriber gets a gap')
     const paged = [...reader.seen].join(' ')
-    if (paged !== summary(messages)) fail(life, `pages give ${paged}, and one answer gives ${summary(messages)}`)
+    if (paged !== summary(messages)) fail(incarnation, `pages give ${paged}, and one answer gives ${summary(messages)}`)
     return messages.filter(({ tail }) => !this.#writes.get(tail)?.isDeletion)
   }
 
   /** Checks the healed cluster. */
   finish(): void {
-    const { members, lives } = this.run.world
-    const [life] = members
-    if (!life) return
-    const values = this.#snapshot(life)
-    for (const other of lives) {
+    const { members, incarnations } = this.run.world
+    const [incarnation] = members
+    if (!incarnation) return
+    const values = this.#snapshot(incarnation)
+    for (const other of incarnations) {
       const theirs = summary(this.#snapshot(other))
       if (theirs !== summary(values)) fail(other, `the values are ${theirs}, and elsewhere ${summary(values)}`)
     }
     for (const write of new Set(members.flatMap(({ id }) => [...(this.#held.get(id) ?? [])])))
-      this.#checkKept(life, write, values)
-    for (const reader of this.#readers) this.#checkReader(life, reader, values)
+      this.#checkKept(incarnation, write, values)
+    for (const reader of this.#readers) this.#checkReader(incarnation, reader, values)
   }
 
   #writesSince(channel: string, time: number): Write[] {
     return [...this.#writes.values()].filter((write) => write.channel === channel && write.time >= time)
   }
 
-  #checkKept(life: Life, { channel, time }: Write, values: readonly DeliveredMessage[]): void {
+  #checkKept(incarnation: Incarnation, { channel, time }: Write, values: readonly DeliveredMessage[]): void {
     const value = values.find((each) => each.channel === channel)
     const written = value && Math.min(vectorOf(value.id).time, this.#writes.get(value.tail)?.time ?? 0)
-    if (written !== undefined && written < time) fail(life, `${value?.tail} has outlived a later write`)
+    if (written !== undefined && written < time) fail(incarnation, `${value?.tail} has outlived a later write`)
     if (!value && !this.#writesSince(channel, time).some(({ isDeletion }) => isDeletion))
-      fail(life, `${channel} has lost its value`)
+      fail(incarnation, `${channel} has lost its value`)
   }
 
   /** A reader may have skipped a value in favour of a later write that has died with its node. */
-  #checkReader(life: Life, reader: Reader, values: readonly DeliveredMessage[]): void {
-    while (this.#turn(life, reader) !== 'end');
+  #checkReader(incarnation: Incarnation, reader: Reader, values: readonly DeliveredMessage[]): void {
+    while (this.#turn(incarnation, reader) !== 'end');
     for (const { channel, tail, id } of values)
       if (!reader.seen.has(tail) && this.#writesSince(channel, vectorOf(id).time).length === 1)
-        fail(life, `a subscriber has missed ${tail} without a gap`)
+        fail(incarnation, `a subscriber has missed ${tail} without a gap`)
   }
 }

@@ -1,10 +1,10 @@
 import type { PeerMessage } from '../../src/core/peer-messages.js'
-import type { Life } from './life.js'
+import type { Incarnation } from './incarnation.js'
 import type { Network } from './network.js'
 
 /** One end of a connection, with what is on its way from here to the other end. */
 interface End {
-  readonly life: Life
+  readonly incarnation: Incarnation
   open: boolean
   closed: boolean
   /** What is under way was sent in this generation; it is lost once the generation is over. */
@@ -38,11 +38,11 @@ export class Link {
 
   constructor(
     readonly network: Network,
-    dialer: Life,
-    acceptor: Life,
+    dialer: Incarnation,
+    acceptor: Incarnation,
   ) {
-    const end = (life: Life): End => ({
-      life,
+    const end = (incarnation: Incarnation): End => ({
+      incarnation,
       open: false,
       closed: false,
       generation: 0,
@@ -64,38 +64,39 @@ export class Link {
 
   #opened(side: Side): void {
     const end = this.ends[side]
-    const peer = this.ends[other(side)].life
-    const old = end.life.links.get(peer.id)
-    if (old === this || end.closed || !end.life.alive) return
+    const peer = this.ends[other(side)].incarnation
+    const old = end.incarnation.links.get(peer.id)
+    if (old === this || end.closed || !end.incarnation.alive) return
     // The other end may have kept the old one: both can dial at once.
-    if (old) old.close(end.life, true)
+    if (old) old.close(end.incarnation, true)
     end.open = true
-    end.life.links.set(peer.id, this)
-    if (end.life.isToFollow(peer)) this.network.input(end.life, { type: 'linked', peer: peer.id })
-    end.life.dialer?.opened()
+    end.incarnation.links.set(peer.id, this)
+    if (end.incarnation.isToFollow(peer)) this.network.input(end.incarnation, { type: 'linked', peer: peer.id })
+    end.incarnation.dialer?.opened()
   }
 
-  sideOf(life: Life): Side {
-    return this.ends[0].life === life ? 0 : 1
+  sideOf(incarnation: Incarnation): Side {
+    return this.ends[0].incarnation === incarnation ? 0 : 1
   }
 
-  joins(life: Life): boolean {
-    return this.ends[0].life === life || this.ends[1].life === life
+  joins(incarnation: Incarnation): boolean {
+    return this.ends[0].incarnation === incarnation || this.ends[1].incarnation === incarnation
   }
 
-  send(from: Life, message: PeerMessage): void {
+  send(from: Incarnation, message: PeerMessage): void {
     const side = this.sideOf(from)
     const { network } = this
     const originStatus = network.originStatus()
     const end = this.ends[side]
     const { nowMs } = network.schedule
-    end.freeMs = Math.max(end.freeMs, nowMs) + network.busyMs(from.host, this.ends[other(side)].life.host, message)
+    end.freeMs =
+      Math.max(end.freeMs, nowMs) + network.busyMs(from.host, this.ends[other(side)].incarnation.host, message)
     for (let i = 0; i < originStatus.replicas; i++)
       this.#carry(
         side,
         () => {
           const to = this.ends[other(side)]
-          if (to.open) network.input(to.life, { type: 'received', from: from.id, message })
+          if (to.open) network.input(to.incarnation, { type: 'received', from: from.id, message })
         },
         originStatus.delayMs,
       )
@@ -103,7 +104,7 @@ export class Link {
 
   /** The process at the other end is dead. A new one there knows nothing of this connection; else nothing answers. */
   #isDead(side: Side): void {
-    if (this.ends[other(side)].life.host.life) this.close(this.ends[side].life, false)
+    if (this.ends[other(side)].incarnation.host.incarnation) this.close(this.ends[side].incarnation, false)
     else this.interrupted()
   }
 
@@ -112,7 +113,7 @@ export class Link {
     const to = this.ends[other(side)]
     const { network } = this
     const { generation } = from
-    const delayMs = network.delayMs(from.life.host, to.life.host)
+    const delayMs = network.delayMs(from.incarnation.host, to.incarnation.host)
     let atMs = Math.max(network.schedule.nowMs, from.freeMs) + delayMs + reorderMs
     if (reorderMs === 0) {
       atMs = Math.max(atMs, from.arrivesMs)
@@ -121,11 +122,11 @@ export class Link {
     const land = () => {
       if (from.generation !== generation) return
       to.heardMs = network.schedule.nowMs
-      if (to.life.alive) network.when(to.life, arrive)
-      else network.when(from.life, () => this.#isDead(side))
+      if (to.incarnation.alive) network.when(to.incarnation, arrive)
+      else network.when(from.incarnation, () => this.#isDead(side))
     }
     network.schedule.at(atMs, () => {
-      if (from.stuck.length === 0 && !network.blocked(from.life.host, to.life.host)) land()
+      if (from.stuck.length === 0 && !network.blocked(from.incarnation.host, to.incarnation.host)) land()
       else {
         if (from.stuck.length === 0) from.stuckMs = network.schedule.nowMs
         from.stuck.push(land)
@@ -141,7 +142,7 @@ export class Link {
     this.#cutMs = sinceMs
     for (const end of this.ends) {
       network.schedule.after(network.pingTimeoutMs(), () => {
-        if (this.#cutMs === sinceMs) network.when(end.life, () => this.close(end.life, true))
+        if (this.#cutMs === sinceMs) network.when(end.incarnation, () => this.close(end.incarnation, true))
       })
       network.schedule.after(quietMs, () => this.#dialAnew(end))
     }
@@ -151,7 +152,7 @@ export class Link {
   #dialAnew(end: End): void {
     const { network } = this
     if (end.closed || (this.#cutMs === undefined && !this.isQuiet)) return
-    if (this.isQuiet) network.when(end.life, () => end.life.dialer?.again(this))
+    if (this.isQuiet) network.when(end.incarnation, () => end.incarnation.dialer?.again(this))
     network.schedule.after(againMs, () => this.#dialAnew(end))
   }
 
@@ -169,43 +170,43 @@ export class Link {
       const from = this.ends[side]
       if (from.stuck.length === 0) continue
       network.schedule.at(resentMs(from.stuckMs, network.schedule.nowMs), () => {
-        if (network.blocked(from.life.host, this.ends[other(side)].life.host)) return
+        if (network.blocked(from.incarnation.host, this.ends[other(side)].incarnation.host)) return
         for (const land of from.stuck.splice(0)) land()
       })
     }
   }
 
   /** This end gives it up, or is told that it is over; `push` sends word to the other end. */
-  close(life: Life, tell: boolean): void {
-    const side = this.sideOf(life)
+  close(incarnation: Incarnation, tell: boolean): void {
+    const side = this.sideOf(incarnation)
     const end = this.ends[side]
     const wasOpen = end.open
     end.open = false
     end.closed = true
     if (!wasOpen) return
-    const peer = this.ends[other(side)].life
+    const peer = this.ends[other(side)].incarnation
     if (tell) this.#carry(side, () => this.close(peer, false))
-    if (life.links.get(peer.id) !== this) return
-    life.links.delete(peer.id)
-    if (!life.alive) return
-    this.network.input(life, { type: 'unlinked', peer: peer.id })
-    life.dialer?.closed(peer)
+    if (incarnation.links.get(peer.id) !== this) return
+    incarnation.links.delete(peer.id)
+    if (!incarnation.alive) return
+    this.network.input(incarnation, { type: 'unlinked', peer: peer.id })
+    incarnation.dialer?.closed(peer)
   }
 
   /** This end drops the connection with all that it has sent. */
-  destroy(life: Life): void {
-    const end = this.ends[this.sideOf(life)]
+  destroy(incarnation: Incarnation): void {
+    const end = this.ends[this.sideOf(incarnation)]
     end.generation++
     end.arrivesMs = 0
     end.freeMs = 0
-    this.network.schedule.after(0, () => this.network.when(life, () => this.close(life, true)))
+    this.network.schedule.after(0, () => this.network.when(incarnation, () => this.close(incarnation, true)))
   }
 
   /** The life at this end is over. */
-  died(life: Life, how: { readonly silent: boolean; readonly lost: boolean }): void {
-    const side = this.sideOf(life)
+  died(incarnation: Incarnation, how: { readonly silent: boolean; readonly lost: boolean }): void {
+    const side = this.sideOf(incarnation)
     if (how.lost) this.ends[side].generation++
-    this.close(life, !how.silent)
+    this.close(incarnation, !how.silent)
     if (how.silent) this.interrupted()
   }
 
@@ -214,8 +215,8 @@ export class Link {
     for (const side of [0, 1] as const) {
       const end = this.ends[side]
       end.generation++
-      this.network.schedule.after(this.network.delayMs(end.life.host, end.life.host), () =>
-        this.network.when(end.life, () => this.close(end.life, true)),
+      this.network.schedule.after(this.network.delayMs(end.incarnation.host, end.incarnation.host), () =>
+        this.network.when(end.incarnation, () => this.close(end.incarnation, true)),
       )
     }
   }

@@ -1,7 +1,7 @@
 import { sizeOf, splitAll } from '../../src/core/log/block.js'
 import { parseCursor } from '../../src/core/log/cursor.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Claim, NewMessage, Owned, Position, StampedBlock } from '../../src/core/log/record.js'
+import type { DedupKey, NewMessage, Owned, Position, StampedBlock } from '../../src/core/log/record.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/step.js'
 import { Violation } from './violation.js'
@@ -89,7 +89,7 @@ export class Attempt {
     /** Of two tries with one key that are this close only one comes. */
     readonly repeatMs: number,
     /** The claim of its request, if it has a number. */
-    claim?: Claim,
+    dedupKey?: DedupKey,
   ) {
     const { channel, key } = payload
     const tries = `"try":${payload.attempts.length}`
@@ -100,9 +100,9 @@ export class Attempt {
       tail: `"p":${payload.index},${tries},"pad":"${'x'.repeat(padding)}"}`,
     }
     // A producer repeats the same content, so its tries differ in their attributes only.
-    if (claim && key?.number !== undefined)
-      this.message = { ...plain, tail: `"p":${payload.index}}`, attributes: `,${tries}`, claim, number: key.number }
-    else this.message = key ? { ...plain, claim: { user: '', key: key.name, digest: payload.digest } } : plain
+    if (dedupKey && key?.number !== undefined)
+      this.message = { ...plain, tail: `"p":${payload.index}}`, attributes: `,${tries}`, dedupKey, number: key.number }
+    else this.message = key ? { ...plain, dedupKey: { user: '', key: key.name, digest: payload.digest } } : plain
     payload.attempts.push(this)
     key?.attempts.push(this)
   }
@@ -171,8 +171,8 @@ export class Truth {
     return payload
   }
 
-  attempt(payload: Payload, by: NodeId, sentMs: number, padding: number, claim?: Claim): Attempt {
-    const attempt = new Attempt(payload, by, sentMs, padding, this.repeatMs, claim)
+  attempt(payload: Payload, by: NodeId, sentMs: number, padding: number, dedupKey?: DedupKey): Attempt {
+    const attempt = new Attempt(payload, by, sentMs, padding, this.repeatMs, dedupKey)
     this.#byTail.set(attempt.message.tail + (attempt.message.attributes ?? ''), attempt)
     return attempt
   }
@@ -254,8 +254,8 @@ export class Truth {
   }
 
   /** Learns from what a life sends where records have got their places. */
-  learn(life: NodeId, effects: readonly Effect[]): void {
-    for (const effect of effects) if (effect.type === 'send') this.#hear(life, effect.message)
+  learn(incarnation: NodeId, effects: readonly Effect[]): void {
+    for (const effect of effects) if (effect.type === 'send') this.#hear(incarnation, effect.message)
   }
 
   #hear(from: NodeId, message: PeerMessage): void {

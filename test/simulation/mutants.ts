@@ -181,7 +181,7 @@ export const mutants = {
   },
   /** A restarted node replaces its former life, even if its clock was set back. */
   livingOutranks: {
-    edits: [['if (aLives !== bLives) return aLives === true', '']],
+    edits: [['if (isFirstAlive !== isSecondAlive) return isFirstAlive === true', '']],
     caughtBy: ['clocksback', 4, 'C7'],
   },
 
@@ -265,7 +265,7 @@ export const mutants = {
   },
   /** R8: an origin is forgotten only when later messages reveal the gap to cursors that do not name it. */
   forgetLast: {
-    edits: [['later !== undefined && nowMs - later.sinceMs > laterLives * this.options.retentionMs', 'true']],
+    edits: [['later !== undefined && nowMs - later.sinceMs > gapRetentions * this.options.retentionMs', 'true']],
     caughtBy: 'otherSideForgets',
   },
   /** R8: there are never more dead origins than cursors have capacity for. */
@@ -479,12 +479,12 @@ export const mutants = {
 
   /** A key is free after the retention time, even if no other key was used since. */
   keysExpire: {
-    edits: [['!holder || this.#isOver(holder, nowMs)) return undefined', '!holder) return undefined']],
+    edits: [['!dedupRecord || this.#isOver(dedupRecord, nowMs)) return undefined', '!dedupRecord) return undefined']],
     caughtBy: 'useKeyAgain',
   },
   /** A record says up to where its node knew the keys. All nodes decide by that, not by their own options. */
   keysAgreed: {
-    edits: [['completeClaims(orderedLog.seen(), Math.ceil(options.retentionMs))', 'completeClaims(0)']],
+    edits: [['completeDedupKeys(orderedLog.seen(), Math.ceil(options.retentionMs))', 'completeDedupKeys(0)']],
     caughtBy: 'useKeyAgain',
   },
   /** A record holds its key for whole milliseconds, because frames carry no other numbers. */
@@ -494,7 +494,7 @@ export const mutants = {
   },
   /** A holder covers only numbers that are stored. A high-water mark would drop a message that was lost on the way. */
   exactRanges: {
-    edits: [['holder && holder.since <= number ? holder : undefined', 'holder']],
+    edits: [['dedupRecord && dedupRecord.since <= number ? dedupRecord : undefined', 'dedupRecord']],
     caughtBy: 'retrySkippedNumber',
   },
   /** The holder of a request covers all of its messages. */
@@ -512,7 +512,7 @@ export const mutants = {
   },
   /** A node that joins learns the range of a holder. */
   rangesTravel: {
-    edits: [['if (claim && since < number) Object.assign(copy, { since, preceding })', '']],
+    edits: [['if (dedupKey && since < number) Object.assign(copy, { since, preceding })', '']],
     caughtBy: ['producers', 1, 'key'],
   },
   /** A request waits for the previous one of its producer. */
@@ -647,7 +647,7 @@ export const mutants = {
   },
   /** A copy of a last value never overwrites a later write. */
   lastValuePlace: {
-    edits: [['as Entry).sort(byPlace)', 'as Entry)']],
+    edits: [['as Entry).sort(byOrderPosition)', 'as Entry)']],
     caughtBy: 'copyMeetsNewerValue',
   },
   /** A copy is no new message. */
@@ -657,7 +657,7 @@ export const mutants = {
   },
   /** A cursor between two values of the same Lamport time knows which of them it has passed. */
   lastValueTie: {
-    edits: [['if (this.#isBefore(place)) this.lastOrigin = origin.id', '']],
+    edits: [['if (this.#isBefore(orderPosition)) this.lastOrigin = origin.id', '']],
     caughtBy: 'pagesAcrossCopies',
   },
   /** The direct push leaves out a subscriber with several changed channels, which need one order. */
@@ -690,7 +690,7 @@ export const mutants = {
   },
   /** A cursor that lacks a carried original gets a gap. */
   lastValueGap: {
-    edits: [['comparePlaces(entry, placeOf(latest)) === 0', 'false']],
+    edits: [['compareOrderPositions(entry, orderPositionOf(latest)) === 0', 'false']],
     caughtBy: 'lateValueIsCarried',
   },
   /** A cursor that lacks an old value gets a gap. */
@@ -745,7 +745,7 @@ export const mutants = {
   },
   /** A node renews the leases of its subscribers. */
   renewLeases: {
-    edits: [['if (seat.dueMs <= nowMs) write', "if (news === 'asked') write"]],
+    edits: [['if (localSession.dueMs <= nowMs) write', "if (news === 'asked') write"]],
     caughtBy: ['presence', 43, 'presence'],
   },
   /** An announcer that was paused removes nobody at first. */
@@ -773,12 +773,12 @@ export const mutants = {
   },
   /** A node stops renewing the lease of a presence session that has left. */
   leaveEndsRenewals: {
-    edits: [['if (this.hasLeft(seat))', 'if (false)']],
+    edits: [['if (this.hasLeft(localSession))', 'if (false)']],
     caughtBy: 'leaveBehindProxy',
   },
   /** A leave waits a moment for the first lease of another tab. */
   handover: {
-    edits: [['nowMs < record.bornMs + handoverMs', 'false']],
+    edits: [['nowMs < record.acceptedAtMs + handoverMs', 'false']],
     caughtBy: 'leaveOvertakesJoin',
   },
   /** The announcer copies a state before it expires. */

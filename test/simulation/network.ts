@@ -3,7 +3,7 @@ import { countAll } from '../../src/core/log/block.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Input } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import { Link } from './link.js'
 import type { Conditions } from './scenario.js'
 import type { Schedule } from './schedule.js'
@@ -13,9 +13,9 @@ interface Parts {
   readonly hosts: readonly Host[]
   readonly conditions: Conditions
   readonly prng: Prng
-  input(life: Life, input: Input): void
+  input(incarnation: Incarnation, input: Input): void
   /** Does it now, or when the life wakes from its pause; never if it is dead. */
-  when(life: Life, run: () => void): void
+  when(incarnation: Incarnation, run: () => void): void
 }
 
 /** The shortest ping timeout of an end, as a share of the scenario's. */
@@ -56,10 +56,10 @@ export class Network {
   }
 
   isCut({ ends: [a, b] }: Link): boolean {
-    const away = (life: Life): boolean => !life.alive
-    const { host: one } = a.life
-    const { host: two } = b.life
-    return this.blocked(one, two) || this.blocked(two, one) || away(a.life) || away(b.life)
+    const away = (incarnation: Incarnation): boolean => !incarnation.alive
+    const { host: one } = a.incarnation
+    const { host: two } = b.incarnation
+    return this.blocked(one, two) || this.blocked(two, one) || away(a.incarnation) || away(b.incarnation)
   }
 
   delayMs(from: Host, to: Host): number {
@@ -128,13 +128,13 @@ export class Network {
 
   #between(a: Host, b: Host): Link[] {
     return this.#links.filter(({ ends: [one, two] }) => {
-      const { host } = one.life
-      return (host === a && two.life.host === b) || (host === b && two.life.host === a)
+      const { host } = one.incarnation
+      return (host === a && two.incarnation.host === b) || (host === b && two.incarnation.host === a)
     })
   }
 
   /** A connection from a handshake that has come through; nothing if the two have one that both ends use and hear over. */
-  connect(dialer: Life, acceptor: Life): void {
+  connect(dialer: Incarnation, acceptor: Incarnation): void {
     const known = this.#between(dialer.host, acceptor.host).some(
       (link) => link.sound && !link.isQuiet && link.joins(dialer) && link.joins(acceptor),
     )

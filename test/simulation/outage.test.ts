@@ -33,14 +33,15 @@ const outage = (seed: number, away: number, forMs: number): string | undefined =
   }
   const pass = (ms: number): void => {
     for (const end = schedule.nowMs + ms; schedule.nowMs < end; schedule.run(schedule.nowMs + publishEveryMs))
-      for (const life of world.lives) {
+      for (const incarnation of world.incarnations) {
         const publisher = {}
         waiting.add(publisher)
         const messages = [message('a', schedule.nowMs)]
-        world.input(life, { type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 })
+        world.input(incarnation, { type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 })
       }
   }
-  const views = (): string => world.lives.map((life) => life.engine.status(life.now(schedule.nowMs)).view.id).join()
+  const views = (): string =>
+    world.incarnations.map((incarnation) => incarnation.engine.status(incarnation.now(schedule.nowMs)).view.id).join()
   const cut = (by: 1 | -1): void => {
     for (const host of hosts.filter(({ index }) => index !== away)) {
       const node = hosts[away] ?? host

@@ -1,9 +1,9 @@
 import { joinPresenceName, leaseTenantOf } from '../../src/core/channels/names.js'
 import { parseCursor } from '../../src/core/log/cursor.js'
 import { coreDefaults } from '../../src/core/options.js'
-import type { Answer, Membership } from '../../src/core/step.js'
+import type { Delivery, Membership } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import { Request } from './request.js'
 import { Subscription } from './subscription.js'
 import type { Views } from './views.js'
@@ -33,7 +33,7 @@ interface Update {
   /** When a node last confirmed the update or a repeat of it. */
   storedMs: number
   /** That node, if it was cut off from some member then. The update dies with it, until its tab sends it again. */
-  keeper: Life | undefined
+  keeper: Incarnation | undefined
 }
 
 interface Listed {
@@ -51,9 +51,9 @@ class Tab {
   /**
    * When each of its presence sessions ends at the latest, as `docs/presence.md` promises. The last is the current one.
    */
-  readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Life }[] = []
+  readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Incarnation }[] = []
   isOpen = true
-  #life: Life | undefined
+  #incarnation: Incarnation | undefined
   #published = 0
   #isPublishing = false
   #update: Update | undefined
@@ -120,7 +120,7 @@ class Tab {
   }
 
   /** Remembers the member's latest update from any tab, and repeats it if a list shows an older state, as the client library does. */
-  #read({ messages }: Answer): void {
+  #read({ messages }: Delivery): void {
     const [update, list] = [this.#update, messages.at(-1)]
     const own = list && (JSON.parse(`{${list.tail}`).members as readonly Listed[]).find(({ id }) => id === this.id)
     if (!own || !this.isOpen || this.#isPublishing) return
@@ -139,7 +139,7 @@ class Tab {
 
   #endPresenceSession(): void {
     const { isCalm, world } = this.presence
-    const isNoticed = this.subscription !== undefined && this.#life !== undefined && isCalm
+    const isNoticed = this.subscription !== undefined && this.#incarnation !== undefined && isCalm
     this.ends.push({ closedMs: world.nowMs, isNoticed, leftMs: notYet })
   }
 
@@ -147,28 +147,28 @@ class Tab {
   #publish(
     name: string,
     tail: string,
-    confirmed: (version: number, keeper: Life | undefined) => void,
+    confirmed: (version: number, keeper: Incarnation | undefined) => void,
     number = this.#published++,
   ): void {
     const { world, prng, timeoutMs } = this.presence
-    const claim = { user: this.id, key: this.name, ackedBelow: number }
+    const dedupKey = { user: this.id, key: this.name, ackedBelow: number }
     const message = { tenant: leaseTenantOf(tenant), channel: name, head: '', tail, ttlMs: 2 * timeoutMs }
-    let accepter: Life | undefined
+    let accepter: Incarnation | undefined
     this.#isPublishing = true
     new Request(world, {
       host: prng.pick(world.hosts),
-      patienceMs: silenceMs,
+      waitLimitMs: silenceMs,
       deadlineMs: notYet,
       lost: 0.05,
       input: (publisher) => ({
         type: 'publish',
         publisher,
-        messages: [{ ...message, claim, number }],
+        messages: [{ ...message, dedupKey, number }],
         ack: 'all',
         minReplicas: 1,
       }),
-      emitted: (life) => {
-        accepter = life
+      emitted: (incarnation) => {
+        accepter = incarnation
       },
       got: (result) => {
         if (typeof result === 'object' && result.type === 'published' && result.outcome.ok) {
@@ -182,10 +182,10 @@ class Tab {
 
   /** Is called a few times a second. */
   check(): void {
-    const life = this.#life
-    if (!life || !this.subscription || !this.isOpen) return
+    const incarnation = this.#incarnation
+    if (!incarnation || !this.subscription || !this.isOpen) return
     const { nowMs } = this.presence.world
-    if (life.alive && life.engine.ready && life.host.pausedUntilMs <= nowMs) this.#served()
+    if (incarnation.alive && incarnation.engine.ready && incarnation.host.pausedUntilMs <= nowMs) this.#served()
     else if (nowMs - this.servedMs > silenceMs) this.#again(this.subscription, 0)
   }
 
@@ -199,7 +199,7 @@ class Tab {
     if (!old || old !== this.subscription) return
     old.cut()
     this.subscription = undefined
-    this.#life = undefined
+    this.#incarnation = undefined
     this.presence.world.schedule.after(pauseMs, () => this.#connect())
   }
 
@@ -219,15 +219,15 @@ class Tab {
       limit: 10,
       from: () => ({ last: 1 }),
       emitted: () => {},
-      placed: (_, life) => {
-        if (this.subscription === subscription) this.#life = life
+      placed: (_, incarnation) => {
+        if (this.subscription === subscription) this.#incarnation = incarnation
         this.#served()
       },
-      got: (answer) => this.#read(answer),
+      got: (delivery) => this.#read(delivery),
       ended: () => this.#again(subscription, prng.between(10, 300)),
     })
     this.subscription = subscription
-    world.schedule.after(silenceMs, () => this.#life ?? this.#again(subscription, 0))
+    world.schedule.after(silenceMs, () => this.#incarnation ?? this.#again(subscription, 0))
   }
 
   #poll(host: Host): void {
@@ -244,13 +244,13 @@ class Tab {
     } as const
     new Request(world, {
       host,
-      patienceMs: silenceMs,
+      waitLimitMs: silenceMs,
       deadlineMs: 0,
       lost: 0,
       input: (subscriber) => ({ ...poll, subscriber }),
       emitted: (_, { type }) => type === 'answer' && this.#served(),
       got: (result) => {
-        if (typeof result === 'object' && result.type === 'answer') this.#read(result.answer)
+        if (typeof result === 'object' && result.type === 'answer') this.#read(result.delivery)
         world.schedule.after(prng.between(10, 600), () => this.#connect())
       },
     })
@@ -288,10 +288,10 @@ class Watcher {
         this.sinceMs = world.nowMs
         this.members = []
       },
-      got: (answer) => {
+      got: (delivery) => {
         this.sinceMs = Math.min(this.sinceMs, world.nowMs)
-        if (answer.gap && answer.gap.oldest === undefined) this.members = []
-        this.#take(answer)
+        if (delivery.gap && delivery.gap.oldest === undefined) this.members = []
+        this.#take(delivery)
       },
       ended: again,
     })
@@ -299,7 +299,7 @@ class Watcher {
     world.schedule.after(prng.between(5000, 40_000), again)
   }
 
-  #take({ messages }: Answer): void {
+  #take({ messages }: Delivery): void {
     for (const { tail, late } of messages) {
       if (late) throw new Violation('presence', `a late list is delivered: ${tail}`)
       const members: readonly Listed[] = JSON.parse(`{${tail}`).members
@@ -367,8 +367,8 @@ export class Presence {
     else this.#troubles.push({ fromMs: nowMs - checkMs, toMs: nowMs })
   }
 
-  died(life: Life): void {
-    for (const { subscription } of [...this.#tabs, ...this.#watchers]) subscription?.died(life)
+  died(incarnation: Incarnation): void {
+    for (const { subscription } of [...this.#tabs, ...this.#watchers]) subscription?.died(incarnation)
   }
 
   addUpdate(id: string): Update {
@@ -406,26 +406,31 @@ export class Presence {
     return this.#tabs.find((tab) => tab.id === id && stays(tab))
   }
 
-  #isWell(life: Life): boolean {
+  #isWell(incarnation: Incarnation): boolean {
     const { world, views } = this
-    if (!life.engine.ready || life.host.pausedUntilMs > world.nowMs || life.resumedMs > world.nowMs - checkMs)
+    if (
+      !incarnation.engine.ready ||
+      incarnation.host.pausedUntilMs > world.nowMs ||
+      incarnation.resumedMs > world.nowMs - checkMs
+    )
       return false
-    if (!life.host.isObserver) return views.of(life).members.length === world.members.length
-    return life.engine.status(life.now(world.nowMs)).observer?.caught_up === true
+    if (!incarnation.host.isObserver) return views.of(incarnation).members.length === world.members.length
+    return incarnation.engine.status(incarnation.now(world.nowMs)).observer?.caught_up === true
   }
 
   #check(): void {
     const { world, views } = this
-    const { nowMs, lives, hosts } = world
+    const { nowMs, incarnations, hosts } = world
     world.schedule.after(checkMs, () => this.#check())
     for (const tab of this.#tabs) tab.check()
     for (const { id } of this.#tabs) {
       const sinceMs = this.#holderOf(id)?.servedSinceMs
       this.#heldSince.set(id, sinceMs === undefined ? notYet : Math.min(sinceMs, this.#heldSince.get(id) ?? notYet))
     }
-    const isUp = hosts.every(({ life, abandoned }) => life || abandoned)
+    const isUp = hosts.every(({ incarnation, abandoned }) => incarnation || abandoned)
     const isCut = hosts.some((from) => hosts.some((to) => from !== to && world.network.blocked(from, to)))
-    if (isCut || !isUp || !views.reach.isWhole || !lives.every((life) => this.#isWell(life))) this.troubled()
+    if (isCut || !isUp || !views.reach.isWhole || !incarnations.every((incarnation) => this.#isWell(incarnation)))
+      this.troubled()
     if (!this.isCalm) return
     for (const watcher of this.#watchers) if (watcher.sinceMs < nowMs - 1000) this.#judge(watcher.members)
   }
@@ -471,7 +476,7 @@ export class Presence {
    * True if all nodes that held a publish may have died: the whole cluster, or a node that confirmed the publish while
    * the others were cut off, paused or down.
    */
-  isLost(keeper: Life | undefined, confirmedMs: number): boolean {
+  isLost(keeper: Incarnation | undefined, confirmedMs: number): boolean {
     if (this.views.amnesiaMs > confirmedMs - checkMs) return true
     return keeper?.alive === false && this.views.haveAllReplicasDied(keeper, confirmedMs)
   }

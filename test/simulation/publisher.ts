@@ -2,7 +2,7 @@ import type { Outcome } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { asRead } from '../support/pieces.js'
 import type { Issued } from './chain.js'
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import { type Attempt, Key, type Payload, precedes, vectorOf } from './model.js'
 import { Request, type Result, type Settled } from './request.js'
 import type { Run } from './run.js'
@@ -162,53 +162,56 @@ export class Publisher {
     let attempts: Attempt[] = []
     new Request(world, {
       host: this.#home,
-      patienceMs: this.#prng.chance(0.3) ? this.#prng.scaled(200, 2000) : publishTimeoutMs + 3000,
+      waitLimitMs: this.#prng.chance(0.3) ? this.#prng.scaled(200, 2000) : publishTimeoutMs + 3000,
       deadlineMs: publishTimeoutMs,
       lost: scenario.load.lostAnswers,
-      input: (publisher, life) => {
-        const deps = life.engine.ready ? vectorOf(this.#run.tip(life)).vector : undefined
-        const claim = job.producer && { user: '', key: job.producer.id, ackedBelow: job.producer.ackedBelow }
+      input: (publisher, incarnation) => {
+        const deps = incarnation.engine.ready ? vectorOf(this.#run.tip(incarnation)).vector : undefined
+        const dedupKey = job.producer && { user: '', key: job.producer.id, ackedBelow: job.producer.ackedBelow }
         attempts = job.payloads.map((payload) => {
           const padding = job.host ? 0 : this.#prng.below(scenario.load.paddingMost + 1)
-          const attempt = truth.attempt(payload, life.id, world.nowMs, padding, claim)
+          const attempt = truth.attempt(payload, incarnation.id, world.nowMs, padding, dedupKey)
           attempt.deps = deps
-          attempt.isForwarded = life.host.isObserver
+          attempt.isForwarded = incarnation.host.isObserver
           return attempt
         })
         if (attempts.length > 1) truth.batches.push(attempts)
         const messages = asRead(attempts.map(({ message }) => message))
         return { type: 'publish', publisher, messages, ack: job.ack, minReplicas: job.minReplicas }
       },
-      emitted: (life, settled) => {
-        if (settled.type === 'published') this.#judge(job, attempts, life, settled.outcome)
+      emitted: (incarnation, settled) => {
+        if (settled.type === 'published') this.#judge(job, attempts, incarnation, settled.outcome)
       },
       got: (result) => this.#got(job, result),
     })
   }
 
   /** What the node says is held against it, whether or not it reaches the client. */
-  #judge(job: Job, attempts: readonly Attempt[], life: Life, outcome: Outcome): void {
+  #judge(job: Job, attempts: readonly Attempt[], incarnation: Incarnation, outcome: Outcome): void {
     if (!outcome.ok) {
       if (job.host)
-        throw new Violation('serves', `${life.host.name} does not take a publish, with all well: ${outcome.reason}`)
+        throw new Violation(
+          'serves',
+          `${incarnation.host.name} does not take a publish, with all well: ${outcome.reason}`,
+        )
       if (!outcome.unknown) for (const attempt of attempts) markRefused(attempt, outcome.code)
       return
     }
     for (const { index, code } of outcome.errors ?? []) markRefused(attempts[index] as Attempt, code)
     this.#run.acknowledged++
     this.#answeredMs.set(outcome, this.#run.world.nowMs)
-    const { isObserver } = life.host
-    const { members } = this.#run.views.of(life)
+    const { isObserver } = incarnation.host
+    const { members } = this.#run.views.of(incarnation)
     if (!isObserver && job.ack === 'all' && outcome.replicas !== members.length)
       throw new Violation('C1', `${outcome.replicas} replicas in a view of ${members.length}`)
     if (outcome.replicas < job.minReplicas)
       throw new Violation('C1', `${outcome.replicas} replicas, ${job.minReplicas} wanted`)
-    const holders = job.ack === 'all' ? members : [life.id]
-    job.told = attempts.map((attempt, i) => this.#told(job, attempt, life, outcome, i))
+    const holders = job.ack === 'all' ? members : [incarnation.id]
+    job.told = attempts.map((attempt, i) => this.#told(job, attempt, incarnation, outcome, i))
     for (const each of job.told) {
       if (each?.refused) throw new Violation('C6', `${each} is acknowledged, and subscribers have passed it`)
       if (!isObserver) each?.state(holders)
-      if (job.ack === 'all' && each) this.#run.truth.show(each, life.id, this.#run.world.nowMs)
+      if (job.ack === 'all' && each) this.#run.truth.show(each, incarnation.id, this.#run.world.nowMs)
     }
     if (job.ack === 'all') this.#inTurn(job)
     if (job.ack === 'all' && job.overlaps) this.#afterPrevious(job, job.overlaps)
@@ -226,7 +229,7 @@ export class Publisher {
   #told(
     job: Job,
     attempt: Attempt,
-    life: Life,
+    incarnation: Incarnation,
     outcome: Outcome & { readonly ok: true },
     i: number,
   ): Attempt | undefined {
@@ -253,11 +256,12 @@ export class Publisher {
     }
     const known = local ? undefined : attempt.rivals.find((other) => this.#run.mustKnow(other, attempt))
     if (known) throw new Violation('key', `${attempt} is taken for new, though ${known} has its key`)
-    if (life.host.isObserver) return local ? undefined : this.#shownAt(life, attempt, named(payload.attempts))
-    const seq = vector.get(life.id)
+    if (incarnation.host.isObserver)
+      return local ? undefined : this.#shownAt(incarnation, attempt, named(payload.attempts))
+    const seq = vector.get(incarnation.id)
     if (seq === undefined) throw new Violation('C5', `the id of ${attempt} does not name where it was stamped`)
-    if (!local) this.#run.truth.place(attempt, life.id, seq, time)
-    else if (attempt.origin === undefined) this.#run.locate(life, attempt)
+    if (!local) this.#run.truth.place(attempt, incarnation.id, seq, time)
+    else if (attempt.origin === undefined) this.#run.locate(incarnation, attempt)
     if (!local) attempt.acknowledgedMs = Math.min(attempt.acknowledgedMs, this.#run.world.nowMs)
     return attempt
   }
@@ -270,14 +274,14 @@ export class Publisher {
   }
 
   /** An observer answers once it shows the message itself: its publisher can read it there. */
-  #shownAt(life: Life, attempt: Attempt, told: Attempt | undefined): Attempt | undefined {
+  #shownAt(incarnation: Incarnation, attempt: Attempt, told: Attempt | undefined): Attempt | undefined {
     // A single member may evict a message before any frame has shown its position to the checker.
     if (!told && attempt.origin === undefined && this.#run.facts.evicts()) return undefined
     if (!told?.origin) throw new Violation('C5', `the id of ${attempt} names no try of it`)
     // A stopping node still answers publishes, and no polls.
-    const vector = life.engine.ready ? vectorOf(this.#run.tip(life)).vector : undefined
+    const vector = incarnation.engine.ready ? vectorOf(this.#run.tip(incarnation)).vector : undefined
     if (vector && (vector.get(told.origin) ?? 0) < told.seq)
-      throw new Violation('own', `${told} is acknowledged by ${life.host.name}, which does not show it`)
+      throw new Violation('own', `${told} is acknowledged by ${incarnation.host.name}, which does not show it`)
     told.acknowledgedMs = Math.min(told.acknowledgedMs, this.#run.world.nowMs)
     return told
   }

@@ -1,4 +1,4 @@
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import { leastPingTimeout } from './network.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'
@@ -21,14 +21,14 @@ const leastSuspectMs = 2000
  */
 export class Reach {
   readonly #world: World
-  readonly #viewOf: (life: Life) => View
+  readonly #viewOf: (incarnation: Incarnation) => View
   /** When a way was last cut or opened, or a node came, went or woke. */
   #changedMs = 0
   /** Between these a live node may be left out. */
   #excusedFromMs = 0
   #excusedToMs = 0
 
-  constructor(world: World, viewOf: (life: Life) => View) {
+  constructor(world: World, viewOf: (incarnation: Incarnation) => View) {
     this.#world = world
     this.#viewOf = viewOf
   }
@@ -62,23 +62,26 @@ export class Reach {
   }
 
   /** A life is about to be in a view of these members. */
-  installs(life: Life, members: readonly string[]): void {
-    const { members: lives, scenario } = this.#world
+  installs(incarnation: Incarnation, members: readonly string[]): void {
+    const { members: incarnations, scenario } = this.#world
     if ((scenario.core.suspectTimeoutMs ?? leastSuspectMs) < leastSuspectMs) return
-    const left = lives.find(({ id, leaving }) => !leaving && !members.includes(id))
+    const left = incarnations.find(({ id, leaving }) => !leaving && !members.includes(id))
     if (!left || this.#isExcused || !this.isWhole) return
     throw new Violation(
       'whole',
-      `${life.host.name} leaves out ${left.host.name}, which all can reach, at ${Math.round(this.#world.nowMs)} ms`,
+      `${incarnation.host.name} leaves out ${left.host.name}, which all can reach, at ${Math.round(this.#world.nowMs)} ms`,
     )
   }
 
   get isWhole(): boolean {
-    const { members: lives } = this.#world
-    const [first] = lives
+    const { members: incarnations } = this.#world
+    const [first] = incarnations
     if (!first) return false
     const { text, members } = this.#viewOf(first)
-    return members.length === lives.length && lives.every((life) => this.#viewOf(life).text === text)
+    return (
+      members.length === incarnations.length &&
+      incarnations.every((incarnation) => this.#viewOf(incarnation).text === text)
+    )
   }
 
   #allTalk(): boolean {
@@ -90,7 +93,10 @@ export class Reach {
 
   #runs(host: Host): boolean {
     return (
-      host.life?.leaving === false && host.slowMs === 0 && !host.weakness && host.pausedUntilMs <= this.#world.nowMs
+      host.incarnation?.leaving === false &&
+      host.slowMs === 0 &&
+      !host.weakness &&
+      host.pausedUntilMs <= this.#world.nowMs
     )
   }
 
@@ -98,6 +104,6 @@ export class Reach {
     const { network } = this.#world
     const hosts = this.#world.hosts.filter(({ isObserver }) => !isObserver)
     const isOpen = (from: Host, to: Host): boolean => !network.blocked(from, to) && !network.blocked(to, from)
-    return a === b || isOpen(a, b) || hosts.some((via) => via.life && isOpen(a, via) && isOpen(via, b))
+    return a === b || isOpen(a, b) || hosts.some((via) => via.incarnation && isOpen(a, via) && isOpen(via, b))
   }
 }

@@ -17,19 +17,23 @@ export const watchReadiness = (run: Run): void => {
   const { maxObserverLagMs, suspectTimeoutMs, retentionMs } = { ...coreDefaults, ...scenario.core }
   const check = (): void => {
     world.schedule.after(everyMs, check)
-    const { nowMs, lives } = world
+    const { nowMs, incarnations } = world
     const slowMs = Math.max(...world.hosts.map(({ slowestMs }) => slowestMs))
     const dueMs = nowMs - maxObserverLagMs - suspectTimeoutMs - noticeMs - 2 * slowMs
     const last = truth.payloads.flatMap(({ attempts }) => attempts).findLast((each) => each.acknowledgedMs < dueMs)
     if (!last?.origin || facts.mayLose(last.sentMs) || nowMs - last.sentMs > 4 * retentionMs) return
     if (facts.isCrowdedOut(last)) return
     // A member that wakes up takes itself for a part of its old view at first, and its observers believe it.
-    if (world.members.some(({ bornMs, resumedMs }) => resumedMs > Math.max(bornMs, dueMs))) return
-    for (const life of lives) {
-      if (life.host.pausedUntilMs > nowMs || !life.engine.ready) continue
-      if (life.host.isObserver) world.input(life, { type: 'tick' })
-      if (life.alive && life.engine.ready && (vectorOf(run.tip(life)).vector.get(last.origin) ?? 0) < last.seq)
-        throw new Violation('deaf', `${life.host.name} is ready without ${last}`)
+    if (world.members.some(({ acceptedAtMs, resumedMs }) => resumedMs > Math.max(acceptedAtMs, dueMs))) return
+    for (const incarnation of incarnations) {
+      if (incarnation.host.pausedUntilMs > nowMs || !incarnation.engine.ready) continue
+      if (incarnation.host.isObserver) world.input(incarnation, { type: 'tick' })
+      if (
+        incarnation.alive &&
+        incarnation.engine.ready &&
+        (vectorOf(run.tip(incarnation)).vector.get(last.origin) ?? 0) < last.seq
+      )
+        throw new Violation('deaf', `${incarnation.host.name} is ready without ${last}`)
     }
   }
   check()

@@ -1,5 +1,5 @@
 import type { Effect, Input } from '../../src/core/step.js'
-import type { Host, Life, Pending } from './life.js'
+import type { Host, Incarnation, Pending } from './incarnation.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'
 
@@ -13,12 +13,12 @@ const lateMs = 200
 
 interface Ask {
   readonly host: Host
-  input(request: Request, life: Life): Input
+  input(request: Request, incarnation: Incarnation): Input
   /** Looks on when the node emits the answer, whether or not the client ever gets it. */
-  emitted?(life: Life, settled: Settled): void
+  emitted?(incarnation: Incarnation, settled: Settled): void
   got(result: Result): void
   /** How long the client waits at most. */
-  readonly patienceMs: number
+  readonly waitLimitMs: number
   /** When the node must have answered. */
   readonly deadlineMs: number
   readonly lost: number
@@ -30,7 +30,7 @@ export class Request implements Pending {
   subscription?: object | undefined
   readonly #world: World
   readonly #ask: Ask
-  #life: Life | undefined
+  #incarnation: Incarnation | undefined
   #takenMs = 0
   #emitted = false
   #over = false
@@ -39,7 +39,7 @@ export class Request implements Pending {
     this.#world = world
     this.#ask = ask
     world.schedule.after(this.#latencyMs(), () => this.#arrive())
-    world.schedule.after(ask.patienceMs, () => this.#giveUp())
+    world.schedule.after(ask.waitLimitMs, () => this.#giveUp())
   }
 
   #latencyMs(): number {
@@ -47,18 +47,18 @@ export class Request implements Pending {
   }
 
   #arrive(): void {
-    const { life } = this.#ask.host
-    if (!life) {
+    const { incarnation } = this.#ask.host
+    if (!incarnation) {
       this.#end('unreachable')
       return
     }
-    this.#life = life
-    life.pending.add(this)
-    this.#world.when(life, () => {
+    this.#incarnation = incarnation
+    incarnation.pending.add(this)
+    this.#world.when(incarnation, () => {
       this.#takenMs = this.#world.nowMs
       // An observer that has just woken up finds out first that it has slept.
-      if (life.host.isObserver) this.#world.input(life, { type: 'tick' })
-      this.#world.input(life, this.#ask.input(this, life))
+      if (incarnation.host.isObserver) this.#world.input(incarnation, { type: 'tick' })
+      this.#world.input(incarnation, this.#ask.input(this, incarnation))
     })
   }
 
@@ -70,26 +70,26 @@ export class Request implements Pending {
   #giveUp(): void {
     if (this.#over) return
     this.#end('unknown')
-    const life = this.#life
-    if (life && !this.#emitted)
-      this.#world.when(life, () => this.#world.input(life, { type: 'cancel', subscriber: this }))
+    const incarnation = this.#incarnation
+    if (incarnation && !this.#emitted)
+      this.#world.when(incarnation, () => this.#world.input(incarnation, { type: 'cancel', subscriber: this }))
   }
 
   /** The node's answer leaves the node. */
-  emit(life: Life, settled: Settled): void {
-    if (this.#emitted) throw new Violation('C7', `answered twice by ${life.host.name}`)
+  emit(incarnation: Incarnation, settled: Settled): void {
+    if (this.#emitted) throw new Violation('C7', `answered twice by ${incarnation.host.name}`)
     this.#emitted = true
-    life.pending.delete(this)
-    this.#judgeTime(life)
-    this.#ask.emitted?.(life, settled)
+    incarnation.pending.delete(this)
+    this.#judgeTime(incarnation)
+    this.#ask.emitted?.(incarnation, settled)
     if (this.#world.prng.chance(this.#ask.lost)) return
     this.#world.schedule.after(this.#latencyMs(), () => this.#end(settled))
   }
 
-  #judgeTime(life: Life): void {
+  #judgeTime(incarnation: Incarnation): void {
     const { nowMs } = this.#world
-    const since = Math.max(this.#takenMs, life.resumedMs)
-    if (this.#takenMs > 0 && nowMs > since + this.#ask.deadlineMs + lateMs + life.host.slowestMs)
+    const since = Math.max(this.#takenMs, incarnation.resumedMs)
+    if (this.#takenMs > 0 && nowMs > since + this.#ask.deadlineMs + lateMs + incarnation.host.slowestMs)
       throw new Violation('C7', `answered after ${(nowMs - since).toFixed(0)} of ${this.#ask.deadlineMs} ms`)
   }
 

@@ -2,16 +2,16 @@ import { patternName } from '../../src/core/channels/names.js'
 import { splitAll } from '../../src/core/log/block.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
-import type { Answer, Effect, From } from '../../src/core/step.js'
+import type { Delivery, Effect, From } from '../../src/core/step.js'
 import { Prng } from '../../src/verify/prng.js'
 import { differs } from './both-ways.js'
 import type { Given, Issued, RunFacts } from './chain.js'
 import { Crowding } from './crowding.js'
 import { Features } from './features.js'
 import { Follower } from './follower.js'
+import type { Incarnation } from './incarnation.js'
 import { Inject } from './inject.js'
 import { LastValue } from './last-values.js'
-import type { Life } from './life.js'
 import { type Attempt, isChecked, Key, Truth, vectorOf } from './model.js'
 import { Presence } from './presence.js'
 import { Publisher } from './publisher.js'
@@ -35,7 +35,7 @@ export interface Kept {
 /** Asks an engine directly, besides all clients, and leaves no trace. */
 class Probe {
   subscription?: object | undefined
-  answer: Answer | undefined
+  delivery: Delivery | undefined
 }
 
 /** Keys are looked through now and then, not at the very moment at which they expire. */
@@ -105,22 +105,22 @@ export class Run {
       evicts: () => evicts(scenario) || this.truth.payloads.length >= 1000,
     }
     this.world.witness = {
-      started: (life) => this.views.started(life),
-      died: (life) => {
-        this.views.died(life)
-        for (const follower of this.followers) follower.died(life)
-        this.features?.died(life)
-        this.presence?.died(life)
+      started: (incarnation) => this.views.started(incarnation),
+      died: (incarnation) => {
+        this.views.died(incarnation)
+        for (const follower of this.followers) follower.died(incarnation)
+        this.features?.died(incarnation)
+        this.presence?.died(incarnation)
       },
-      stepped: (life, effects, input) => {
-        if (input.type === 'received') this.#forwarded(life, input.message)
-        this.truth.learn(life.id, effects)
-        this.views.stepped(life, effects)
-        this.#weakHostRules?.stepped(life, effects, input)
-        if (scenario.observers > 0 && !life.host.isObserver) this.#state(life, effects)
+      stepped: (incarnation, effects, input) => {
+        if (input.type === 'received') this.#forwarded(incarnation, input.message)
+        this.truth.learn(incarnation.id, effects)
+        this.views.stepped(incarnation, effects)
+        this.#weakHostRules?.stepped(incarnation, effects, input)
+        if (scenario.observers > 0 && !incarnation.host.isObserver) this.#state(incarnation, effects)
       },
       changed: () => this.views.reach.changed(),
-      done: (life, effect) => this.#done(life, effect),
+      done: (incarnation, effect) => this.#done(incarnation, effect),
     }
     const start = this.prng.fork('start')
     for (const host of this.world.hosts)
@@ -156,16 +156,16 @@ export class Run {
   }
 
   /** A member takes what an observer passes on. */
-  #forwarded(life: Life, message: PeerMessage): void {
-    if (message.type !== 'forward' || life.host.isObserver) return
+  #forwarded(incarnation: Incarnation, message: PeerMessage): void {
+    if (message.type !== 'forward' || incarnation.host.isObserver) return
     for (const newMessage of splitAll(message.messages))
-      if (isChecked(newMessage)) this.truth.of(newMessage).by = life.id
+      if (isChecked(newMessage)) this.truth.of(newMessage).by = incarnation.id
   }
 
   /** What a member tells observers is held by all members of its view (promise 4). */
-  #state(life: Life, effects: readonly Effect[]): void {
-    const { members } = this.views.of(life)
-    const observers = this.world.lives.filter(({ host }) => host.isObserver)
+  #state(incarnation: Incarnation, effects: readonly Effect[]): void {
+    const { members } = this.views.of(incarnation)
+    const observers = this.world.incarnations.filter(({ host }) => host.isObserver)
     for (const effect of effects) {
       if (effect.type !== 'send' || !observers.some(({ id }) => effect.to.includes(id))) continue
       const { message } = effect
@@ -196,92 +196,92 @@ export class Run {
     return ageMs > 1.1 * longestMs + keySlackMs && second.knew(first)
   }
 
-  #done(life: Life, effect: Effect): void {
+  #done(incarnation: Incarnation, effect: Effect): void {
     switch (effect.type) {
       case 'answer':
         for (const subscriber of effect.subscribers)
-          if (subscriber instanceof Request || subscriber instanceof Subscription) subscriber.emit(life, effect)
+          if (subscriber instanceof Request || subscriber instanceof Subscription) subscriber.emit(incarnation, effect)
         break
       case 'push':
         for (const subscriber of effect.subscribers)
-          if (subscriber instanceof Subscription) subscriber.emit(life, effect)
+          if (subscriber instanceof Subscription) subscriber.emit(incarnation, effect)
         break
       case 'subscribed':
-        if (effect.subscriber instanceof Subscription) effect.subscriber.emit(life, effect)
+        if (effect.subscriber instanceof Subscription) effect.subscriber.emit(incarnation, effect)
         break
       case 'refuse':
         if (effect.subscriber instanceof Request || effect.subscriber instanceof Subscription)
-          effect.subscriber.emit(life, effect)
+          effect.subscriber.emit(incarnation, effect)
         break
       case 'published':
-        if (effect.publisher instanceof Request) effect.publisher.emit(life, effect)
+        if (effect.publisher instanceof Request) effect.publisher.emit(incarnation, effect)
         break
       case 'report':
         if (effect.report.event === 'view_installed') this.presence?.troubled()
         if (effect.report.event === 'request_failed') {
           const error = String(effect.report.detail?.error)
-          throw new Violation(error.includes(differs) ? 'direct' : 'throw', `${life.host.name}: ${error}`)
+          throw new Violation(error.includes(differs) ? 'direct' : 'throw', `${incarnation.host.name}: ${error}`)
         }
         if (effect.report.event === 'invariant_broken') {
           const [rule = '', detail] = String(effect.report.detail?.invariant).split(': ')
-          throw new Violation(rule, `${life.host.name}: ${detail}`)
+          throw new Violation(rule, `${incarnation.host.name}: ${detail}`)
         }
         break
     }
   }
 
   /** Checks that every member of the view holds each delivered message (promise 4). */
-  vouch(life: Life, answer: Answer): Given {
-    const { members } = this.views.of(life)
-    for (const delivered of answer.messages) {
+  vouch(incarnation: Incarnation, delivery: Delivery): Given {
+    const { members } = this.views.of(incarnation)
+    for (const delivered of delivery.messages) {
       const attempt = this.truth.of(delivered)
-      if (attempt.origin === undefined) this.locate(life, attempt)
-      if (!life.host.isObserver) attempt.state(members)
-      this.truth.show(attempt, life.id, this.world.nowMs)
+      if (attempt.origin === undefined) this.locate(incarnation, attempt)
+      if (!incarnation.host.isObserver) attempt.state(members)
+      this.truth.show(attempt, incarnation.id, this.world.nowMs)
     }
-    const given = { by: life.id, atMs: this.world.nowMs }
-    if (!answer.gap && !vectorOf(answer.cursor).hasHash) return given
+    const given = { by: incarnation.id, atMs: this.world.nowMs }
+    if (!delivery.gap && !vectorOf(delivery.cursor).hasHash) return given
     // A stopping node answers waiting requests and accepts no new ones.
-    if (!['ready', 'frozen'].includes(life.engine.status(life.now(this.world.nowMs)).state)) return given
+    if (!['ready', 'frozen'].includes(incarnation.engine.status(incarnation.now(this.world.nowMs)).state)) return given
     return {
       ...given,
-      tip: vectorOf(this.tip(life)).vector,
-      kept: new Set(this.kept(life).map(({ attempt }) => attempt)),
+      tip: vectorOf(this.tip(incarnation)).vector,
+      kept: new Set(this.kept(incarnation).map(({ attempt }) => attempt)),
     }
   }
 
   /** The cursor of all that this life has shown. */
-  tip(life: Life): string {
-    return this.ask(life, 'now', 1).cursor
+  tip(incarnation: Incarnation): string {
+    return this.ask(incarnation, 'now', 1).cursor
   }
 
   /** All that a node keeps, in the order it gives it. */
-  kept(life: Life): Kept[] {
+  kept(incarnation: Incarnation): Kept[] {
     const kept: Kept[] = []
-    let answer = this.ask(life, 'earliest', 1_000_000)
-    while (answer.messages.length > 0) {
-      for (const delivered of answer.messages) kept.push({ attempt: this.truth.of(delivered), id: delivered.id })
-      answer = this.ask(life, { cursor: answer.cursor }, 1_000_000)
+    let delivery = this.ask(incarnation, 'earliest', 1_000_000)
+    while (delivery.messages.length > 0) {
+      for (const delivered of delivery.messages) kept.push({ attempt: this.truth.of(delivered), id: delivered.id })
+      delivery = this.ask(incarnation, { cursor: delivery.cursor }, 1_000_000)
     }
     return kept
   }
 
   /** Finds out where a message was stamped that has never been on a wire, from its id. */
-  locate(life: Life, attempt: Attempt): void {
-    const id = this.kept(life).find((each) => each.attempt === attempt)?.id
+  locate(incarnation: Incarnation, attempt: Attempt): void {
+    const id = this.kept(incarnation).find((each) => each.attempt === attempt)?.id
     if (id === undefined) return
     const { vector, time } = vectorOf(id)
     this.truth.place(attempt, attempt.by, vector.get(attempt.by) ?? 0, time)
   }
 
-  ask(life: Life, from: From, limit: number): Answer {
+  ask(incarnation: Incarnation, from: From, limit: number): Delivery {
     const subscriber = new Probe()
     const { channels, world } = this
     const poll = { type: 'poll', subscriber, tenant: 'd', channels, from, limit, waitMs: 0 } as const
-    for (const effect of life.engine.step(poll, life.now(world.nowMs)))
-      if (effect.type === 'answer') subscriber.answer = effect.answer
-    if (!subscriber.answer) throw new Violation('C7', `${life.host.name} does not answer`)
-    return subscriber.answer
+    for (const effect of incarnation.engine.step(poll, incarnation.now(world.nowMs)))
+      if (effect.type === 'answer') subscriber.delivery = effect.delivery
+    if (!subscriber.delivery) throw new Violation('C7', `${incarnation.host.name} does not answer`)
+    return subscriber.delivery
   }
 }
 

@@ -1,6 +1,14 @@
 import type { CoreOptions } from '../../src/core/options.js'
 import { Prng } from '../../src/verify/prng.js'
-import { type Fault, type FaultKind, faultKinds, manyLives, pausesInARow, planFaults, weakLife } from './faults.js'
+import {
+  type Fault,
+  type FaultKind,
+  faultKinds,
+  manyIncarnations,
+  pausesInARow,
+  planFaults,
+  weakIncarnation,
+} from './faults.js'
 
 /** Delays and faults of the network. */
 export interface Conditions {
@@ -110,7 +118,7 @@ const smallCaps = (prng: Prng): Partial<CoreOptions> => ({
   ...(prng.chance(0.5) ? { retentionBytes: prng.whole(2000, 20_000) } : {}),
   ...(prng.chance(0.4) ? { unacknowledgedBytes: prng.whole(1500, 6000) } : {}),
   ...(prng.chance(0.4) ? { frameBytes: prng.whole(300, 3000) } : {}),
-  ...(prng.chance(0.4) ? { answerBytes: prng.whole(100, 2000) } : {}),
+  ...(prng.chance(0.4) ? { deliveryBytes: prng.whole(100, 2000) } : {}),
   ...(prng.chance(0.3) ? { queueMax: prng.whole(1, 8) } : {}),
 })
 
@@ -266,9 +274,9 @@ export const profiles: { readonly [name: string]: Tuning } = {
     load: () => ({ subscribers: 2, publishEveryMs: 5, publishers: 4, batches: true, hasConflicts: true }),
   },
   /** A node restarts more often than a cursor can name. */
-  lives: {
+  incarnations: {
     kinds: () => [],
-    faults: (hosts, prng) => manyLives(hosts, 70, prng),
+    faults: (hosts, prng) => manyIncarnations(hosts, 70, prng),
     hosts: (prng) => prng.whole(2, 4),
     core: (prng) => ({
       bootstrapMs: 300,
@@ -457,7 +465,7 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
     load: { ...loadOf(prng.fork('load')), ...tuning.load?.(prng.fork('load')) },
     faults: [
       ...(tuning.faults?.(hosts, prng.fork('plan')) ?? []),
-      ...(weakHost === undefined ? [] : weakLife(weakHost, healMs, prng.fork('weak life'))),
+      ...(weakHost === undefined ? [] : weakIncarnation(weakHost, healMs, prng.fork('weak life'))),
       ...planFaults({ kinds: tuning.kinds(prng.fork('kinds')), ...plan }, prng.fork('plan')),
     ],
   }

@@ -70,7 +70,7 @@ const unfold = (run: Run): void => {
   const kept = keptByAll(run)
   run.features?.finish()
   run.lastValue?.finish()
-  const alive = new Set(run.world.lives.map(({ id }) => id))
+  const alive = new Set(run.world.incarnations.map(({ id }) => id))
   for (const subscriber of [...run.subscribers, ...run.followers]) {
     subscriber.chain.finish(kept, subscriber.start === 'earliest')
     // Tryton's clients learn of a gap with the next message, and there may be none.
@@ -89,15 +89,15 @@ const settle = (run: Run, untilMs: number): void => {
 /** All subscribers get to the end. */
 const drain = (run: Run): void => {
   const { schedule } = run.world
-  const [life] = run.world.lives
-  if (!life) return
+  const [incarnation] = run.world.incarnations
+  if (!incarnation) return
   const subscribers = [...run.subscribers, ...run.followers]
   for (const subscriber of subscribers) subscriber.drain()
   run.features?.drain()
   const untilMs = schedule.nowMs + drainMs
   for (;;) {
     // Dead origins may be forgotten meanwhile.
-    const { vector } = vectorOf(run.tip(life))
+    const { vector } = vectorOf(run.tip(incarnation))
     const kept = stillKept(run)
     const behind = subscribers.find((subscriber) => !subscriber.hasReached(vector, kept))
     if (!behind && (run.features?.hasEnded ?? true)) return
@@ -105,7 +105,7 @@ const drain = (run: Run): void => {
     if (behind && schedule.nowMs > untilMs)
       throw new Violation(
         'C7',
-        `${behind.chain.name} does not get to the end: ${behind.chain.cursor} of ${run.tip(life)}, without ${behind.chain.misses(kept)}`,
+        `${behind.chain.name} does not get to the end: ${behind.chain.cursor} of ${run.tip(incarnation)}, without ${behind.chain.misses(kept)}`,
       )
     schedule.run(schedule.nowMs + stepMs)
   }

@@ -1,7 +1,7 @@
-import type { Answer, From, Poll } from '../../src/core/step.js'
+import type { Delivery, From, Poll } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { Chain, type Given, type Issued } from './chain.js'
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import type { Attempt, Vector } from './model.js'
 import { Request, type Result, type Settled } from './request.js'
 import type { Run } from './run.js'
@@ -27,7 +27,7 @@ export class Subscriber {
   #home: Host
   #draining = false
   /** Which life has given an answer, and when. */
-  readonly #given = new WeakMap<Answer, Given>()
+  readonly #given = new WeakMap<Delivery, Given>()
 
   constructor(
     run: Run,
@@ -67,17 +67,17 @@ export class Subscriber {
     const waitMs = this.#draining ? 0 : this.#waitMs
     new Request(world, {
       host: this.#home,
-      patienceMs: this.#prng.chance(0.1) ? this.#prng.scaled(20, 1000) : waitMs + 2000,
+      waitLimitMs: this.#prng.chance(0.1) ? this.#prng.scaled(20, 1000) : waitMs + 2000,
       deadlineMs: waitMs,
       lost: this.#draining ? 0 : scenario.load.lostAnswers,
-      input: (subscriber, life) => this.#input(subscriber, life, waitMs),
-      emitted: (life, settled) => this.#vouch(life, settled),
+      input: (subscriber, incarnation) => this.#input(subscriber, incarnation, waitMs),
+      emitted: (incarnation, settled) => this.#vouch(incarnation, settled),
       got: (result) => this.#got(result),
     })
   }
 
-  #input(subscriber: Request, life: Life, waitMs: number): Poll {
-    const from = subscriber.over ? 'now' : this.#from(life)
+  #input(subscriber: Request, incarnation: Incarnation, waitMs: number): Poll {
+    const from = subscriber.over ? 'now' : this.#from(incarnation)
     const poll: Poll = {
       type: 'poll',
       subscriber,
@@ -90,7 +90,7 @@ export class Subscriber {
     return this.#tryton ? { ...poll, lenientMs: recentMs } : poll
   }
 
-  #from(life: Life): From {
+  #from(incarnation: Incarnation): From {
     if (this.chain.cursor !== undefined) return { cursor: this.chain.cursor }
     switch (this.start) {
       case 'earliest':
@@ -99,7 +99,7 @@ export class Subscriber {
         return { recentMs }
       case 'now':
         // What it can't be missing starts where the node is at this moment.
-        if (life.engine.ready) this.chain.base(this.#run.tip(life), this.#run.world.nowMs)
+        if (incarnation.engine.ready) this.chain.base(this.#run.tip(incarnation), this.#run.world.nowMs)
         return 'now'
       case 'published':
         return this.#borrow(this.#prng.pick(this.#run.publishers).ids)
@@ -116,15 +116,15 @@ export class Subscriber {
     return { cursor: cursor.text }
   }
 
-  #vouch(life: Life, settled: Settled): void {
-    if (settled.type === 'answer') this.#given.set(settled.answer, this.#run.vouch(life, settled.answer))
+  #vouch(incarnation: Incarnation, settled: Settled): void {
+    if (settled.type === 'answer') this.#given.set(settled.delivery, this.#run.vouch(incarnation, settled.delivery))
   }
 
   #got(result: Result): void {
     let pauseMs = this.#prng.scaled(1, 300)
     if (result === 'unreachable' && this.#prng.chance(0.3)) this.#home = this.#prng.pick(this.#run.world.hosts)
     if (typeof result !== 'string' && result.type === 'answer') {
-      this.#take(result.answer)
+      this.#take(result.delivery)
       pauseMs = this.#draining ? 1 : this.#prng.chance(0.5) ? 0 : this.#prng.scaled(1, 500)
     } else if (typeof result !== 'string' && result.type === 'refuse') {
       if (!['not_ready', 'draining', 'overloaded'].includes(result.code))
@@ -133,16 +133,16 @@ export class Subscriber {
     this.#run.world.schedule.after(pauseMs, () => this.#poll())
   }
 
-  #take(answer: Answer): void {
-    const { messages } = answer
+  #take(delivery: Delivery): void {
+    const { messages } = delivery
     if (messages.length > this.#limit) throw new Violation('C2', `${messages.length} messages, ${this.#limit} wanted`)
     if (this.#tryton && messages.length === 0) return
     const some = messages.length > 0 && (this.#tryton || this.#prng.chance(0.15))
     const taken = some ? this.#prng.whole(1, messages.length) : messages.length
-    const cursor = some ? messages[taken - 1]?.id : answer.cursor
-    const given = this.#given.get(answer)
+    const cursor = some ? messages[taken - 1]?.id : delivery.cursor
+    const given = this.#given.get(delivery)
     if (!given) throw new Violation('simulator', 'an answer that nobody gave')
-    this.chain.accept(answer, { taken, cursor: cursor ?? answer.cursor, ...given })
-    if (this.#prng.chance(0.05)) this.#run.cursors.push({ text: cursor ?? answer.cursor, atMs: given.atMs })
+    this.chain.accept(delivery, { taken, cursor: cursor ?? delivery.cursor, ...given })
+    if (this.#prng.chance(0.05)) this.#run.cursors.push({ text: cursor ?? delivery.cursor, atMs: given.atMs })
   }
 }

@@ -1,6 +1,6 @@
-import type { Answer, Effect, From, Membership } from '../../src/core/step.js'
+import type { Delivery, Effect, From, Membership } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import type { World } from './world.js'
 
 interface Wanted {
@@ -10,12 +10,12 @@ interface Wanted {
   readonly memberships?: readonly Membership[]
   /** How much of its own the stream reads at a time. */
   readonly limit: number
-  from(life: Life): From
+  from(incarnation: Incarnation): From
   /** Looks on when the node emits it, whether or not the client ever gets it. */
-  emitted(life: Life, answer: Answer): void
+  emitted(incarnation: Incarnation, delivery: Delivery): void
   /** It began here. */
-  placed(cursor: string, life: Life): void
-  got(answer: Answer): void
+  placed(cursor: string, incarnation: Incarnation): void
+  got(delivery: Delivery): void
   /** No more will come. */
   ended(why: string): void
 }
@@ -31,7 +31,7 @@ export class Subscription {
   readonly #world: World
   readonly #prng: Prng
   readonly #wanted: Wanted
-  #life: Life | undefined
+  #incarnation: Incarnation | undefined
   /** Where the stream is, as the shell knows it. */
   #cursor: string | undefined
   #full = false
@@ -56,18 +56,18 @@ export class Subscription {
     this.#world.schedule.after(this.#latencyMs(), () => this.#close())
   }
 
-  emit(life: Life, effect: Effect): void {
+  emit(incarnation: Incarnation, effect: Effect): void {
     if (this.#over) return
     switch (effect.type) {
       case 'subscribed':
-        if (this.#cursor === undefined) this.#place(effect.cursor, life)
+        if (this.#cursor === undefined) this.#place(effect.cursor, incarnation)
         break
       case 'push':
         if (this.#full) this.#missed = true
-        else if (!this.#missed) this.#give(life, effect.answer)
+        else if (!this.#missed) this.#give(incarnation, effect.delivery)
         break
       case 'answer':
-        if (!this.#missed) this.#give(life, effect.answer)
+        if (!this.#missed) this.#give(incarnation, effect.delivery)
         this.#world.schedule.after(this.#prng.scaled(0.1, 20), () => this.#poll())
         break
       case 'refuse':
@@ -77,8 +77,8 @@ export class Subscription {
   }
 
   /** Some life has died: perhaps the one that it hung on. */
-  died(life: Life): void {
-    if (life === this.#life) this.#world.schedule.after(this.#latencyMs(), () => this.#end('unreachable'))
+  died(incarnation: Incarnation): void {
+    if (incarnation === this.#incarnation) this.#world.schedule.after(this.#latencyMs(), () => this.#end('unreachable'))
   }
 
   #latencyMs(): number {
@@ -86,25 +86,25 @@ export class Subscription {
   }
 
   #begin(): void {
-    const { life } = this.#wanted.host
-    if (!life) {
+    const { incarnation } = this.#wanted.host
+    if (!incarnation) {
       this.#end('unreachable')
       return
     }
-    this.#life = life
+    this.#incarnation = incarnation
     this.#poll()
     this.#world.schedule.after(this.#prng.scaled(50, 3000), () => this.#refreshCursors())
   }
 
   #poll(): void {
-    const life = this.#life
-    if (!life || this.#over) return
-    this.#world.when(life, () => {
+    const incarnation = this.#incarnation
+    if (!incarnation || this.#over) return
+    this.#world.when(incarnation, () => {
       if (this.#over) return
       this.#missed = false
-      const from = this.#cursor === undefined ? this.#wanted.from(life) : { cursor: this.#cursor }
+      const from = this.#cursor === undefined ? this.#wanted.from(incarnation) : { cursor: this.#cursor }
       const { tenant = 'd', channels, memberships, limit } = this.#wanted
-      this.#world.input(life, {
+      this.#world.input(incarnation, {
         type: 'poll',
         subscriber: this,
         tenant,
@@ -119,23 +119,23 @@ export class Subscription {
   }
 
   #refreshCursors(): void {
-    const life = this.#life
-    if (!life || this.#over) return
-    this.#world.when(life, () => this.#world.input(life, { type: 'refreshCursors', subscribers: [this] }))
+    const incarnation = this.#incarnation
+    if (!incarnation || this.#over) return
+    this.#world.when(incarnation, () => this.#world.input(incarnation, { type: 'refreshCursors', subscribers: [this] }))
     this.#world.schedule.after(this.#prng.scaled(50, 1000), () => this.#refreshCursors())
   }
 
-  #place(cursor: string, life: Life): void {
+  #place(cursor: string, incarnation: Incarnation): void {
     this.#cursor = cursor
-    this.#wanted.placed(cursor, life)
+    this.#wanted.placed(cursor, incarnation)
   }
 
-  #give(life: Life, answer: Answer): void {
-    this.#cursor = answer.cursor
-    this.#wanted.emitted(life, answer)
+  #give(incarnation: Incarnation, delivery: Delivery): void {
+    this.#cursor = delivery.cursor
+    this.#wanted.emitted(incarnation, delivery)
     this.#arrivesMs = Math.max(this.#arrivesMs, this.#world.nowMs + this.#latencyMs())
     this.#world.schedule.at(this.#arrivesMs, () => {
-      if (!this.#cut) this.#wanted.got(answer)
+      if (!this.#cut) this.#wanted.got(delivery)
     })
     if (this.#prng.chance(0.05)) this.#fill()
   }
@@ -150,10 +150,11 @@ export class Subscription {
   }
 
   #close(): void {
-    const life = this.#life
+    const incarnation = this.#incarnation
     if (this.#over) return
     this.#over = true
-    if (life) this.#world.when(life, () => this.#world.input(life, { type: 'cancel', subscriber: this }))
+    if (incarnation)
+      this.#world.when(incarnation, () => this.#world.input(incarnation, { type: 'cancel', subscriber: this }))
   }
 
   #end(why: string): void {

@@ -3,7 +3,7 @@ import type { NodeId } from '../../src/core/log/node-id.js'
 import type { OrderedLog } from '../../src/core/log/ordered-log.js'
 import { type PeerMessage, viewText } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/step.js'
-import type { Life } from './life.js'
+import type { Incarnation } from './incarnation.js'
 import { Reach } from './reach.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'
@@ -34,58 +34,64 @@ export class Views {
    */
   #hasLostMajority = false
   readonly #world: World
-  readonly #views = new Map<Life, View>()
+  readonly #views = new Map<Incarnation, View>()
   /** The proposed members of each view. Nothing is sent for a view of one. */
   readonly #proposed = new Map<string, readonly NodeId[]>()
-  readonly #ready = new Set<Life>()
+  readonly #ready = new Set<Incarnation>()
   /** Living nodes that have been ready. They hold the messages of the cluster. */
-  readonly #holders = new Set<Life>()
+  readonly #holders = new Set<Incarnation>()
   /** Every view that a node has installed, oldest first. */
-  readonly #history: { readonly atMs: number; readonly life: Life; readonly members: readonly NodeId[] }[] = []
+  readonly #history: {
+    readonly atMs: number
+    readonly incarnation: Incarnation
+    readonly members: readonly NodeId[]
+  }[] = []
   readonly reach: Reach
 
   constructor(world: World) {
     this.#world = world
-    this.reach = new Reach(world, (life) => this.of(life))
+    this.reach = new Reach(world, (incarnation) => this.of(incarnation))
   }
 
-  started(life: Life): void {
-    if (life.host.isObserver) return
-    this.#views.set(life, { text: life.id, members: [life.id] })
+  started(incarnation: Incarnation): void {
+    if (incarnation.host.isObserver) return
+    this.#views.set(incarnation, { text: incarnation.id, members: [incarnation.id] })
     // A founder is ready before its first step.
-    this.stepped(life, [])
+    this.stepped(incarnation, [])
   }
 
   /**
    * If the last node that was ever ready dies, all messages and keys are lost. The order continues by the wall clock
    * (R1). If clocks differ, or a new node or an observer has copied a part, clients cannot distinguish this from a split.
    */
-  died(life: Life): void {
-    if (life.host.isObserver) return
-    this.#dead.push(life.id)
-    const hadVote = this.#hasVote(life)
-    this.#views.delete(life)
-    this.#ready.delete(life)
-    const wasHolder = this.#holders.delete(life)
-    if (hadVote) this.#checkMajority(life)
+  died(incarnation: Incarnation): void {
+    if (incarnation.host.isObserver) return
+    this.#dead.push(incarnation.id)
+    const hadVote = this.#hasVote(incarnation)
+    this.#views.delete(incarnation)
+    this.#ready.delete(incarnation)
+    const wasHolder = this.#holders.delete(incarnation)
+    if (hadVote) this.#checkMajority(incarnation)
     if (!wasHolder || this.#holders.size > 0) return
     this.amnesiaMs = this.#world.nowMs
     for (const id of this.#dead) this.former.add(id)
     const { skewMs, faults, observers } = this.#world.scenario
-    const isKnown = this.#world.members.some((other) => other !== life)
+    const isKnown = this.#world.members.some((other) => other !== incarnation)
     const clocksDiffer = skewMs > 0 || faults.some(({ kind }) => kind === 'jump' || kind === 'ntp')
     if (!this.#isApart && (isKnown || observers > 0 || clocksDiffer))
-      this.#splits(`with ${life.host.name} the last ready node dies`)
+      this.#splits(`with ${incarnation.host.name} the last ready node dies`)
   }
 
   /** A node votes from its first view with other nodes on, which may come before it is ready. */
-  #hasVote(life: Life): boolean {
-    return this.#holders.has(life) || this.of(life).members.length > 1
+  #hasVote(incarnation: Incarnation): boolean {
+    return this.#holders.has(incarnation) || this.of(incarnation).members.length > 1
   }
 
   /** This node has died, or has said goodbye, after which it takes part in no view. */
-  #checkMajority({ host }: Life): void {
-    const remembering = [...this.#views.keys()].filter((life) => this.#hasVote(life) && !life.leaving).length
+  #checkMajority({ host }: Incarnation): void {
+    const remembering = [...this.#views.keys()].filter(
+      (incarnation) => this.#hasVote(incarnation) && !incarnation.leaving,
+    ).length
     if (this.#quorum === 1 || this.#world.scenario.hosts - remembering < this.#quorum) return
     this.#hasLostMajority = true
     this.#splits(`with ${host.name}, a majority has lost its memory`)
@@ -100,11 +106,11 @@ export class Views {
    * True if no running node can have a record that `keeper` confirmed at `confirmedMs`. The record reaches the members
    * of the keeper's view, and then everyone who installs a view together with one of them.
    */
-  haveAllReplicasDied(keeper: Life, confirmedMs: number): boolean {
-    const view = this.#history.findLast(({ atMs, life }) => life === keeper && atMs <= confirmedMs)
+  haveAllReplicasDied(keeper: Incarnation, confirmedMs: number): boolean {
+    const view = this.#history.findLast(({ atMs, incarnation }) => incarnation === keeper && atMs <= confirmedMs)
     const replicas = new Set(view?.members ?? [keeper.id])
-    for (const { atMs, life, members } of this.#history)
-      if (atMs > confirmedMs && members.some((id) => replicas.has(id))) replicas.add(life.id)
+    for (const { atMs, incarnation, members } of this.#history)
+      if (atMs > confirmedMs && members.some((id) => replicas.has(id))) replicas.add(incarnation.id)
     return !this.#world.members.some(({ id }) => replicas.has(id))
   }
 
@@ -116,22 +122,22 @@ export class Views {
     return this.#splitEndMs === Number.POSITIVE_INFINITY
   }
 
-  of(life: Life): View {
-    return this.#views.get(life) ?? { text: life.id, members: [life.id] }
+  of(incarnation: Incarnation): View {
+    return this.#views.get(incarnation) ?? { text: incarnation.id, members: [incarnation.id] }
   }
 
-  stepped(life: Life, effects: readonly Effect[]): void {
-    if (life.host.isObserver) return
+  stepped(incarnation: Incarnation, effects: readonly Effect[]): void {
+    if (incarnation.host.isObserver) return
     for (const effect of effects) if (effect.type === 'send') this.#hear(effect.message)
     if (effects.some((effect) => effect.type === 'report' && effect.report.event === 'memory_lost'))
-      this.#outlived(life)
-    if (life.leaving && !this.#isApart) this.#checkMajority(life)
-    const ready = life.engine.ready
+      this.#outlived(incarnation)
+    if (incarnation.leaving && !this.#isApart) this.#checkMajority(incarnation)
+    const ready = incarnation.engine.ready
     const installed = effects.some((effect) => effect.type === 'report' && effect.report.event === 'view_installed')
-    if (!installed && ready === this.#ready.has(life)) return
-    if (installed) this.#installed(life)
-    if (ready) this.#begins(life)
-    else this.#ready.delete(life)
+    if (!installed && ready === this.#ready.has(incarnation)) return
+    if (installed) this.#installed(incarnation)
+    if (ready) this.#begins(incarnation)
+    else this.#ready.delete(incarnation)
     if (!this.#isApart) this.#judge()
     else if (this.#isOne) this.#heals()
     if (this.#isOne && this.#world.members.length === this.#world.scenario.hosts) this.#hasLostMajority = false
@@ -159,56 +165,58 @@ export class Views {
    * A view of one node sends no `sync` that would show its gap. That gap is justified only if no other ready node that
    * knows the survivor's logs is alive, because nobody can then tell what the survivor's copy lacks.
    */
-  #outlived(life: Life): void {
-    const logOf = ({ engine }: Life): OrderedLog => engine.channels[0]?.orderedLog ?? missing()
-    const knowsLogs = (other: Life): boolean => logOf(life).ids.some((id) => logOf(other).received(id) > 0)
-    if ([...this.#holders].some((other) => other !== life && knowsLogs(other))) return
-    this.lossTime = Math.max(this.lossTime, logOf(life).horizon)
+  #outlived(incarnation: Incarnation): void {
+    const logOf = ({ engine }: Incarnation): OrderedLog => engine.channels[0]?.orderedLog ?? missing()
+    const knowsLogs = (other: Incarnation): boolean =>
+      logOf(incarnation).ids.some((id) => logOf(other).received(id) > 0)
+    if ([...this.#holders].some((other) => other !== incarnation && knowsLogs(other))) return
+    this.lossTime = Math.max(this.lossTime, logOf(incarnation).horizon)
   }
 
-  #installed(life: Life): void {
+  #installed(incarnation: Incarnation): void {
     this.installs++
-    const { view } = life.engine.status(life.now(this.#world.nowMs))
-    const ids = this.#proposed.get(view.id) ?? [life.id]
+    const { view } = incarnation.engine.status(incarnation.now(this.#world.nowMs))
+    const ids = this.#proposed.get(view.id) ?? [incarnation.id]
     if (ids.length !== view.members.length) throw new Violation('C7', `${view.id} of ${ids}: ${view.members}`)
-    if (ids.length < this.#quorum) throw new Violation('majority', `${life.host.name} installs a view of ${ids}`)
-    this.reach.installs(life, ids)
-    this.#views.set(life, { text: view.id, members: ids })
-    this.#history.push({ atMs: this.#world.nowMs, life, members: ids })
+    if (ids.length < this.#quorum) throw new Violation('majority', `${incarnation.host.name} installs a view of ${ids}`)
+    this.reach.installs(incarnation, ids)
+    this.#views.set(incarnation, { text: view.id, members: ids })
+    this.#history.push({ atMs: this.#world.nowMs, incarnation, members: ids })
     for (const other of this.#world.members) {
       if (ids.includes(other.id) || other.leaving || this.#isApart) continue
       const joined = this.#ready.has(other) || this.of(other).members.length > 1
-      if (joined) this.#splits(`${life.host.name} installs ${view.id} without ${other.host.name}, which is alive`)
+      if (joined)
+        this.#splits(`${incarnation.host.name} installs ${view.id} without ${other.host.name}, which is alive`)
     }
   }
 
-  #begins(life: Life): void {
-    if (this.#ready.has(life)) return
-    const [refuser] = life.dialer?.refusedBy ?? []
-    if (refuser && this.of(life).members.length === 1)
+  #begins(incarnation: Incarnation): void {
+    if (this.#ready.has(incarnation)) return
+    const [refuser] = incarnation.dialer?.refusedBy ?? []
+    if (refuser && this.of(incarnation).members.length === 1)
       throw new Violation(
         'refused',
-        `${life.host.name} founds a cluster although ${refuser.name} answers, and refuses it`,
+        `${incarnation.host.name} founds a cluster although ${refuser.name} answers, and refuses it`,
       )
-    this.#ready.add(life)
-    this.#holders.add(life)
+    this.#ready.add(incarnation)
+    this.#holders.add(incarnation)
     if (this.#isApart || this.#holders.size === 1) return
-    const { members } = this.of(life)
+    const { members } = this.of(incarnation)
     // A restarted founder does not look for an existing cluster.
-    if (members.length === 1) this.#splits(`${life.host.name} is ready alone, and others are there`)
+    if (members.length === 1) this.#splits(`${incarnation.host.name} is ready alone, and others are there`)
     else if (
-      [...this.#holders].every((other) => other === life || (!other.engine.ready && !members.includes(other.id)))
+      [...this.#holders].every((other) => other === incarnation || (!other.engine.ready && !members.includes(other.id)))
     )
-      this.#splits(`${life.host.name} founds a cluster while the last nodes of the old one stop`)
+      this.#splits(`${incarnation.host.name} founds a cluster while the last nodes of the old one stop`)
   }
 
   #judge(): void {
-    const atWork = [...this.#ready].filter((life) => {
-      const { state } = life.engine.status(life.now(this.#world.nowMs))
-      return state === 'ready' && !life.leaving
+    const atWork = [...this.#ready].filter((incarnation) => {
+      const { state } = incarnation.engine.status(incarnation.now(this.#world.nowMs))
+      return state === 'ready' && !incarnation.leaving
     })
     const [first, ...others] = atWork
-    const apart = others.find((life) => first && this.of(life).text !== this.of(first).text)
+    const apart = others.find((incarnation) => first && this.of(incarnation).text !== this.of(first).text)
     if (first && apart) this.#splits(`${first.host.name} and ${apart.host.name} are at work in different views`)
   }
 

@@ -2,7 +2,7 @@
 // current, and the healthy members wait for the weak one only for a bounded time.
 import { coreDefaults } from '../../src/core/options.js'
 import type { Effect, Input } from '../../src/core/step.js'
-import type { Life } from './life.js'
+import type { Incarnation } from './incarnation.js'
 import { vectorOf } from './model.js'
 import type { Run } from './run.js'
 import { Violation } from './violation.js'
@@ -19,7 +19,7 @@ export class WeakHostRules {
   readonly #weakIndex: number
   readonly #suspectTimeoutMs: number
   /** For each healthy member, the recent checks at which it was frozen for the weak host. */
-  readonly #frozenAt = new Map<Life, number[]>()
+  readonly #frozenAt = new Map<Incarnation, number[]>()
   /** When each unanswered publish reached a healthy member. */
   readonly #publishes = new Map<object, number>()
   #checks = 0
@@ -31,8 +31,8 @@ export class WeakHostRules {
     this.#check()
   }
 
-  stepped(life: Life, effects: readonly Effect[], input: Input): void {
-    if (life.host.index === this.#weakIndex) return
+  stepped(incarnation: Incarnation, effects: readonly Effect[], input: Input): void {
+    if (incarnation.host.index === this.#weakIndex) return
     if (input.type === 'publish') this.#publishes.set(input.publisher, this.#run.world.nowMs)
     for (const effect of effects) if (effect.type === 'published') this.#publishes.delete(effect.publisher)
   }
@@ -40,30 +40,33 @@ export class WeakHostRules {
   #check(): void {
     const { world } = this.#run
     world.schedule.after(everyMs, () => this.#check())
-    const weak = world.hosts[this.#weakIndex]?.life
-    for (const life of world.members) if (life !== weak) this.#checkFrozen(life, weak)
+    const weak = world.hosts[this.#weakIndex]?.incarnation
+    for (const incarnation of world.members) if (incarnation !== weak) this.#checkFrozen(incarnation, weak)
     const [sentMs = world.nowMs] = this.#publishes.values()
     if (world.nowMs - sentMs > this.#suspectTimeoutMs + noticeMs)
       throw new Violation('held up', `a publish at a healthy member has waited since ${Math.round(sentMs)} ms`)
     if (weak && ++this.#checks % 10 === 0) this.#checkCurrent(weak)
   }
 
-  #checkFrozen(life: Life, weak: Life | undefined): void {
+  #checkFrozen(incarnation: Incarnation, weak: Incarnation | undefined): void {
     const { world, views } = this.#run
-    const times = (this.#frozenAt.get(life) ?? []).filter((ms) => ms > world.nowMs - windowMs)
-    const isFrozen = life.engine.status(life.now(world.nowMs)).state === 'frozen'
-    if (isFrozen && weak && !views.of(life).members.includes(weak.id)) times.push(world.nowMs)
-    this.#frozenAt.set(life, times)
+    const times = (this.#frozenAt.get(incarnation) ?? []).filter((ms) => ms > world.nowMs - windowMs)
+    const isFrozen = incarnation.engine.status(incarnation.now(world.nowMs)).state === 'frozen'
+    if (isFrozen && weak && !views.of(incarnation).members.includes(weak.id)) times.push(world.nowMs)
+    this.#frozenAt.set(incarnation, times)
     if (times.length * everyMs > frozenMs)
-      throw new Violation('frozen', `${life.host.name} was frozen for ${times.length * everyMs} of ${windowMs} ms`)
+      throw new Violation(
+        'frozen',
+        `${incarnation.host.name} was frozen for ${times.length * everyMs} of ${windowMs} ms`,
+      )
   }
 
   /** Unlike the rule `deaf`, this one also holds while the weak host is in a view of its own. */
-  #checkCurrent(weak: Life): void {
+  #checkCurrent(weak: Incarnation): void {
     const { world, truth } = this.#run
     const dueMs = world.nowMs - this.#suspectTimeoutMs - noticeMs
     if (!weak.engine.ready || weak.host.pausedUntilMs > world.nowMs || weak.resumedMs > world.nowMs - noticeMs) return
-    const healthy = world.members.filter((life) => life !== weak).map(({ id }) => id)
+    const healthy = world.members.filter((incarnation) => incarnation !== weak).map(({ id }) => id)
     const last = truth.payloads
       .flatMap(({ attempts }) => attempts)
       .findLast(({ origin, acknowledgedMs }) => acknowledgedMs < dueMs && origin && healthy.includes(origin))

@@ -8,7 +8,7 @@ import { Prng } from '../../src/verify/prng.js'
 import { Deferrals } from '../support/deferrals.js'
 import { checkWire, copy } from './copy.js'
 import { Dialer } from './dialer.js'
-import { Host, Life, type Pending } from './life.js'
+import { Host, Incarnation, type Pending } from './incarnation.js'
 import { Network } from './network.js'
 import type { Scenario } from './scenario.js'
 import { Schedule } from './schedule.js'
@@ -21,11 +21,11 @@ const wireEvery = 8
 /** Receives the events of a world, for the checkers. */
 export interface Witness {
   /** A step was taken; nothing of it has been carried out yet. */
-  stepped(life: Life, effects: readonly Effect[], input: Input): void
+  stepped(incarnation: Incarnation, effects: readonly Effect[], input: Input): void
   /** One of its effects is carried out, which is the moment when it counts. */
-  done(life: Life, effect: Effect): void
-  started(life: Life): void
-  died(life: Life): void
+  done(incarnation: Incarnation, effect: Effect): void
+  started(incarnation: Incarnation): void
+  died(incarnation: Incarnation): void
   /** A way or a host is not as it was: it was cut, stopped or slowed down, or is well again. */
   changed(): void
 }
@@ -58,8 +58,8 @@ export class World {
       hosts: this.hosts,
       conditions: scenario.conditions,
       prng: this.prng.fork('network'),
-      input: (life, input) => this.input(life, input),
-      when: (life, run) => this.when(life, run),
+      input: (incarnation, input) => this.input(incarnation, input),
+      when: (incarnation, run) => this.when(incarnation, run),
     })
   }
 
@@ -67,13 +67,13 @@ export class World {
     this.#witness = witness
   }
 
-  get lives(): Life[] {
-    return this.hosts.map(({ life }) => life).filter((life) => life !== undefined)
+  get incarnations(): Incarnation[] {
+    return this.hosts.map(({ incarnation }) => incarnation).filter((incarnation) => incarnation !== undefined)
   }
 
   /** Without observers. */
-  get members(): Life[] {
-    return this.lives.filter(({ host }) => !host.isObserver)
+  get members(): Incarnation[] {
+    return this.incarnations.filter(({ host }) => !host.isObserver)
   }
 
   get nowMs(): number {
@@ -81,7 +81,7 @@ export class World {
   }
 
   start(host: Host): void {
-    if (host.life || host.abandoned) return
+    if (host.incarnation || host.abandoned) return
     const { scenario } = this
     const founder = !host.isObserver && (scenario.hosts === 1 || (scenario.founder && host.index === 0))
     const { name, address } = host
@@ -90,18 +90,22 @@ export class World {
     const { retentionMs = coreDefaults.retentionMs } = scenario.core
     const own = host.index % 2 === 1 ? { retentionMs: retentionMs * scenario.longerRetention } : {}
     const options = { ...coreDefaults, ...scenario.core, ...own, name, address, url: `http://${name}:7400`, founder }
-    const prng = this.prng.fork(`life:${host.index}:${host.lives++}`)
+    const prng = this.prng.fork(`life:${host.index}:${host.incarnations++}`)
     const Log = host.isObserver ? ObserverLog : MeshLog
-    const life = new Life(host, this.nowMs, (now) => new Engine({ options, random: prng.fork('id').next, now, Log }))
-    host.life = life
+    const incarnation = new Incarnation(
+      host,
+      this.nowMs,
+      (now) => new Engine({ options, random: prng.fork('id').next, now, Log }),
+    )
+    host.incarnation = incarnation
     host.pausedUntilMs = 0
-    this.trace.tell(this.nowMs, () => `${name} starts as ${life.id}`)
-    this.#witness?.started(life)
+    this.trace.tell(this.nowMs, () => `${name} starts as ${incarnation.id}`)
+    this.#witness?.started(incarnation)
     const others = founder || scenario.isNamed ? [] : this.#seedsOf(host)
-    life.dialer = new Dialer(life, this.network, prng.fork('dialer').next, others)
-    if (scenario.isNamed && !founder) life.dialer.join(this.hosts)
-    this.#setAlarm(life)
-    this.#audit(life)
+    incarnation.dialer = new Dialer(incarnation, this.network, prng.fork('dialer').next, others)
+    if (scenario.isNamed && !founder) incarnation.dialer.join(this.hosts)
+    this.#setAlarm(incarnation)
+    this.#audit(incarnation)
     this.changed()
   }
 
@@ -128,58 +132,58 @@ export class World {
   }
 
   /** Asks it regularly whether its invariants hold. */
-  #audit(life: Life): void {
+  #audit(incarnation: Incarnation): void {
     this.schedule.after(auditMs, () => {
-      if (!life.alive) return
-      this.audit(life)
-      this.#audit(life)
+      if (!incarnation.alive) return
+      this.audit(incarnation)
+      this.#audit(incarnation)
     })
   }
 
-  audit(life: Life): void {
-    const [broken] = life.engine.audit()
-    if (broken !== undefined) throw new Violation(broken.split(':')[0] ?? 'I', `${broken} at ${life.host.name}`)
+  audit(incarnation: Incarnation): void {
+    const [broken] = incarnation.engine.audit()
+    if (broken !== undefined) throw new Violation(broken.split(':')[0] ?? 'I', `${broken} at ${incarnation.host.name}`)
   }
 
-  when(life: Life, run: () => void): void {
-    if (!life.alive) return
-    if (this.nowMs < life.host.pausedUntilMs) life.inbox.push(run)
+  when(incarnation: Incarnation, run: () => void): void {
+    if (!incarnation.alive) return
+    if (this.nowMs < incarnation.host.pausedUntilMs) incarnation.inbox.push(run)
     else run()
   }
 
   pause(host: Host, forMs: number): void {
-    if (!host.life) return
+    if (!host.incarnation) return
     host.pausedUntilMs = Math.max(host.pausedUntilMs, this.nowMs + forMs)
-    const { life } = host
+    const { incarnation } = host
     this.changed()
-    this.schedule.at(host.pausedUntilMs, () => this.#resume(life))
+    this.schedule.at(host.pausedUntilMs, () => this.#resume(incarnation))
   }
 
   resume(host: Host): void {
     host.pausedUntilMs = Math.min(host.pausedUntilMs, this.nowMs)
-    if (host.life) this.#resume(host.life)
+    if (host.incarnation) this.#resume(host.incarnation)
   }
 
   /** Timers come before sockets: first what is due, then what has come. */
-  #resume(life: Life): void {
-    if (!life.alive || this.nowMs < life.host.pausedUntilMs) return
-    life.resumedMs = this.nowMs
+  #resume(incarnation: Incarnation): void {
+    if (!incarnation.alive || this.nowMs < incarnation.host.pausedUntilMs) return
+    incarnation.resumedMs = this.nowMs
     this.changed()
-    if (life.engine.wakeAt <= life.now(this.nowMs).ms) this.input(life, { type: 'tick' })
-    else this.#setAlarm(life)
-    for (const run of life.inbox.splice(0)) if (life.alive) run()
+    if (incarnation.engine.wakeAt <= incarnation.now(this.nowMs).ms) this.input(incarnation, { type: 'tick' })
+    else this.#setAlarm(incarnation)
+    for (const run of incarnation.inbox.splice(0)) if (incarnation.alive) run()
   }
 
   crash(host: Host, how: { readonly silent: boolean; readonly lost: boolean }): void {
-    const { life } = host
-    if (!life) return
+    const { incarnation } = host
+    if (!incarnation) return
     this.trace.tell(this.nowMs, () => `${host.name} dies`)
-    life.alive = false
-    host.life = undefined
-    for (const link of [...life.links.values()]) link.died(life, how)
-    this.#witness?.died(life)
-    if (!how.silent) for (const pending of life.pending) this.#fail(pending)
-    life.pending.clear()
+    incarnation.alive = false
+    host.incarnation = undefined
+    for (const link of [...incarnation.links.values()]) link.died(incarnation, how)
+    this.#witness?.died(incarnation)
+    if (!how.silent) for (const pending of incarnation.pending) this.#fail(pending)
+    incarnation.pending.clear()
     this.changed()
   }
 
@@ -191,93 +195,94 @@ export class World {
   readonly #pollEndsMs = new WeakMap<Subscriber, number>()
 
   /** Takes one step of an engine, now; never from within another one. */
-  input(life: Life, input: Input): void {
-    if (!life.alive) return
+  input(incarnation: Incarnation, input: Input): void {
+    if (!incarnation.alive) return
     this.steps++
     let effects: readonly Effect[]
     try {
-      effects = life.engine.step(input, life.now(this.nowMs))
+      effects = incarnation.engine.step(input, incarnation.now(this.nowMs))
     } catch (error) {
       const what = error instanceof Error ? error.stack : String(error)
-      throw new Violation('throw', `${input.type} at ${life.host.name}: ${what}`, { cause: error })
+      throw new Violation('throw', `${input.type} at ${incarnation.host.name}: ${what}`, { cause: error })
     }
-    this.trace.note(this.nowMs, life.host.index, input.type, effects.length)
-    this.#tell(life, input)
-    this.#witness?.stepped(life, effects, input)
-    for (const effect of effects) this.#carryOut(life, effect)
-    if (life.alive) this.#setAlarm(life)
+    this.trace.note(this.nowMs, incarnation.host.index, input.type, effects.length)
+    this.#tell(incarnation, input)
+    this.#witness?.stepped(incarnation, effects, input)
+    for (const effect of effects) this.#carryOut(incarnation, effect)
+    if (incarnation.alive) this.#setAlarm(incarnation)
     if (input.type === 'poll') this.#pollEndsMs.set(input.subscriber, this.nowMs + input.waitMs)
-    for (const poll of this.#deferrals.take(input, effects)) if (this.#deferrals.isDue(poll)) this.#resend(life, poll)
+    for (const poll of this.#deferrals.take(input, effects))
+      if (this.#deferrals.isDue(poll)) this.#resend(incarnation, poll)
   }
 
   /** As in `LongPoll`, a deferred poll waits only for the rest of its time. */
-  #resend(life: Life, poll: Poll): void {
+  #resend(incarnation: Incarnation, poll: Poll): void {
     const waitMs = Math.max(0, (this.#pollEndsMs.get(poll.subscriber) as number) - this.nowMs)
-    this.input(life, poll.isStream ? poll : { ...poll, waitMs })
+    this.input(incarnation, poll.isStream ? poll : { ...poll, waitMs })
   }
 
-  #tell(life: Life, input: Input): void {
+  #tell(incarnation: Incarnation, input: Input): void {
     if (!this.trace.verbose || input.type === 'tick') return
     const message = input.type === 'received' ? input.message : undefined
     if (message?.type === 'heartbeat') return
-    this.trace.tell(this.nowMs, () => `${life.host.name} <- ${textOf(message ?? input)}`)
+    this.trace.tell(this.nowMs, () => `${incarnation.host.name} <- ${textOf(message ?? input)}`)
   }
 
-  #carryOut(life: Life, effect: Effect): void {
-    if (!life.alive) return
+  #carryOut(incarnation: Incarnation, effect: Effect): void {
+    if (!incarnation.alive) return
     if (effect.type === 'send') {
       const message = copy(effect.message)
       if (this.scenario.seed % wireEvery === 0) checkWire(message)
       for (const peer of effect.to) {
-        if (!life.alive) return
-        life.links.get(peer)?.send(life, message)
-        this.#spend(life)
+        if (!incarnation.alive) return
+        incarnation.links.get(peer)?.send(incarnation, message)
+        this.#spend(incarnation)
       }
       return
     }
-    this.#witness?.done(life, effect)
-    if (effect.type === 'dial') this.#dial(life, effect)
-    else if (effect.type === 'forget') this.#dial(life, effect)
-    else if (effect.type === 'hangup') this.#hangup(life, effect)
-    else if (effect.type === 'reconnect') life.links.get(effect.peer)?.destroy(life)
+    this.#witness?.done(incarnation, effect)
+    if (effect.type === 'dial') this.#dial(incarnation, effect)
+    else if (effect.type === 'forget') this.#dial(incarnation, effect)
+    else if (effect.type === 'hangup') this.#hangup(incarnation, effect)
+    else if (effect.type === 'reconnect') incarnation.links.get(effect.peer)?.destroy(incarnation)
     else if (effect.type === 'report')
-      this.trace.tell(this.nowMs, () => `${life.host.name} !! ${textOf(effect.report)}`)
-    this.#spend(life)
+      this.trace.tell(this.nowMs, () => `${incarnation.host.name} !! ${textOf(effect.report)}`)
+    this.#spend(incarnation)
   }
 
-  #dial(life: Life, effect: Effect & { readonly type: 'dial' | 'forget' }): void {
+  #dial(incarnation: Incarnation, effect: Effect & { readonly type: 'dial' | 'forget' }): void {
     const host = this.hosts.find(({ address }) => address === effect.address)
-    if (!host || !life.dialer) throw new Violation('shell', `${effect.type} of ${effect.address}`)
-    if (effect.type === 'dial') life.dialer.dial(host, effect.peer)
-    else life.dialer.forget(host, effect.peer)
+    if (!host || !incarnation.dialer) throw new Violation('shell', `${effect.type} of ${effect.address}`)
+    if (effect.type === 'dial') incarnation.dialer.dial(host, effect.peer)
+    else incarnation.dialer.forget(host, effect.peer)
   }
 
   /** Nodes close a link only after a protocol violation, so that fails the run. */
-  #hangup(life: Life, effect: Effect & { readonly type: 'hangup' }): void {
-    throw new Violation('hangup', `${life.host.name} hangs up on ${effect.peer}: ${effect.reason}`)
+  #hangup(incarnation: Incarnation, effect: Effect & { readonly type: 'hangup' }): void {
+    throw new Violation('hangup', `${incarnation.host.name} hangs up on ${effect.peer}: ${effect.reason}`)
   }
 
   /** A crash may come between any two effects of one step. */
-  #spend(life: Life): void {
-    if (--life.effectsLeft > 0) return
-    this.crash(life.host, { silent: this.prng.chance(0.3), lost: this.prng.chance(0.5) })
+  #spend(incarnation: Incarnation): void {
+    if (--incarnation.effectsLeft > 0) return
+    this.crash(incarnation.host, { silent: this.prng.chance(0.3), lost: this.prng.chance(0.5) })
   }
 
-  #setAlarm(life: Life): void {
-    const { wakeAt } = life.engine
-    const dueMs = Math.max(life.trueMs(wakeAt), this.nowMs)
-    if (!Number.isFinite(dueMs) || dueMs >= life.alarmMs) return
-    const atMs = dueMs + this.prng.next() * alarmLateMs + life.host.slowMs
-    life.alarmMs = dueMs
-    this.schedule.at(atMs, () => this.#ring(life, dueMs))
+  #setAlarm(incarnation: Incarnation): void {
+    const { wakeAt } = incarnation.engine
+    const dueMs = Math.max(incarnation.trueMs(wakeAt), this.nowMs)
+    if (!Number.isFinite(dueMs) || dueMs >= incarnation.alarmMs) return
+    const atMs = dueMs + this.prng.next() * alarmLateMs + incarnation.host.slowMs
+    incarnation.alarmMs = dueMs
+    this.schedule.at(atMs, () => this.#ring(incarnation, dueMs))
   }
 
-  #ring(life: Life, dueMs: number): void {
-    if (!life.alive || life.alarmMs !== dueMs) return
-    life.alarmMs = Number.POSITIVE_INFINITY
-    if (this.nowMs < life.host.pausedUntilMs) return
-    if (life.engine.wakeAt <= life.now(this.nowMs).ms) this.input(life, { type: 'tick' })
-    else this.#setAlarm(life)
+  #ring(incarnation: Incarnation, dueMs: number): void {
+    if (!incarnation.alive || incarnation.alarmMs !== dueMs) return
+    incarnation.alarmMs = Number.POSITIVE_INFINITY
+    if (this.nowMs < incarnation.host.pausedUntilMs) return
+    if (incarnation.engine.wakeAt <= incarnation.now(this.nowMs).ms) this.input(incarnation, { type: 'tick' })
+    else this.#setAlarm(incarnation)
   }
 }
 

@@ -21,11 +21,11 @@ const coldMs = 7000
  */
 const fill = async (url: string, batchSize: number): Promise<void> => {
   const nats = await connectNats({ servers: url })
-  const claim = { user: '', key: 'producer' }
+  const dedupKey = { user: '', key: 'producer' }
   let seq = 1
   let number = 0
   const store = async (channels: readonly string[], text: unknown): Promise<void> => {
-    const messages = channels.map((channel) => message(channel, text, { claim, number: ++number }))
+    const messages = channels.map((channel) => message(channel, text, { dedupKey, number: ++number }))
     const subject = formatSubject('carillon', 'main', channels.length === 1 ? channels[0] : undefined)
     const data = encodeBatch({ token: `fill${++seq}`, seen: Math.max(0, seq - 20), messages })
     if (seq % Math.ceil(500 / batchSize) === 0) await nats.request(subject, data, { timeout: 60_000 })

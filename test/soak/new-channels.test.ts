@@ -4,7 +4,7 @@ import tap from 'tap'
 import { signToken } from '../../src/index.js'
 import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
-import { askAnew, patienceMs } from '../support/started-node.js'
+import { askAnew, waitLimitMs } from '../support/started-node.js'
 import { until } from '../support/until.js'
 
 const minutes = Number(process.env['MINUTES'] ?? 20)
@@ -20,7 +20,7 @@ tap.test('3,000 new channels a second, kept for 10 s, fit a heap of 192 MiB', { 
   const env = { CARILLON_JWT_SECRET: jwtSecret, NODE_OPTIONS: '--max-old-space-size=192' }
   const node = new Cli(['start', '--tethered', '--auth', 'jwt', ...flags], env, 'tethered')
   t.teardown(() => node.kill())
-  await until('the node is ready', async () => (await askAnew(port, '/readyz')).status === 200, patienceMs)
+  await until('the node is ready', async () => (await askAnew(port, '/readyz')).status === 200, waitLimitMs)
   const refusals = new Set<string>()
   const post = async (route: string, sub: string, body: object): Promise<string> => {
     const token = await signToken({ sub, publish: '*', subscribe: '*' }, jwtSecret)

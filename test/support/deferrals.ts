@@ -14,7 +14,7 @@ export class Deferrals {
     for (const effect of effects) {
       if (effect.type === 'subscribed') this.#advance(effect.subscriber, effect.cursor)
       if (effect.type === 'subscribed') this.#subscribed.add(effect.subscriber)
-      if (effect.type === 'push') for (const each of effect.subscribers) this.#advance(each, effect.answer.cursor)
+      if (effect.type === 'push') for (const each of effect.subscribers) this.#advance(each, effect.delivery.cursor)
     }
     return effects.flatMap((effect) =>
       effect.type !== 'deferred'

@@ -2,7 +2,7 @@ import type { Refusal } from '../../src/core/errors.js'
 import type { Report } from '../../src/core/report.js'
 import { Histogram } from '../../src/core/results.js'
 import type { Status } from '../../src/core/status.js'
-import type { Answer, Effect, Input, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
+import type { Delivery, Effect, Input, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
 import type { NodeHandle, ResultHandler } from '../../src/http/bus.js'
 import { keepable } from '../../src/node/step-loop.js'
 
@@ -19,7 +19,7 @@ const status: Status = {
   times: { publish: new Histogram().data(), delivery: new Histogram().data() },
 }
 
-export const empty: Answer = { messages: [], cursor: '1.a' }
+export const empty: Delivery = { messages: [], cursor: '1.a' }
 
 const settle = (patron: object, effect: Effect): void => (patron as ResultHandler).settle(effect)
 
@@ -58,10 +58,10 @@ export class FakeBus implements NodeHandle {
   }
 
   /** Answers all waiting polls. */
-  answer(answer: Answer): void {
+  answer(delivery: Delivery): void {
     const subscribers = [...this.waiting]
     this.waiting.clear()
-    for (const subscriber of subscribers) settle(subscriber, { type: 'answer', subscribers, answer })
+    for (const subscriber of subscribers) settle(subscriber, { type: 'answer', subscribers, delivery })
   }
 
   refuse(code: Refusal['code']): void {

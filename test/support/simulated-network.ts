@@ -8,7 +8,7 @@ import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Report } from '../../src/core/report.js'
 import type { Status } from '../../src/core/status.js'
-import type { Answer, Effect, From, Input, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
+import type { Delivery, Effect, From, Input, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
 import { copy } from '../simulation/copy.js'
 import { textsOf } from './single-node.js'
 
@@ -42,7 +42,7 @@ class WatchedEngine extends Engine {
 export class SimulatedNode {
   readonly engine: WatchedEngine
   readonly outcomes = new Map<object, Outcome>()
-  readonly answers = new Map<object, Answer>()
+  readonly deliveries = new Map<object, Delivery>()
   readonly refusals = new Map<object, string>()
   readonly reports: Report[] = []
   readonly hangups: { readonly peer: NodeId; readonly code: number }[] = []
@@ -106,8 +106,8 @@ export class SimulatedNode {
 
   /** The kept messages of a channel, in order. */
   texts(channel = 'a'): unknown[] {
-    const answer = this.answers.get(this.poll('earliest', [channel]))
-    return answer ? textsOf(answer) : []
+    const delivery = this.deliveries.get(this.poll('earliest', [channel]))
+    return delivery ? textsOf(delivery) : []
   }
 
   gauge(name: string): number {
@@ -235,7 +235,7 @@ export class SimulatedNetwork {
     else if (effect.type === 'dial') this.#dial(node, effect.peer)
     else if (effect.type === 'published') node.outcomes.set(effect.publisher, effect.outcome)
     else if (effect.type === 'answer')
-      for (const subscriber of effect.subscribers) node.answers.set(subscriber, effect.answer)
+      for (const subscriber of effect.subscribers) node.deliveries.set(subscriber, effect.delivery)
     else if (effect.type === 'refuse') node.refusals.set(effect.subscriber, effect.code)
     else if (effect.type === 'report') node.reports.push(effect.report)
     else if (effect.type === 'hangup') node.hangups.push(effect)

@@ -6,7 +6,16 @@ import type { Entry, OriginLog } from '../../src/core/log/record-store.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
-import type { Answer, DeliveredMessage, Effect, From, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
+import type {
+  DeliveredMessage,
+  Delivery,
+  Effect,
+  From,
+  Outcome,
+  Poll,
+  Publish,
+  Subscriber,
+} from '../../src/core/step.js'
 import { toByteString } from '../../src/json/latin1.js'
 import { headText } from '../../src/protocols/subscribing.js'
 import { Deferrals } from './deferrals.js'
@@ -27,7 +36,7 @@ export const message = (channel: string, text: unknown, { key, digest = '', ...m
   channel,
   head: '',
   tail: `"text":${JSON.stringify(text)}}`,
-  ...(key !== undefined && { claim: { user: '', key, digest: toDigest(digest) } }),
+  ...(key !== undefined && { dedupKey: { user: '', key, digest: toDigest(digest) } }),
   ...more,
 })
 
@@ -40,7 +49,7 @@ export const messageText = (message: DeliveredMessage): string => {
   return `${headText(message).slice(length)}${message.tail}`
 }
 
-export const textsOf = ({ messages }: Answer): unknown[] =>
+export const textsOf = ({ messages }: Delivery): unknown[] =>
   messages.map((message) => JSON.parse(messageText(message)).text)
 
 let made = 0
@@ -132,11 +141,11 @@ export class PollResult {
     readonly subscriber: Subscriber,
   ) {}
 
-  get answer(): Answer | undefined {
+  get delivery(): Delivery | undefined {
     const effect = this.node.effects.find(
       (each) => each.type === 'answer' && each.subscribers.includes(this.subscriber),
     )
-    return effect?.type === 'answer' ? effect.answer : undefined
+    return effect?.type === 'answer' ? effect.delivery : undefined
   }
 
   get refusal(): string | undefined {
@@ -145,10 +154,10 @@ export class PollResult {
   }
 
   get texts(): unknown[] {
-    return this.answer ? textsOf(this.answer) : []
+    return this.delivery ? textsOf(this.delivery) : []
   }
 
   get cursor(): string {
-    return this.answer?.cursor ?? ''
+    return this.delivery?.cursor ?? ''
   }
 }

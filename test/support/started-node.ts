@@ -6,7 +6,7 @@ import type { Reply } from './request.js'
 import { until } from './until.js'
 
 /** For processes that start on a busy machine. */
-export const patienceMs = 60_000
+export const waitLimitMs = 60_000
 
 /** One request on a new connection, so that any worker may get it. The status is 0 if there is no response. */
 export const askAnew = (port: number, path: string, body?: object, token?: string): Promise<Reply> =>
@@ -48,7 +48,7 @@ export class StartedNode {
       const reply = await askAnew(this.port, path)
       return reply.status === status && reply
     }
-    return until(`${path} answers ${status}`, ask, patienceMs)
+    return until(`${path} answers ${status}`, ask, waitLimitMs)
   }
 
   /** Waits until this many workers are ready, without an old one. Returns their process ids. */
@@ -57,7 +57,7 @@ export class StartedNode {
       const pids = (await this.status())?.workers?.flatMap(({ ready, pid }) => (ready && pid !== old ? pid : [])) ?? []
       return pids.length === count && pids
     }
-    return until(`${count} workers are ready`, ask, patienceMs)
+    return until(`${count} workers are ready`, ask, waitLimitMs)
   }
 
   publish(token?: string): Promise<Reply> {
@@ -69,6 +69,6 @@ export class StartedNode {
     const from = this.cli.stderr.length
     this.cli.process.kill('SIGHUP')
     const lines = (): readonly string[] => this.cli.stderr.slice(from).match(/^.*"msg":"reload(ed|_failed)".*$/gm) ?? []
-    return until('the reload has ended', () => lines().find((line) => !/ worker \d+"/.test(line)), patienceMs)
+    return until('the reload has ended', () => lines().find((line) => !/ worker \d+"/.test(line)), waitLimitMs)
   }
 }

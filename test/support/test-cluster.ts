@@ -24,8 +24,8 @@ export class TestCluster {
 
   /** The current process of this node. */
   pid(name: string): number {
-    const lives = [...this.cli.stderr.matchAll(new RegExp(`^${name} \\| .* started .*pid=(\\d+)`, 'gm'))]
-    return Number(lives.at(-1)?.[1])
+    const incarnations = [...this.cli.stderr.matchAll(new RegExp(`^${name} \\| .* started .*pid=(\\d+)`, 'gm'))]
+    return Number(incarnations.at(-1)?.[1])
   }
 
   /** The last process that holds the output closes it. So this resolves when all have ended. */

@@ -1,19 +1,19 @@
 // Answers "what is in this channel?". It reads as a subscriber would, but with the time and the sender of each message.
 import { BusError } from '../../core/errors.js'
 import type { HistoryPage } from '../../core/inspection.js'
-import type { Answer, Poll } from '../../core/step.js'
+import type { Delivery, Poll } from '../../core/step.js'
 import type { ResultHandler } from '../../http/bus.js'
 import type { BusContext } from '../../http/bus-request.js'
 
 type HistoryQuery = Pick<Poll, 'tenant' | 'channels' | 'from' | 'limit'>
 
-const read = ({ bus, workQueue }: BusContext, wanted: HistoryQuery): Promise<Answer> =>
+const read = ({ bus, workQueue }: BusContext, wanted: HistoryQuery): Promise<Delivery> =>
   new Promise((resolve, reject) => {
     const poll = (from: Poll['from']): void =>
       bus.step({ type: 'poll', subscriber, ...wanted, from, waitMs: 0, showsProvenance: true })
     const subscriber: ResultHandler = {
       settle: (effect) => {
-        if (effect.type === 'answer') resolve(effect.answer)
+        if (effect.type === 'answer') resolve(effect.delivery)
         if (effect.type === 'refuse') reject(new BusError(effect.code, effect.reason, effect))
         if (effect.type === 'deferred')
           workQueue.defer(() => poll(effect.cursor ? { cursor: effect.cursor } : wanted.from))

@@ -237,7 +237,7 @@ const startMs = performance.now()
  * Creates the two chat users once their nodes are known. Ann uses the node that served the page, and Ben the first
  * other node that is ready.
  */
-const seatPeople = (): void => {
+const addPeople = (): void => {
   const [first, ...others] = poller.sources
   if (people.length > 0 || !first?.report) return
   const second = others.find(({ report }) => report?.status.ready)
@@ -253,7 +253,7 @@ const poller: Poller = new Poller(
   browserPorts(() => token),
   home,
   () => {
-    seatPeople()
+    addPeople()
     showChildren(elementById('nodes'), createModel(poller).nodes.map(drawNode))
     if (people.length > 0 || !poller.listening.refused) return
     const advice = 'This cluster needs a token. Enter it on the status page in this tab, then come back.'

@@ -91,7 +91,7 @@ const lookUp = async (
     // End the page at a message that could be a duplicate, because its idempotency key may have been used earlier on
     // another channel. The core must scan the preceding messages to find out, so further lookups would be wasted.
     const needsScan =
-      unseenFrom(message) < seq && message.batch?.messages.some(({ claim }) => claim?.digest !== undefined)
+      unseenFrom(message) < seq && message.batch?.messages.some(({ dedupKey }) => dedupKey?.digest !== undefined)
     if (needsScan || bytes >= options.bytes || performance.now() > endMs) {
       end = seq
       break

@@ -19,11 +19,11 @@ import {
   isOfObserver,
   type KnownMember,
   type LinkMessage,
+  type MemberHeartbeat,
   type MemberState,
   type NodeInfo,
   type ObserverState,
   type PagePart,
-  type Pulse,
   type RecordBatch,
   type Roster,
   type RosterNode,
@@ -65,7 +65,7 @@ const idBytes = 6144
 /** The messages that are sent as MessagePack. */
 type PackedMessage = Exclude<LinkMessage, RecordBatch>
 
-const pulse = struct<Pulse>({ member: nodeId, counter: count })
+const memberHeartbeat = struct<MemberHeartbeat>({ member: nodeId, counter: count })
 const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, latestMs: clock })
 const deadEnds = list(struct<DeadEnd>({ id: nodeId, seq: count, after: logEnds }), originsMax)
 const knownMember = { id: nodeId, name: text(512), address: text(512), url: text(2048) }
@@ -173,14 +173,14 @@ const batchHeadBytes = 96
  *
  *   tag | ballot | proposer | length of the row | row | first | number of blocks | the blocks of `packRecords`
  */
-const encodeBatch = ({ view, row, first, records }: RecordBatch): Uint8Array => {
+const encodeBatch = ({ view, ackVector, first, records }: RecordBatch): Uint8Array => {
   const blocks = packRecords(records, first - 1)
   const writer = new BinaryWriter(blocks.reduce((sum, { length }) => sum + length, batchHeadBytes))
   writer.integer(batchTag)
   writer.integer(view.ballot)
   writer.text(view.proposer)
-  writer.integer(row.length)
-  for (const seq of row) writer.integer(seq)
+  writer.integer(ackVector.length)
+  for (const seq of ackVector) writer.integer(seq)
   writer.integer(first)
   writer.integer(blocks.length)
   for (const block of blocks) writer.block(block)
@@ -191,13 +191,13 @@ const parseBatch = (bytes: Uint8Array): RecordBatch => {
   const reader = new BinaryReader(parseBlock(bytes))
   if (reader.integer() !== batchTag) throw badFrame('expected a batch')
   const view = { ballot: reader.integer(), proposer: nodeId.parse(reader.text(64)) }
-  const row: number[] = []
-  for (let left = reader.integer(nodesMax); left > 0; left--) row.push(reader.integer())
+  const ackVector: number[] = []
+  for (let left = reader.integer(nodesMax); left > 0; left--) ackVector.push(reader.integer())
   const first = reader.integer()
   const blocks: Buffer[] = []
   for (let left = reader.integer(2); left > 0; left--) blocks.push(reader.block())
   if (!reader.isAtEnd) throw badFrame('bytes after the end')
-  return { type: 'batch', view, row, first, records: parseConsecutive(blocks, first) }
+  return { type: 'batch', view, ackVector, first, records: parseConsecutive(blocks, first) }
 }
 
 const purpose: Field<Fetch['purpose']> = oneOf('join', 'sync', 'follow')
@@ -316,7 +316,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
     where(
       shape<'following'>({
         stream: count,
-        pulse,
+        memberHeartbeat,
         committed: logEnds,
         lost: list(count, originsMax),
         time: count,
@@ -331,7 +331,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       ({ committed, lost }) => committed.length === lost.length,
     ),
   ],
-  committed: [16, shape<'committed'>({ pulse, before: logEnds, runs: list(run, runsMax) })],
+  committed: [16, shape<'committed'>({ memberHeartbeat, before: logEnds, runs: list(run, runsMax) })],
   unfollowed: [17, shape<'unfollowed'>({ ready: flag })],
   forward: [
     18,

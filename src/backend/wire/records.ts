@@ -14,7 +14,7 @@ import { keepShapes } from '../../core/log/keep-shape.js'
 import { type NodeId, sameIds } from '../../core/log/node-id.js'
 import {
   type Block,
-  type Claim,
+  type DedupKey,
   isShared,
   type LastValue,
   type Mutable,
@@ -46,13 +46,13 @@ const block = bytes(0, Number.POSITIVE_INFINITY)
 /** The bits of a row's `flags`. The frequent ones come first, so that the flags usually fit into one byte. */
 const has = {
   /** The record has the claim of the previous record. If that is a producer, the numbers continue. */
-  sameClaim: 1,
+  sameDedupKey: 1,
   samePosition: 2,
   ageMs: 4,
   position: 8,
   /** The sequence number is not one higher than the previous one, because records in between were evicted. */
   hole: 16,
-  claim: 32,
+  dedupKey: 32,
   batchRemaining: 64,
   tenant: 128,
   number: 256,
@@ -69,7 +69,7 @@ const has = {
 }
 
 /** The optional integers of a claim, each with its largest value. */
-const claimFields = [
+const dedupKeyFields = [
   ['digest', 2 ** 31 - 1],
   ['ackedBelow', Number.MAX_SAFE_INTEGER],
   ['keyCheckedUpTo', Number.MAX_SAFE_INTEGER],
@@ -80,15 +80,15 @@ const claimFields = [
 const startAfter = (seq: number): StampedBlock => ({ tenant: '', channel: '', head: '', tail: '', seq, time: 0 })
 
 const flagsOf = (record: StampedBlock, before: StampedBlock): number => {
-  const { claim, number, position } = record
+  const { dedupKey, number, position } = record
   let flags = 0
-  if (claim) flags |= claim === before.claim ? has.sameClaim : has.claim
+  if (dedupKey) flags |= dedupKey === before.dedupKey ? has.sameDedupKey : has.dedupKey
   if (position) flags |= position === before.position ? has.samePosition : has.position
   if (record.ageMs !== undefined) flags |= has.ageMs
   if (record.seq !== lastSeqOf(before) + 1) flags |= has.hole
   if (record.batchRemaining !== undefined) flags |= has.batchRemaining
   if (record.tenant !== before.tenant) flags |= has.tenant
-  if (number !== undefined && (claim !== before.claim || number - countOf(before) !== before.number))
+  if (number !== undefined && (dedupKey !== before.dedupKey || number - countOf(before) !== before.number))
     flags |= has.number
   if (record.since !== undefined) flags |= has.since
   if (record.preceding !== undefined) flags |= has.preceding
@@ -114,7 +114,7 @@ class RowWriter extends BinaryWriter {
     if (record.ageMs !== undefined) this.integer(record.ageMs)
     if (record.position && flags & has.position) this.#position(record.position)
     if (flags & has.hole) this.integer(record.seq - lastSeqOf(before) - 1)
-    if (record.claim && flags & has.claim) this.#claim(record.claim)
+    if (record.dedupKey && flags & has.dedupKey) this.#dedupKey(record.dedupKey)
     if (record.batchRemaining !== undefined) this.integer(record.batchRemaining)
     if (flags & has.tenant) this.text(record.tenant)
     if (record.number !== undefined && flags & has.number) this.integer(record.number)
@@ -167,11 +167,11 @@ class RowWriter extends BinaryWriter {
     if (!isShared(position)) this.integer(position.time)
   }
 
-  #claim(claim: Claim): void {
-    this.text(claim.user)
-    this.text(claim.key)
-    for (const [field] of claimFields) {
-      const value = claim[field]
+  #dedupKey(dedupKey: DedupKey): void {
+    this.text(dedupKey.user)
+    this.text(dedupKey.key)
+    for (const [field] of dedupKeyFields) {
+      const value = dedupKey[field]
       this.integer(value === undefined ? 0 : 1)
       if (value !== undefined) this.integer(value)
     }
@@ -194,9 +194,9 @@ class RowReader extends BinaryReader {
     if (flags & has.ageMs) record.ageMs = this.integer()
     if (flags & has.position) record.position = this.#position()
     if (flags & has.hole) record.seq += this.integer()
-    if (flags & has.claim) record.claim = this.#claim()
-    else if (flags & has.sameClaim && before.claim) {
-      record.claim = before.claim
+    if (flags & has.dedupKey) record.dedupKey = this.#dedupKey()
+    else if (flags & has.sameDedupKey && before.dedupKey) {
+      record.dedupKey = before.dedupKey
       if (before.number !== undefined) record.number = before.number + countOf(before)
     }
     if (flags >= has.batchRemaining) this.#rareFields(flags, record)
@@ -204,11 +204,11 @@ class RowReader extends BinaryReader {
     if (publisher) record.publisher = publisher
     if (flags & has.lastValue) record.lastValue = this.#lastValue(record)
     if (flags & has.columns) record.columns = this.#columns(flags, record)
-    const { claim, number, since = 0, preceding = 0 } = record
+    const { dedupKey, number, since = 0, preceding = 0 } = record
     const highest = Math.max(record.seq, time, number ?? 0) + (countOf(record) - 1)
     if (time === lastTimeOf(before) || record.tenant === '' || highest > Number.MAX_SAFE_INTEGER)
       throw badFrame('a record with an invalid time, number or tenant')
-    if ((number !== undefined) !== (claim !== undefined && claim.digest === undefined))
+    if ((number !== undefined) !== (dedupKey !== undefined && dedupKey.digest === undefined))
       throw badFrame('a sequence number without a producer, or a producer without one')
     if (since + preceding > (number ?? 0)) throw badFrame('record details that contradict each other')
     return record
@@ -221,8 +221,8 @@ class RowReader extends BinaryReader {
     return { untilMs, original: { seq, time: this.integer(time), origin: { id: nodeId.parse(this.text(64)) } } }
   }
 
-  #columns(flags: number, { channel, tail, claim }: StampedBlock): NonNullable<Block['columns']> {
-    if (flags & (has.head | has.lastValue | has.since | has.preceding) || claim?.digest !== undefined)
+  #columns(flags: number, { channel, tail, dedupKey }: StampedBlock): NonNullable<Block['columns']> {
+    if (flags & (has.head | has.lastValue | has.since | has.preceding) || dedupKey?.digest !== undefined)
       throw badFrame('a block of several messages with the details of a single one')
     const [channels, lengths] = [[channel], [0]]
     let left = tail.length
@@ -269,10 +269,10 @@ class RowReader extends BinaryReader {
     return bits & 2 ? { time: this.integer(), origins, seqs } : sharePosition(origins, seqs)
   }
 
-  #claim(): Claim {
-    const claim: Mutable<Claim> = { user: this.text(nameBytes), key: this.text(nameBytes, 1) }
-    for (const [field, max] of claimFields) if (this.integer(1) === 1) claim[field] = this.integer(max)
-    return claim
+  #dedupKey(): DedupKey {
+    const dedupKey: Mutable<DedupKey> = { user: this.text(nameBytes), key: this.text(nameBytes, 1) }
+    for (const [field, max] of dedupKeyFields) if (this.integer(1) === 1) dedupKey[field] = this.integer(max)
+    return dedupKey
   }
 }
 

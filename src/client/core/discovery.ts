@@ -35,7 +35,8 @@ export class Discovery {
     for (const server of pool.toProbe)
       this.#ask({ server, token: '' }, '/readyz', (_, failure) => failure ?? pool.worked(server))
     pool.toProbe.clear()
-    for (const exchange of this.#open.values()) exchange.limitMs = isIdle ? idleTimeoutMs : answerMs * network.patience
+    for (const exchange of this.#open.values())
+      exchange.limitMs = isIdle ? idleTimeoutMs : answerMs * network.timeoutMultiplier
     const isWanted = feed.lacksList || (isPublishing && feed.server === undefined)
     if (!options.discover || !isWanted || !network.isDue(this.#nextMs)) return
     const token = this.tokens.get()

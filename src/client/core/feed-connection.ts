@@ -97,7 +97,8 @@ export class FeedConnection implements Attempt {
     for (const entry of wanted) {
       if (entry.state !== 'off' || token === undefined) continue
       network.send(exchange, { type: 'subscribe', ...this.#request(entry) })
-      if (exchange.limitMs > network.options.attemptTimeoutMs * network.patience) exchange.sinceMs = network.now.ms
+      if (exchange.limitMs > network.options.attemptTimeoutMs * network.timeoutMultiplier)
+        exchange.sinceMs = network.now.ms
     }
     this.limitSilence()
   }
@@ -120,12 +121,12 @@ export class FeedConnection implements Attempt {
    * Sets how long the connection may be silent: briefly while a request is unanswered, and longer between heartbeats.
    */
   limitSilence(): void {
-    const { options, pool, patience } = this.network
+    const { options, pool, timeoutMultiplier } = this.network
     // A missing ping is a reason to leave only if there is another node to go to.
     const pingMs = this.isPinged && pool.size > 1 ? options.pingIntervalMs + answerMs : Number.POSITIVE_INFINITY
     const states = [...this.entries.values()].map(({ state }) => state)
     const idleMs = states.includes('on') ? Math.min(options.idleTimeoutMs, pingMs) : Number.POSITIVE_INFINITY
-    this.exchange.limitMs = patience * (states.includes('pending') ? options.attemptTimeoutMs : idleMs)
+    this.exchange.limitMs = timeoutMultiplier * (states.includes('pending') ? options.attemptTimeoutMs : idleMs)
   }
 
   /**

@@ -23,8 +23,8 @@ export const feedLimits = {
    * connection fails later.
    */
   steadyMs: 1000,
-  /** The largest factor by which time limits are extended on a slow line. See `Network.patience`. */
-  patienceMax: 16,
+  /** The largest factor by which time limits are extended on a slow line. See `Network.timeoutMultiplier`. */
+  timeoutMultiplierMax: 16,
 }
 
 /**
@@ -287,7 +287,7 @@ export class Feed {
       connection.drop(entry)
       return false
     }
-    if (frame.type === 'heartbeat') network.patience = Math.max(1, network.patience / 2)
+    if (frame.type === 'heartbeat') network.timeoutMultiplier = Math.max(1, network.timeoutMultiplier / 2)
     entry.take(frame, text, cursor, transport)
     if (!connection.isLive) this.#worked(connection)
     if (entry.state === 'pending' || entry.server === undefined) {
@@ -380,7 +380,7 @@ export class Feed {
     if (network.now.ms >= this.#steadyFromMs) failover.rounds = 0
     this.#steadyFromMs = Number.POSITIVE_INFINITY
     if (failure.isTimeout && connection.isLive && connection.transport === 'ws')
-      network.patience = Math.min(feedLimits.patienceMax, 2 * network.patience)
+      network.timeoutMultiplier = Math.min(feedLimits.timeoutMultiplierMax, 2 * network.timeoutMultiplier)
     const refusal = failover.failed(connection, failure)
     if (refusal && !(refusal.status === 401 && tokens.canRenew)) {
       if (!failover.retriesWithNewerToken(refusal, [...this.#entries.values()])) this.#endRefused(carried, refusal)

@@ -120,7 +120,7 @@ export class Network {
    * is complete, so on a slow link a fixed timeout would expire on every retry. The factor doubles when a working
    * socket times out, and halves with each heartbeat received.
    */
-  patience = 1
+  timeoutMultiplier = 1
   /** How often the user has come back to the page. Each return ends all back-offs. */
   pageReturns = 0
   /** From when the retry budget holds a retry. The further this time is in the past, the more retries it holds. */

@@ -28,7 +28,7 @@ const decodeClaims = (token: string): { readonly exp?: unknown; readonly iat?: u
  * wrong, so the result never exceeds the token's total lifetime (`exp - iat`). If the token seems to have expired
  * already, that total lifetime is returned.
  */
-const computeLifeMs = (token: string, wallMs: number): number => {
+const computeLifetimeMs = (token: string, wallMs: number): number => {
   const { exp, iat } = decodeClaims(token)
   const wholeMs = (Number(exp) - Number(iat)) * 1000
   const times = [Number(exp) * 1000 - wallMs, wholeMs].filter((ms) => ms > 0)
@@ -143,11 +143,11 @@ export class Tokens {
       this.failed(call, 'it must return the token as text without spaces')
       return
     }
-    const lifeMs = computeLifeMs(token, wall)
+    const lifetimeMs = computeLifetimeMs(token, wall)
     this.#token = token
     this.#givenBy = call
-    this.#expiresMs = ms + lifeMs
-    this.#refreshMs = ms + Math.max(refreshMinMs, lifeMs - Math.min(marginMaxMs, lifeMs / 4))
+    this.#expiresMs = ms + lifetimeMs
+    this.#refreshMs = ms + Math.max(refreshMinMs, lifetimeMs - Math.min(marginMaxMs, lifetimeMs / 4))
     this.settled = Math.max(this.settled, call)
     this.#isRefused = this.calls < this.#promised
     if (call === this.calls || this.settled >= this.#promised) this.#returnByMs = undefined

@@ -58,10 +58,10 @@ interface TenantAccounts extends Retained {
   readonly publishers: Map<string, Account>
 }
 
-const createShares = (whole: Retained, holder?: Evictable): Retained => ({
-  bytes: new Share(whole.bytes, holder),
-  heap: new Share(whole.heap, holder),
-  channels: new Share(whole.channels, holder),
+const createShares = (whole: Retained, owner?: Evictable): Retained => ({
+  bytes: new Share(whole.bytes, owner),
+  heap: new Share(whole.heap, owner),
+  channels: new Share(whole.channels, owner),
 })
 
 /** What one publisher holds in one tenant. A channel belongs to the publisher of its latest message. */

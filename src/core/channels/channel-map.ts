@@ -46,7 +46,7 @@ export abstract class ChannelMap {
     this.retentionOf = createRetentionLookup(options)
   }
 
-  /** Charges heap memory to this channel and its payer, or releases it if `bytes` is negative. */
+  /** Charges heap memory to this channel and its principal, or releases it if `bytes` is negative. */
   protected abstract addHeap(channel: Channel, bytes: number): void
 
   *all(): IterableIterator<Channel> {

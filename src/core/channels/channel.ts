@@ -138,7 +138,7 @@ export class Channel implements ChannelRef {
    */
   patterns = noPatterns
   /** The user whose request created this channel, and who is charged its `heapBytes`. See `Usage`. */
-  payer: string | undefined
+  principal: string | undefined
   heapBytes = 0
   /** The publisher in whose account this channel is. See `Accounts`. */
   publisher: string | undefined
@@ -212,13 +212,13 @@ export class Channel implements ChannelRef {
   }
 
   /** Removes the subscriber at this index in constant time, by moving the last subscriber into its place. */
-  leave(place: number): void {
+  leave(slot: number): void {
     const last = this.subscribers.pop()
     const index = this.#indexes.pop()
-    if (!last || index === undefined || place === this.subscribers.length) return
-    this.subscribers[place] = last
-    this.#indexes[place] = index
-    last.moved(index, place)
+    if (!last || index === undefined || slot === this.subscribers.length) return
+    this.subscribers[slot] = last
+    this.#indexes[slot] = index
+    last.moved(index, slot)
   }
 
   raise(origin: OriginLog, seq: number, atMs: number, first = seq): void {
@@ -245,13 +245,13 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * If the channel's last value dates from `bornMs` or earlier, raises its origin's floor as if the value had been
+   * If the channel's last value dates from `acceptedAtMs` or earlier, raises its origin's floor as if the value had been
    * evicted. A subscriber whose cursor is before the value then receives a gap. That subscriber may have missed a
    * deletion, or may already have received the value from a node that has forgotten the value's origin.
    */
-  markOldValue(bornMs: number): void {
+  markOldValue(acceptedAtMs: number): void {
     const { value } = this
-    if (!value || value.bornMs > bornMs || value.lastValue?.original) return
+    if (!value || value.acceptedAtMs > acceptedAtMs || value.lastValue?.original) return
     value.origin.evictedUpTo = Math.max(value.origin.evictedUpTo, value.seq)
   }
 
@@ -346,15 +346,15 @@ export class WaitingSubscription extends TimeoutNode {
    * The user who is charged for this subscription. It is copied here, because a stream's token may be replaced while it
    * waits.
    */
-  readonly payer: string | undefined
+  readonly principal: string | undefined
   /** A temporary mark that `groupAudiences` uses while it groups the subscribers of changed channels. */
   group: AudienceGroup | undefined
   /**
    * This subscription's index in its channel's `subscribers` array, if it has exactly one channel. With several
-   * channels, `#places` holds one index for each.
+   * channels, `#slots` holds one index for each.
    */
-  #place = 0
-  #places: number[] | undefined
+  #slot = 0
+  #slots: number[] | undefined
 
   constructor(
     readonly subscriber: Subscriber,
@@ -367,7 +367,7 @@ export class WaitingSubscription extends TimeoutNode {
     readonly isStream = false,
   ) {
     super()
-    this.payer = subscriber.payer
+    this.principal = subscriber.principal
   }
 
   /** True for a stream that has received all messages that this node has committed. */
@@ -378,25 +378,25 @@ export class WaitingSubscription extends TimeoutNode {
   join(): void {
     const { channels } = this
     const [only] = channels
-    if (only && channels.length === 1) this.#place = only.join(this, 0)
-    else this.#places = channels.map((channel, index) => channel.join(this, index))
+    if (only && channels.length === 1) this.#slot = only.join(this, 0)
+    else this.#slots = channels.map((channel, index) => channel.join(this, index))
     this.subscriber.subscription = this
   }
 
   leave(): void {
     const { channels } = this
-    for (let index = 0; index < channels.length; index++) channels[index]?.leave(this.#placeIn(index))
+    for (let index = 0; index < channels.length; index++) channels[index]?.leave(this.#slotIn(index))
     this.subscriber.subscription = undefined
   }
 
-  /** Records that this subscription is now at position `place` in the `subscribers` array of its `index`-th channel. */
-  moved(index: number, place: number): void {
-    if (this.#places) this.#places[index] = place
-    else this.#place = place
+  /** Records that this subscription is now at position `slot` in the `subscribers` array of its `index`-th channel. */
+  moved(index: number, slot: number): void {
+    if (this.#slots) this.#slots[index] = slot
+    else this.#slot = slot
   }
 
-  #placeIn(index: number): number {
-    return this.#places?.[index] ?? this.#place
+  #slotIn(index: number): number {
+    return this.#slots?.[index] ?? this.#slot
   }
 }
 

@@ -3,7 +3,7 @@
 // origin, so that a subscriber behind it receives a gap and never a silent loss.
 
 import { overUserQuota, type Refusal } from '../errors.js'
-import { byPlace, comparePlaces, placeOf } from '../log/lamport-order.js'
+import { byOrderPosition, compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Block } from '../log/record.js'
 import type { ChannelRef, Entry, OriginLog, Run } from '../log/record-store.js'
@@ -13,7 +13,7 @@ import type { Poll } from '../step.js'
 import { Accounts } from './accounts.js'
 import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
 import { ChannelMap } from './channel-map.js'
-import { Claims, type Repeat } from './claims.js'
+import { DedupKeys, type Repeat } from './dedup-keys.js'
 import { Glob } from './glob.js'
 import { LastValues } from './last-values.js'
 import { isJoined, isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
@@ -24,7 +24,7 @@ import { costs, Usage } from './usage.js'
  * A channel's floors are kept for this many retention periods. After that, they are merged into
  * `OriginLog.evictedUpTo`, a coarser floor that covers all channels.
  */
-const floorLives = 3
+const floorRetentions = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
 const sweepCount = 4000
 /** The work of removing a channel, and of passing an eviction on to one pattern, in the units of `Eviction.work`. */
@@ -44,7 +44,7 @@ const patternIdleMs = 60_000
  *   reached `count` still leave rooms.
  * - `overlappingPatterns`: patterns whose prefixes can all match the same channel.
  */
-export const upkeepLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
+export const maintenanceLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
 
 /** Anything that names a channel which must exist: a block to be published, or a room membership. */
 type ChannelUser = Pick<Block, 'channel' | 'columns'>
@@ -70,7 +70,7 @@ export class Channels extends ChannelMap {
   #losers: Channel[] = []
   /** The messages that have left their last channel since that call, and are waiting to be freed. */
   #evicted: Entry[] = []
-  readonly claims: Claims
+  readonly dedupKeys: DedupKeys
   readonly lastValues: LastValues
   /** The discarded logs that still have records, each with the sequence number up to which those must go. */
   readonly forgetting = new Map<OriginLog, number>()
@@ -101,7 +101,7 @@ export class Channels extends ChannelMap {
   ) {
     super(orderedLog.records, options)
     this.lastValues = new LastValues(this, options, usage)
-    this.claims = new Claims({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
+    this.dedupKeys = new DedupKeys({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
     this.#accounts = new Accounts(usage, orderedLog, { evict: this.#evict.bind(this), drop: this.#drop.bind(this) })
   }
 
@@ -111,14 +111,14 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Creates the channels that a request needs for its messages, rooms or patterns, and charges `payer` for as long as
+   * Creates the channels that a request needs for its messages, rooms or patterns, and charges `principal` for as long as
    * they exist. If a limit would be exceeded, returns a refusal and creates nothing. The channels are created before
    * the request is committed, because thousands of uncommitted requests could otherwise overshoot the limits together.
    */
   reserve(
     tenant: string,
     items: readonly ChannelUser[],
-    payer: string | undefined,
+    principal: string | undefined,
     nowMs: number,
   ): Refusal | undefined {
     this.#nowMs = nowMs
@@ -129,21 +129,21 @@ export class Channels extends ChannelMap {
           for (const name of namesIn(channel)) if (!this.#isAdmitted(tenant, name)) names.add(name)
     if (names.size === 0) return undefined
     const { usage, options } = this
-    const needsUpkeep = isLeaseTenant(tenant) || [...names].some(isPatternName)
+    const needsMaintenance = isLeaseTenant(tenant) || [...names].some(isPatternName)
     const refusal =
-      (needsUpkeep && payer !== undefined ? this.#checkUpkeep(payer, [...names]) : undefined) ??
-      usage.check('memory', tenant, names.size * costs.channel, payer) ??
-      usage.check('channels', tenant, names.size, payer)
+      (needsMaintenance && principal !== undefined ? this.#checkMaintenance(principal, [...names]) : undefined) ??
+      usage.check('memory', tenant, names.size * costs.channel, principal) ??
+      usage.check('channels', tenant, names.size, principal)
     if (refusal) return refusal
     for (const name of names) {
       const channel = this.open(tenant, name)
       channel.reservedUntilMs = Math.ceil(nowMs + (isPatternName(name) ? patternIdleMs : options.publishTimeoutMs))
-      if (channel.payer !== undefined) continue
-      channel.payer = payer
-      usage.memory.add(channel.tenant, 0, payer, channel.heapBytes)
-      usage.channels.add(channel.tenant, 0, payer, 1)
-      if (needsUpkeep) usage.upkeep.hold(payer, channel)
-      if (channel instanceof Pattern) usage.holdings.hold(payer, channel)
+      if (channel.principal !== undefined) continue
+      channel.principal = principal
+      usage.memory.add(channel.tenant, 0, principal, channel.heapBytes)
+      usage.channels.add(channel.tenant, 0, principal, 1)
+      if (needsMaintenance) usage.maintenance.hold(principal, channel)
+      if (channel instanceof Pattern) usage.holdings.hold(principal, channel)
     }
     return undefined
   }
@@ -154,11 +154,11 @@ export class Channels extends ChannelMap {
     return channel !== undefined && (channel.isCounted || this.#nowMs < channel.reservedUntilMs)
   }
 
-  #checkUpkeep(payer: string, names: readonly string[]): Refusal | undefined {
-    const { overlappingPatterns } = upkeepLimits
+  #checkMaintenance(principal: string, names: readonly string[]): Refusal | undefined {
+    const { overlappingPatterns } = maintenanceLimits
     const isJoin = names.some((name) => isPatternName(name) || splitPresenceName(name)[3] === 'lease')
-    const count = isJoin ? upkeepLimits.count : upkeepLimits.withStates
-    const own = this.usage.upkeep.get(payer) ?? new Set()
+    const count = isJoin ? maintenanceLimits.count : maintenanceLimits.withStates
+    const own = this.usage.maintenance.get(principal) ?? new Set()
     if (own.size + names.length > count)
       return overUserQuota(`a user has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
     const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
@@ -170,7 +170,7 @@ export class Channels extends ChannelMap {
 
   protected addHeap(channel: Channel, bytes: number): void {
     channel.heapBytes += bytes
-    this.usage.memory.add(channel.tenant, bytes, channel.payer)
+    this.usage.memory.add(channel.tenant, bytes, channel.principal)
   }
 
   open(tenant: string, name: string): Channel {
@@ -266,9 +266,9 @@ export class Channels extends ChannelMap {
   }
 
   #giveBack(channel: Channel): void {
-    this.usage.upkeep.release(channel.payer, channel)
-    this.usage.holdings.release(channel.payer, channel)
-    this.usage.channels.add(channel.tenant, 0, channel.payer, -1)
+    this.usage.maintenance.release(channel.principal, channel)
+    this.usage.holdings.release(channel.principal, channel)
+    this.usage.channels.add(channel.tenant, 0, channel.principal, -1)
     this.addHeap(channel, -channel.heapBytes)
   }
 
@@ -277,7 +277,7 @@ export class Channels extends ChannelMap {
    * stream was deleted.
    */
   close(): void {
-    for (const origin of this.orderedLog.origins) this.claims.forget(origin, Number.POSITIVE_INFINITY)
+    for (const origin of this.orderedLog.origins) this.dedupKeys.forget(origin, Number.POSITIVE_INFINITY)
     for (const channel of this.all()) {
       if (channel.isCounted) this.usage.channels.add(channel.tenant, -1)
       if (channel.retention.pinnedMs !== undefined) this.onPresence?.(channel, false)
@@ -330,7 +330,7 @@ export class Channels extends ChannelMap {
    */
   keep(run: Run, nowMs: number): Repeat | undefined {
     this.#nowMs = nowMs
-    const first = this.claims.admit(run[0], nowMs)
+    const first = this.dedupKeys.admit(run[0], nowMs)
     if (first) this.#discard(run[0])
     else this.#insert(run)
     return first
@@ -339,7 +339,7 @@ export class Channels extends ChannelMap {
   /** Adds a run that another node has already committed. That node's decision on duplicates is not reconsidered. */
   adopt(run: Run, nowMs: number): void {
     this.#nowMs = nowMs
-    this.claims.hold(run[0])
+    this.dedupKeys.hold(run[0])
     if (run[0].contentBytes > 0) this.#insert(run)
     else this.#discard(run[0])
   }
@@ -355,12 +355,12 @@ export class Channels extends ChannelMap {
       channel?.ring.remove(entry)
       if (channel) this.#accounts.assign(channel, undefined)
     }
-    this.claims.release(entry)
+    this.dedupKeys.release(entry)
     entry.origin.drop(entry.seq)
   }
 
   #insert(run: Run): void {
-    const { origin, seq, bornMs, lastValue } = run[0]
+    const { origin, seq, acceptedAtMs, lastValue } = run[0]
     const channels = this.#fillRings(run)
     // Each request brings its own copy of the publisher's name. Let the records refer to the equal string that the
     // channel already holds, or the node would keep one more string for each retained request.
@@ -372,7 +372,7 @@ export class Channels extends ChannelMap {
     }
     origin.keep(seq)
     this.#charge(run, 1)
-    this.claims.holdRun(run)
+    this.dedupKeys.holdRun(run)
     try {
       for (const channel of channels) {
         if (channel.hasValue || lastValue) this.#keepLatest(channel)
@@ -383,7 +383,7 @@ export class Channels extends ChannelMap {
     }
     // Immediately evict messages that are already older than the retention time. They come from a node that was cut
     // off for long, and other nodes may have evicted them already.
-    if (this.#nowMs - bornMs > this.options.retentionMs && !lastValue)
+    if (this.#nowMs - acceptedAtMs > this.options.retentionMs && !lastValue)
       for (const entry of run) if (entry.kept) this.#evict(entry)
     this.usage.eviction.fitMessages()
   }
@@ -423,7 +423,7 @@ export class Channels extends ChannelMap {
    */
   #keepLatest(channel: Channel): void {
     const { ring } = channel
-    const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byPlace)
+    const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byOrderPosition)
     const latest = entries.pop() as Entry
     channel.hasValue = latest.lastValue !== undefined
     // Ordinary messages replace a value, but not each other.
@@ -431,7 +431,8 @@ export class Channels extends ChannelMap {
     for (const entry of entries) {
       // A subscriber that lacks the original of a copy may skip the copy, so it needs a gap.
       const { origin, seq } = entry
-      if (comparePlaces(entry, placeOf(latest)) === 0) origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
+      if (compareOrderPositions(entry, orderPositionOf(latest)) === 0)
+        origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
       this.#evictFrom(channel, entry)
     }
   }
@@ -530,7 +531,7 @@ export class Channels extends ChannelMap {
   }
 
   #discard(entry: Entry): void {
-    if (entry.isHolder) {
+    if (entry.isDedupRecord) {
       entry.strip()
       entry.publisher = ''
       // Point the record at a placeholder channel. A reference to its real channel would keep that channel in memory
@@ -544,14 +545,14 @@ export class Channels extends ChannelMap {
   expire(nowMs: number): void {
     this.#nowMs = nowMs
     const { eviction } = this.usage
-    const bornMs = nowMs - this.options.retentionMs
+    const acceptedAtMs = nowMs - this.options.retentionMs
     this.removeForgotten()
     for (const origin of this.orderedLog.origins)
-      for (let entry = origin.oldest(); entry && entry.bornMs <= bornMs; entry = origin.oldest()) {
+      for (let entry = origin.oldest(); entry && entry.acceptedAtMs <= acceptedAtMs; entry = origin.oldest()) {
         if (!eviction.mayContinue()) return
         this.#evict(entry, Number.POSITIVE_INFINITY)
       }
-    this.claims.expire(nowMs, eviction)
+    this.dedupKeys.expire(nowMs, eviction)
   }
 
   /**
@@ -583,7 +584,7 @@ export class Channels extends ChannelMap {
    */
   sweep(nowMs: number, isNew = true): void {
     this.#nowMs = nowMs
-    const atMs = nowMs - floorLives * this.options.retentionMs
+    const atMs = nowMs - floorRetentions * this.options.retentionMs
     if (isNew) {
       this.#removeReleased(sweepCount)
       this.#sweepLeft = sweepCount
@@ -615,7 +616,7 @@ export class Channels extends ChannelMap {
    */
   #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
-      const endMs = pinnedMs === undefined ? entry.expiresMs : entry.bornMs + pinnedMs
+      const endMs = pinnedMs === undefined ? entry.expiresMs : entry.acceptedAtMs + pinnedMs
       if (entry.lastValue ? entry.lastValue.untilMs > this.orderedLog.clockMs() : endMs > nowMs) break
       if (!this.usage.eviction.mayContinue()) return false
       this.#evict(entry)
@@ -642,7 +643,7 @@ export class Channels extends ChannelMap {
         if (isBounded && !eviction.mayContinue()) return
         eviction.work++
         if (entry.kept) this.#evict(entry)
-        this.claims.release(entry)
+        this.dedupKeys.release(entry)
       }
       this.forgetting.delete(origin)
     }

@@ -91,41 +91,46 @@ const auditOrigin = (origin: OriginLog): string[] => {
  * Checks that each holder of a key or producer is listed by its account, in the order of their numbers, and that the
  * budgets count exactly these holders (invariant I11).
  */
-export const auditHolders = (stores: readonly Channels[], { budgets }: Usage): string[] => {
+export const auditDedupRecords = (stores: readonly Channels[], { budgets }: Usage): string[] => {
   const broken: string[] = []
   let unlisted = 0
   for (const { orderedLog, forgetting } of stores)
     for (const origin of new Set([...orderedLog.origins, ...forgetting.keys()]))
-      for (const { isHolder } of origin.between(0)) if (isHolder) unlisted++
-  if (unlisted !== budgets.keys.holders + budgets.producers.holders) broken.push('I11: the budgets are off')
-  for (const { store, claims, size, user } of Object.values(budgets).flatMap(({ accounts }) => [
+      for (const { isDedupRecord } of origin.between(0)) if (isDedupRecord) unlisted++
+  if (unlisted !== budgets.keys.dedupRecords + budgets.producers.dedupRecords) broken.push('I11: the budgets are off')
+  for (const { store, dedupKeys, size, user } of Object.values(budgets).flatMap(({ accounts }) => [
     ...accounts.values(),
   ])) {
-    const records = stores.find((each) => each.claims === store)?.orderedLog.records
-    for (const [key, cells] of claims) {
-      const holders = [cells].flat().map((cell) => records?.entry(cell))
-      const isRight = (holder: Entry | undefined, i: number): boolean =>
-        holder?.isHolder === true && holder.claim?.key === key && holder.number > (holders[i - 1]?.number ?? -1)
-      if (holders.length === 0 || !holders.every(isRight)) broken.push(`I11: ${key} has wrong holders`)
+    const records = stores.find((each) => each.dedupKeys === store)?.orderedLog.records
+    for (const [key, cells] of dedupKeys) {
+      const dedupRecords = [cells].flat().map((cell) => records?.entry(cell))
+      const isRight = (dedupRecord: Entry | undefined, i: number): boolean =>
+        dedupRecord?.isDedupRecord === true &&
+        dedupRecord.dedupKey?.key === key &&
+        dedupRecord.number > (dedupRecords[i - 1]?.number ?? -1)
+      if (dedupRecords.length === 0 || !dedupRecords.every(isRight)) broken.push(`I11: ${key} has wrong holders`)
     }
-    if ([...claims.values()].flat().length !== size) broken.push(`I11: the holders of "${user}" are miscounted`)
+    if ([...dedupKeys.values()].flat().length !== size) broken.push(`I11: the holders of "${user}" are miscounted`)
     unlisted -= size
   }
   return unlisted === 0 ? broken : [...broken, `I11: ${unlisted} holders have no account`]
 }
 
-/** Checks that each payer is charged for exactly its channels and waiting subscribers (invariant I12). */
-export const auditPayers = (stores: readonly Channels[], usage: Usage): string[] => {
+/** Checks that each principal is charged for exactly its channels and waiting subscribers (invariant I12). */
+export const auditPrincipals = (stores: readonly Channels[], usage: Usage): string[] => {
   const channels = stores.flatMap((store) => [...store.all()])
   const waiting = [...new Set(channels.flatMap(({ subscribers }) => subscribers))]
   const check = (name: QuotaName, ofChannel: (each: Channel) => number, ofWaiting: typeof chargeOf): string[] => {
-    const excess = new Map(usage[name].holdings.payers.map((payer) => [payer, usage[name].heldBy(payer)]))
-    const deduct = (payer: string | undefined, due: number) => excess.set(payer, (excess.get(payer) ?? 0) - due)
-    for (const channel of channels) deduct(channel.payer, ofChannel(channel))
-    for (const subscription of waiting) deduct(subscription.payer, ofWaiting(subscription))
+    const excess = new Map(
+      usage[name].holdings.principals.map((principal) => [principal, usage[name].heldBy(principal)]),
+    )
+    const deduct = (principal: string | undefined, due: number) =>
+      excess.set(principal, (excess.get(principal) ?? 0) - due)
+    for (const channel of channels) deduct(channel.principal, ofChannel(channel))
+    for (const subscription of waiting) deduct(subscription.principal, ofWaiting(subscription))
     excess.delete(undefined)
-    return [...excess].flatMap(([payer, amount]) =>
-      amount === 0 ? [] : `I12: ${name} of ${payer} is off by ${amount}`,
+    return [...excess].flatMap(([principal, amount]) =>
+      amount === 0 ? [] : `I12: ${name} of ${principal} is off by ${amount}`,
     )
   }
   const [none, one] = [() => 0, () => 1]

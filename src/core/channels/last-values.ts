@@ -68,7 +68,7 @@ export class LastValues {
     for (const reservation of this.#reservations) {
       if (reservation.seq > reservation.origin.committed) break
       this.#reservations.delete(reservation)
-      this.#quota.add(reservation.tenant, -reservation.bytes, payerOf(reservation))
+      this.#quota.add(reservation.tenant, -reservation.bytes, principalOf(reservation))
     }
     const [{ tenant = '', publisher = '' } = {}] = blocks
     const isLastValue = (channel: string): boolean => namesIn(channel).some((name) => this.#isLastValue(tenant, name))
@@ -80,7 +80,7 @@ export class LastValues {
       const value = { channel, attributes, contentBytes: head.length + tail.length }
       bytes += growthOf(value, this.#channels.find(tenant, channel))
     }
-    return bytes === 0 || this.#quota.admits(tenant, bytes, payerOf({ tenant, publisher })) ? undefined : full
+    return bytes === 0 || this.#quota.admits(tenant, bytes, principalOf({ tenant, publisher })) ? undefined : full
   }
 
   #isLastValue(tenant: string, name: string): boolean {
@@ -96,14 +96,14 @@ export class LastValues {
     entry.lastValue = { untilMs: Math.max(untilMs, channel.value?.lastValue?.untilMs ?? 0) }
     const bytes = growthOf(entry, channel)
     this.#reservations.add({ origin, seq, tenant: channel.tenant, publisher, bytes })
-    this.#quota.add(channel.tenant, bytes, payerOf(entry))
+    this.#quota.add(channel.tenant, bytes, principalOf(entry))
   }
 
   /** Updates the accounts for a value: `count` is 1 when its channel takes it, and -1 when it is removed. */
   charge(entry: Entry, count: 1 | -1): void {
     const channel = entry.channelRef as Channel
     this.count += count
-    this.#quota.add(entry.tenant, count * costOf(entry), payerOf(entry))
+    this.#quota.add(entry.tenant, count * costOf(entry), principalOf(entry))
     entry.origin.lastValueSeqs[count > 0 ? 'add' : 'delete'](entry.seq)
     const original = entry.lastValue?.original
     if (original)
@@ -134,7 +134,7 @@ export function* copyValues(origins: readonly OriginLog[], nowMs: number): Gener
 /** Returns a text that sorts like the place of a record. */
 const keyOf = (time: number, origin: string): string => String(time).padStart(16, '0') + origin
 
-const payerOf = ({ tenant, publisher }: Pick<Entry, 'tenant' | 'publisher'>): string => `${tenant}\0${publisher}`
+const principalOf = ({ tenant, publisher }: Pick<Entry, 'tenant' | 'publisher'>): string => `${tenant}\0${publisher}`
 
 type Sized = Pick<Entry, 'channel' | 'contentBytes' | 'attributes'>
 

@@ -1,7 +1,7 @@
 // How clients share a limit. The rule is the same everywhere: when capacity is scarce, whoever holds most gives way.
 //
-// `SharedLimit` divides a limit among tenants or addresses. `Quota` adds the users (payers): it refuses those who
-// hold much, and takes back from the largest payer what a smaller one needs. `Headroom` is for queues, from which
+// `SharedLimit` divides a limit among tenants or addresses. `Quota` adds the users (principals): it refuses those who
+// hold much, and takes back from the largest principal what a smaller one needs. `Headroom` is for queues, from which
 // nothing can be taken back. docs/limits.md lists what each of them guards.
 
 export const shareLimits = {
@@ -21,7 +21,7 @@ export const shareLimits = {
 }
 
 /**
- * A limit that several groups share. A group is a tenant, an address or a payer. Each group may use the fraction
+ * A limit that several groups share. A group is a tenant, an address or a principal. Each group may use the fraction
  * `share` of what the others have not taken. So some capacity always remains for the next group, while a single group
  * can use nearly the whole limit.
  */
@@ -63,18 +63,18 @@ export class SharedLimit {
   }
 }
 
-/** The items that are charged to one payer, oldest first, and how much of each quota those items use. */
+/** The items that are charged to one principal, oldest first, and how much of each quota those items use. */
 interface Held<Item> {
   items: Set<Item> | undefined
   readonly amounts: number[]
 }
 
 /**
- * What each payer holds. Trusted clients have no payer, and are not listed. Quotas that count the same items share one
+ * What each principal holds. Trusted clients have no principal, and are not listed. Quotas that count the same items share one
  * instance, because a map for each quota would cost a long poll a tenth more time in cache misses.
  */
 export class Holdings<Item> {
-  readonly #byPayer = new Map<string | undefined, Held<Item>>()
+  readonly #byPrincipal = new Map<string | undefined, Held<Item>>()
   readonly #zeros: number[] = []
 
   /** Makes space for the amounts of one more quota, and returns their index. Nothing may be held yet. */
@@ -82,50 +82,50 @@ export class Holdings<Item> {
     return this.#zeros.push(0) - 1
   }
 
-  get payers(): readonly (string | undefined)[] {
-    return [...this.#byPayer.keys()]
+  get principals(): readonly (string | undefined)[] {
+    return [...this.#byPrincipal.keys()]
   }
 
-  /** Returns a payer's items, or undefined if it has none. */
-  get(payer: string | undefined): ReadonlySet<Item> | undefined {
-    return this.#byPayer.get(payer)?.items
+  /** Returns a principal's items, or undefined if it has none. */
+  get(principal: string | undefined): ReadonlySet<Item> | undefined {
+    return this.#byPrincipal.get(principal)?.items
   }
 
-  amountOf(payer: string | undefined, column: number): number {
-    return this.#byPayer.get(payer)?.amounts[column] ?? 0
+  amountOf(principal: string | undefined, column: number): number {
+    return this.#byPrincipal.get(principal)?.amounts[column] ?? 0
   }
 
-  /** Changes one amount of a payer, and returns the result. */
-  add(payer: string, column: number, amount: number): number {
-    const held = this.#open(payer)
+  /** Changes one amount of a principal, and returns the result. */
+  add(principal: string, column: number, amount: number): number {
+    const held = this.#open(principal)
     const sum = (held.amounts[column] as number) + amount
     held.amounts[column] = sum
-    if (sum === 0) this.#closeIfEmpty(payer, held)
+    if (sum === 0) this.#closeIfEmpty(principal, held)
     return sum
   }
 
-  hold(payer: string | undefined, item: Item): void {
-    if (payer === undefined) return
-    const held = this.#open(payer)
+  hold(principal: string | undefined, item: Item): void {
+    if (principal === undefined) return
+    const held = this.#open(principal)
     held.items = (held.items ?? new Set()).add(item)
   }
 
-  release(payer: string | undefined, item: Item): void {
-    const held = this.#byPayer.get(payer)
+  release(principal: string | undefined, item: Item): void {
+    const held = this.#byPrincipal.get(principal)
     if (!held?.items?.delete(item) || held.items.size > 0) return
     held.items = undefined
-    this.#closeIfEmpty(payer, held)
+    this.#closeIfEmpty(principal, held)
   }
 
-  #open(payer: string): Held<Item> {
-    const known = this.#byPayer.get(payer)
+  #open(principal: string): Held<Item> {
+    const known = this.#byPrincipal.get(principal)
     const held = known ?? { items: undefined, amounts: this.#zeros.slice() }
-    if (!known) this.#byPayer.set(payer, held)
+    if (!known) this.#byPrincipal.set(principal, held)
     return held
   }
 
-  #closeIfEmpty(payer: string | undefined, { items, amounts }: Held<Item>): void {
-    if (!items && amounts.every((amount) => amount === 0)) this.#byPayer.delete(payer)
+  #closeIfEmpty(principal: string | undefined, { items, amounts }: Held<Item>): void {
+    if (!items && amounts.every((amount) => amount === 0)) this.#byPrincipal.delete(principal)
   }
 }
 
@@ -136,12 +136,12 @@ export class Holdings<Item> {
  */
 export class Quota<Item> extends SharedLimit {
   readonly #column: number
-  /** The number of payers that hold anything, and what they hold together. */
-  readonly #payers = { count: 0, used: 0 }
-  /** The few payers who hold more than a little, each with its tenant. A full node searches only these. */
+  /** The number of principals that hold anything, and what they hold together. */
+  readonly #principals = { count: 0, used: 0 }
+  /** The few principals who hold more than a little, each with its tenant. A full node searches only these. */
   readonly #large = new Map<string, string>()
-  /** Set if a request was admitted at the expense of `payer`, who must give way until only `level` is used. */
-  debt: { readonly payer: string; readonly level: number } | undefined
+  /** Set if a request was admitted at the expense of `principal`, who must give way until only `level` is used. */
+  debt: { readonly principal: string; readonly level: number } | undefined
 
   constructor(
     max: number,
@@ -154,58 +154,58 @@ export class Quota<Item> extends SharedLimit {
     this.#column = holdings.addColumn()
   }
 
-  heldBy(payer: string | undefined): number {
-    return this.holdings.amountOf(payer, this.#column)
+  heldBy(principal: string | undefined): number {
+    return this.holdings.amountOf(principal, this.#column)
   }
 
-  /** Adds `amount` to the usage of a tenant, and `charged` to that of a payer. Negative amounts release them. */
-  override add(tenant: string, amount: number, payer?: string, charged = amount): void {
+  /** Adds `amount` to the usage of a tenant, and `charged` to that of a principal. Negative amounts release them. */
+  override add(tenant: string, amount: number, principal?: string, charged = amount): void {
     super.add(tenant, amount)
-    if (payer === undefined) return
-    const held = this.holdings.add(payer, this.#column, charged)
-    this.#payers.used += charged
-    this.#payers.count += Number(held > 0) - Number(held > charged)
-    if (held > this.max * shareLimits.little) this.#large.set(payer, tenant)
-    else if (this.#large.size > 0) this.#large.delete(payer)
+    if (principal === undefined) return
+    const held = this.holdings.add(principal, this.#column, charged)
+    this.#principals.used += charged
+    this.#principals.count += Number(held > 0) - Number(held > charged)
+    if (held > this.max * shareLimits.little) this.#large.set(principal, tenant)
+    else if (this.#large.size > 0) this.#large.delete(principal)
   }
 
   /**
-   * True if `add` may be called with these arguments, because there is capacity, or because a larger payer gives way.
+   * True if `add` may be called with these arguments, because there is capacity, or because a larger principal gives way.
    */
-  admits(tenant: string, amount: number, payer?: string, charged = amount): boolean {
+  admits(tenant: string, amount: number, principal?: string, charged = amount): boolean {
     const capacity = this.capacityFor(tenant)
     const isScarce = capacity - amount < Math.floor(this.max * this.share * this.reserve)
     if (!isScarce) return true
-    const own = charged + this.heldBy(payer)
-    if (amount <= capacity && (payer === undefined || isModest(own, capacity, this.max))) return true
+    const own = charged + this.heldBy(principal)
+    if (amount <= capacity && (principal === undefined || isModest(own, capacity, this.max))) return true
     const largest = this.#findLargest(tenant, own)
-    if (largest !== undefined) this.debt ??= { payer: largest, level: Math.min(this.used, this.max) }
+    if (largest !== undefined) this.debt ??= { principal: largest, level: Math.min(this.used, this.max) }
     return largest !== undefined
   }
 
-  /** Returns the payer who must give way to a user of this tenant who wants to hold `own`, if there is one. */
+  /** Returns the principal who must give way to a user of this tenant who wants to hold `own`, if there is one. */
   #findLargest(tenant: string, own: number): string | undefined {
-    const payers = this.#payers
+    const principals = this.#principals
     let largest: string | undefined
     let most = own * shareLimits.excess
-    for (const [payer, home] of this.#large) {
-      const held = this.heldBy(payer)
+    for (const [principal, home] of this.#large) {
+      const held = this.heldBy(principal)
       // A tenant that has used up its share must not grow at the expense of a smaller tenant.
-      if (held <= most || !this.holdings.get(payer) || (home !== tenant && held <= this.usedBy(tenant))) continue
-      largest = payer
+      if (held <= most || !this.holdings.get(principal) || (home !== tenant && held <= this.usedBy(tenant))) continue
+      largest = principal
       most = held
     }
-    const averageOfOthers = (payers.used - most) / Math.max(1, payers.count - 1)
+    const averageOfOthers = (principals.used - most) / Math.max(1, principals.count - 1)
     return most > averageOfOthers * shareLimits.excess ? largest : undefined
   }
 
-  /** Yields the oldest items of the payer who has to give way. The caller must end each before it takes the next. */
+  /** Yields the oldest items of the principal who has to give way. The caller must end each before it takes the next. */
   *takeBack(): Generator<Item> {
-    const { payer, level = 0 } = this.debt ?? {}
+    const { principal, level = 0 } = this.debt ?? {}
     this.debt = undefined
-    for (const item of this.holdings.get(payer) ?? []) {
+    for (const item of this.holdings.get(principal) ?? []) {
       if (this.used <= level) return
-      this.holdings.release(payer, item)
+      this.holdings.release(principal, item)
       yield item
     }
   }
@@ -220,17 +220,17 @@ export class Headroom {
 
   constructor(private readonly max: number) {}
 
-  /** Returns true, and charges the payer, if it may add `amount` to a queue that holds `used`. */
-  take(payer: string | undefined, amount: number, used: number): boolean {
+  /** Returns true, and charges the principal, if it may add `amount` to a queue that holds `used`. */
+  take(principal: string | undefined, amount: number, used: number): boolean {
     const capacity = this.max - used
     if (amount > capacity) return false
     if (capacity >= this.max * shareLimits.wideReserve) {
       if (this.#added.size > 0) this.#added.clear()
       return true
     }
-    const own = amount + (this.#added.get(payer) ?? 0)
+    const own = amount + (this.#added.get(principal) ?? 0)
     if (!isModest(own, capacity, this.max)) return false
-    if (payer !== undefined) this.#added.set(payer, own)
+    if (principal !== undefined) this.#added.set(principal, own)
     return true
   }
 }

@@ -1,11 +1,11 @@
 // Memory accounting: what channels, subscribers and messages cost, and whether there is capacity for more. Stores and
 // presence ask here before they keep anything for a client. `quota.ts` has the rule by which tenants and users
-// (payers) share each limit.
+// (principals) share each limit.
 import { overQuota, overUserQuota, type Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
 import type { Channel, WaitingSubscription } from './channel.js'
-import { ClaimBudget } from './claim-budget.js'
+import { DedupQuota } from './dedup-quota.js'
 import { Eviction } from './eviction.js'
 import { Headroom, Holdings, Quota, shareLimits } from './quota.js'
 import { Revocations } from './revocations.js'
@@ -44,13 +44,13 @@ const keptFree = { memory: 0.4, channels: 0.2 }
  * The memory budgets for idempotency keys and for producers, as fractions of `maxMemory`. They come on top of
  * `maxMemory`, not out of it. Half of this memory lies outside the heap.
  */
-const claimShares = { keys: 0.25, producers: 0.1 }
+const dedupShares = { keys: 0.25, producers: 0.1 }
 
 /**
  * The maximum number of channel subscriptions of one user. It bounds the work for a publish, which visits all affected
  * subscriptions without yielding.
  */
-export const subscriptionsPerPayer = 250_000
+export const subscriptionsPerPrincipal = 250_000
 
 /**
  * The fraction of its memory and of its connections that a node does not offer as capacity for subscribers. Clients
@@ -68,7 +68,7 @@ export type Holding = WaitingSubscription | Channel
 export class Usage {
   readonly channels: Quota<never>
   readonly subscriptions: Quota<Holding>
-  readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
+  readonly budgets: { readonly keys: DedupQuota; readonly producers: DedupQuota }
   /** The heap memory of channels and subscribers, in bytes. */
   readonly memory: Quota<Holding>
   readonly eviction: Eviction
@@ -78,14 +78,14 @@ export class Usage {
   /**
    * Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited.
    */
-  readonly upkeep = new Holdings<Channel>()
+  readonly maintenance = new Holdings<Channel>()
   /** Shares the bytes of the messages that wait for confirmation. */
   readonly unconfirmed: Headroom
 
   constructor(options: CoreOptions) {
     const maxMemory = options.maxMemory || Number.POSITIVE_INFINITY
-    const createBudget = (kind: keyof typeof claimShares): ClaimBudget =>
-      new ClaimBudget(kind, Math.min(options.keysMax, Math.floor((maxMemory * claimShares[kind]) / costs.key)))
+    const createBudget = (kind: keyof typeof dedupShares): DedupQuota =>
+      new DedupQuota(kind, Math.min(options.keysMax, Math.floor((maxMemory * dedupShares[kind]) / costs.key)))
     this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
     this.subscribers = new Quota(options.subscribersMax, options, this.holdings)
     this.subscriptions = new Quota(options.subscriptionsMax, options, this.holdings)
@@ -107,11 +107,11 @@ export class Usage {
   }
 
   /**
-   * Returns a refusal unless `payer` may take `amount` more of a limit. Its status is 429 if only this user is refused,
+   * Returns a refusal unless `principal` may take `amount` more of a limit. Its status is 429 if only this user is refused,
    * and 503 if the node is full. See `Quota.add` for `charged`.
    */
-  check(limit: QuotaName, tenant: string, amount: number, payer?: string, charged = amount): Refusal | undefined {
-    if (this[limit].admits(tenant, amount, payer, charged)) return undefined
+  check(limit: QuotaName, tenant: string, amount: number, principal?: string, charged = amount): Refusal | undefined {
+    if (this[limit].admits(tenant, amount, principal, charged)) return undefined
     if (amount > this[limit].capacityFor(tenant)) return overQuota(limit)
     return overUserQuota(`the node is short of ${limit}, and this user holds much: use fewer channels, or wait`)
   }
@@ -119,27 +119,29 @@ export class Usage {
   /**
    * Returns a refusal if a limit forbids this subscriber to wait on this many channels, or undefined if it may wait.
    */
-  checkSubscriber({ payer, headBytes = 0 }: Subscriber, tenant: string, channels: number): Refusal | undefined {
-    if (this.subscriptions.heldBy(payer) + channels > subscriptionsPerPayer)
-      return overUserQuota(`a user follows at most ${subscriptionsPerPayer} channels at a node: give each user a sub`)
+  checkSubscriber({ principal, headBytes = 0 }: Subscriber, tenant: string, channels: number): Refusal | undefined {
+    if (this.subscriptions.heldBy(principal) + channels > subscriptionsPerPrincipal)
+      return overUserQuota(
+        `a user follows at most ${subscriptionsPerPrincipal} channels at a node: give each user a sub`,
+      )
     const bytes = costs.subscriber + channels * costs.subscription
     return (
-      this.check('subscribers', tenant, 1, payer) ??
-      this.check('subscriptions', tenant, channels, payer) ??
-      this.check('memory', tenant, bytes, payer, bytes + headBytes + channels * costs.channel)
+      this.check('subscribers', tenant, 1, principal) ??
+      this.check('subscriptions', tenant, channels, principal) ??
+      this.check('memory', tenant, bytes, principal, bytes + headBytes + channels * costs.channel)
     )
   }
 
   /** Updates all counts for a subscriber: `count` is 1 when it starts to wait, and -1 when it stops. */
   countSubscriber(subscription: WaitingSubscription, count: 1 | -1): void {
-    const { channels, payer } = subscription
+    const { channels, principal } = subscription
     const tenant = channels[0]?.tenant ?? ''
     const bytes = bytesOf(subscription) + channels.length * costs.subscription
-    this.subscribers.add(tenant, count, payer)
-    this.subscriptions.add(tenant, count * channels.length, payer)
-    this.memory.add(tenant, count * bytes, payer, count * chargeOf(subscription))
-    if (count > 0) this.holdings.hold(payer, subscription)
-    else this.holdings.release(payer, subscription)
+    this.subscribers.add(tenant, count, principal)
+    this.subscriptions.add(tenant, count * channels.length, principal)
+    this.memory.add(tenant, count * bytes, principal, count * chargeOf(subscription))
+    if (count > 0) this.holdings.hold(principal, subscription)
+    else this.holdings.release(principal, subscription)
   }
 }
 
@@ -152,6 +154,6 @@ export type QuotaName = 'memory' | 'channels' | 'subscribers' | 'subscriptions'
 const bytesOf = ({ subscriber, ahead }: WaitingSubscription): number =>
   costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
 
-/** Returns the memory that a subscriber's payer is charged. It includes the channels, which may exist only for it. */
+/** Returns the memory that a subscriber's principal is charged. It includes the channels, which may exist only for it. */
 export const chargeOf = (subscription: WaitingSubscription): number =>
   bytesOf(subscription) + subscription.channels.length * (costs.subscription + costs.channel)

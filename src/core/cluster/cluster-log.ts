@@ -19,8 +19,8 @@ import type {
   Fetch,
   Forward,
   KnownMember,
+  MemberHeartbeat,
   ObserverState,
-  Pulse,
   Roster,
   SourceClocks,
   View,
@@ -119,7 +119,7 @@ export abstract class ClusterLog {
   /** How suitable this node is for an observer to follow; higher is better. It is reported to observers in `Pong`. */
   abstract readonly rank: number
   /** Returns the latest sign of life of a member, which this node passes on to its observers. */
-  abstract pulse(): Pulse
+  abstract memberHeartbeat(): MemberHeartbeat
   /** The time of the cluster's clock, in milliseconds since 1970. */
   abstract readonly clockMs: number
   /** Handles a publish that an observer has forwarded on behalf of its client. */

@@ -126,7 +126,7 @@ export class PeerState {
 }
 
 /** Gossip stops passing on the state of a node that has been silent for this many times `suspectTimeoutMs`. */
-const gossipLives = 3
+const gossipSuspectTimeouts = 3
 /**
  * When the table of peers is full, a peer without a link that has been silent for this long makes space for a new one.
  */
@@ -155,11 +155,11 @@ export class FailureDetector {
 
   /** False if the peer is unknown, has been replaced by a restart, or shows no sign of life. */
   isAlive(peer: PeerState | undefined, nowMs: number): boolean {
-    return peer !== undefined && !peer.superseded && this.showsLife(peer, nowMs)
+    return peer !== undefined && !peer.superseded && this.isRunning(peer, nowMs)
   }
 
   /** False if the peer has announced that it stops, refuses connections, or has been silent for `silenceMs`. */
-  showsLife(peer: PeerState, nowMs: number, silenceMs = this.options.suspectTimeoutMs): boolean {
+  isRunning(peer: PeerState, nowMs: number, silenceMs = this.options.suspectTimeoutMs): boolean {
     return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
   }
 
@@ -191,7 +191,7 @@ export class FailureDetector {
    */
   isForgotten(peer: PeerState, nowMs: number): boolean {
     const isOver = nowMs - peer.aliveMs >= shownMs(peer.state.leaving, this.options)
-    return peer.isRemoved || (isOver && !this.showsLife(peer, nowMs))
+    return peer.isRemoved || (isOver && !this.isRunning(peer, nowMs))
   }
 
   /** Marks the peers that an operator has removed at any node. A peer that is still alive is not removed. */
@@ -292,17 +292,17 @@ export class FailureDetector {
    * peer is chosen (a live one first, then a ready one, then the newest), and the others are marked as superseded.
    */
   #judgeNames(nowMs: number) {
-    const holders = new Map<string, PeerState>()
+    const owners = new Map<string, PeerState>()
     for (const peer of this.#peers.values()) {
-      const holder = holders.get(peer.state.name)
-      if (!holder || this.#outranks(peer, holder, nowMs)) holders.set(peer.state.name, peer)
+      const owner = owners.get(peer.state.name)
+      if (!owner || this.#outranks(peer, owner, nowMs)) owners.set(peer.state.name, peer)
     }
     const fresh: PeerState[] = []
     const replaced: PeerState[] = []
     for (const peer of this.#peers.values()) {
       // A peer is superseded if another peer has won its name, or if it has this node's own name. In the latter case it
       // is either an earlier run of this node, or a duplicate, and then one of the two will stop.
-      const superseded = peer.state.name === this.options.name || holders.get(peer.state.name) !== peer
+      const superseded = peer.state.name === this.options.name || owners.get(peer.state.name) !== peer
       if (superseded && !peer.superseded && !peer.isNew) replaced.push(peer)
       else if (!superseded && (peer.superseded || peer.isNew)) fresh.push(peer)
       peer.superseded = superseded
@@ -317,12 +317,12 @@ export class FailureDetector {
    * previous run.
    */
   #outranks(a: PeerState, b: PeerState, nowMs: number): boolean {
-    const [aLives, bLives] = [a, b].map((peer) => this.showsLife(peer, nowMs))
-    if (aLives !== bLives) return aLives === true
+    const [isFirstAlive, isSecondAlive] = [a, b].map((peer) => this.isRunning(peer, nowMs))
+    if (isFirstAlive !== isSecondAlive) return isFirstAlive === true
     // If both peers are dead, the one that has the name now keeps it. Their `ready` flags mean nothing, since a crashed
     // node's last state still says ready.
-    if (!aLives && a.superseded !== b.superseded) return b.superseded
-    return aLives && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
+    if (!isFirstAlive && a.superseded !== b.superseded) return b.superseded
+    return isFirstAlive && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
   }
 
   #makeSpace(nowMs: number): boolean {
@@ -341,7 +341,7 @@ export class FailureDetector {
 
   /** Returns the states of the peers that were alive recently, which this node passes on in its heartbeats. */
   gossip(nowMs: number): MemberState[] {
-    const recentMs = nowMs - gossipLives * this.options.suspectTimeoutMs
+    const recentMs = nowMs - gossipSuspectTimeouts * this.options.suspectTimeoutMs
     return [...this.#peers.values()]
       .filter((peer) => !peer.superseded && !peer.isRemoved && peer.aliveMs > recentMs)
       .map((peer) => peer.state)

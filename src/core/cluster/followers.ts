@@ -17,9 +17,9 @@ import type {
   Following,
   Forward,
   KnownMember,
+  MemberHeartbeat,
   ObserverMessage,
   ObserverState,
-  Pulse,
   SourceClocks,
   Unfollowed,
 } from '../peer-messages.js'
@@ -40,7 +40,7 @@ interface FollowedNode {
   readonly allObservers: readonly ObserverState[]
   readonly behindMs: number
   readonly rank: number
-  pulse(): Pulse
+  memberHeartbeat(): MemberHeartbeat
   forwarded(from: NodeId, forward: Forward): void
 }
 
@@ -156,7 +156,7 @@ export class Followers implements CommitListener {
     return {
       type: 'following',
       stream,
-      pulse: this.#log.pulse(),
+      memberHeartbeat: this.#log.memberHeartbeat(),
       committed: orderedLog.origins.map(({ id, committed }) => [id, committed]),
       lost: orderedLog.origins.map(({ evictedUpTo }) => evictedUpTo),
       time: orderedLog.lastTime,
@@ -181,7 +181,7 @@ export class Followers implements CommitListener {
     if (this.#runs.length === 0) this.#before = this.#position(run[0])
     this.#bytes += size
     const last = this.#runs.at(-1)
-    const borrowed = withoutClaim(run[0].borrow(run))
+    const borrowed = withoutDedupKey(run[0].borrow(run))
     const block = Object.assign(borrowed, { tail: borrowed.tail.toString() })
     if (last?.origin === origin.id) last.records.push(block)
     else this.#runs.push({ origin: origin.id, first: seq, records: [block] })
@@ -211,7 +211,12 @@ export class Followers implements CommitListener {
 
   #send(nowMs: number): void {
     const before = this.#runs.length > 0 ? this.#before : this.#position()
-    const message: Committed = { type: 'committed', pulse: this.#log.pulse(), before, runs: this.#runs }
+    const message: Committed = {
+      type: 'committed',
+      memberHeartbeat: this.#log.memberHeartbeat(),
+      before,
+      runs: this.#runs,
+    }
     this.#clear()
     this.#sentMs = nowMs
     this.pass(message)
@@ -239,8 +244,8 @@ export class Followers implements CommitListener {
  * Returns a record without its idempotency key or producer. Observers need neither, because the members have already
  * decided which messages are duplicates.
  */
-export const withoutClaim = (record: StampedBlock): StampedBlock => {
-  if (!record.claim) return record
-  const { claim: _claim, number: _number, since: _since, preceding: _preceding, ...rest } = record
+export const withoutDedupKey = (record: StampedBlock): StampedBlock => {
+  if (!record.dedupKey) return record
+  const { dedupKey: _dedupKey, number: _number, since: _since, preceding: _preceding, ...rest } = record
   return rest
 }

@@ -137,8 +137,8 @@ export class Staging {
     this.bytes += sizeOfRun(run)
   }
 
-  #store(log: OriginLog, block: StampedBlock, bornMs: number): Run {
-    const run = log.append(block, block.seq, block.time, bornMs, this.#context.store.channels)
+  #store(log: OriginLog, block: StampedBlock, acceptedAtMs: number): Run {
+    const run = log.append(block, block.seq, block.time, acceptedAtMs, this.#context.store.channels)
     for (const entry of run) entry.positionSource = block.position
     return run
   }
@@ -216,7 +216,8 @@ export class Staging {
       else if (copy.position) held.decide(copy)
     }
     if (to <= origin.received) return
-    for (const run of toRuns(log.between(origin.received, to))) this.#store(origin, run[0].copy(ms, run), run[0].bornMs)
+    for (const run of toRuns(log.between(origin.received, to)))
+      this.#store(origin, run[0].copy(ms, run), run[0].acceptedAtMs)
     origin.skip(to, log.timeAt(to), ms)
   }
 

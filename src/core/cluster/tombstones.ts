@@ -17,7 +17,7 @@ import type { FailureDetector } from './failure-detector.js'
  * A dead node's log is kept for this many retention periods after its last record, because subscribers' cursors may
  * still refer to it.
  */
-const lives = 4
+const originRetentions = 4
 /** The maximum number of discarded logs whose last sequence number is remembered. */
 const forgottenMax = 1024
 
@@ -37,7 +37,7 @@ const keptShare = 3 / 4
  * evicted. A cursor that missed the dead node's last record has missed this record too, and so gets a gap event even
  * without the dead node's log.
  */
-const laterLives = 3
+const gapRetentions = 3
 
 /** The last sequence number of a dead node's log, and which records of other nodes are known to be ordered after it. */
 interface OriginEnd {
@@ -113,7 +113,7 @@ export class Tombstones {
    * Returns the logs that are ready to be discarded, including those whose last values must be carried over first.
    */
   due(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
-    const atMs = nowMs - lives * this.options.retentionMs
+    const atMs = nowMs - originRetentions * this.options.retentionMs
     const isPresent = (id: NodeId): boolean => view.includes(id) || members.isAlive(members.get(id), nowMs)
     // True if some node has served clients separately from this view since the log's last record arrived. Those clients
     // may not have seen that record.
@@ -169,7 +169,7 @@ export class Tombstones {
    */
   #isGapRevealed({ id }: OriginLog, nowMs: number): boolean {
     const later = this.#ends.get(id)?.later
-    return later !== undefined && nowMs - later.sinceMs > laterLives * this.options.retentionMs
+    return later !== undefined && nowMs - later.sinceMs > gapRetentions * this.options.retentionMs
   }
 
   /**
@@ -177,7 +177,7 @@ export class Tombstones {
    * event.
    */
   #isMissedByNone(origin: OriginLog | undefined, nowMs: number): boolean {
-    const isEarly = origin === undefined || origin.touchedMs >= nowMs - lives * this.options.retentionMs
+    const isEarly = origin === undefined || origin.touchedMs >= nowMs - originRetentions * this.options.retentionMs
     return !isEarly && !this.#isGapRevealed(origin, nowMs)
   }
 

@@ -7,8 +7,8 @@
 import type { Channel, WaitingSubscription } from '../channels/channel.js'
 import { formatId } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
-import type { Answer, DeliveredMessage } from '../step.js'
-import { type AnswerBuilder, endsAt, toDelivered } from './answer-builder.js'
+import type { DeliveredMessage, Delivery } from '../step.js'
+import { type DeliveryBuilder, endsAt, toDelivered } from './delivery-builder.js'
 import { findGap } from './gaps.js'
 import type { ReadPosition } from './read-position.js'
 
@@ -25,14 +25,14 @@ export class DirectPush {
   #cursor: string | undefined
 
   constructor(
-    readonly builder: AnswerBuilder,
+    readonly builder: DeliveryBuilder,
     readonly before: Position,
   ) {
     this.#reading = builder.at(before)
   }
 
   /** Returns the answer for all subscribers of a changed channel, or undefined if they need the general way. */
-  answer(channel: Channel): Answer | undefined {
+  answer(channel: Channel): Delivery | undefined {
     const { subscribers, ring } = channel
     if (subscribers.length > directMax.subscribers) return undefined
     const { orderedLog, options, results } = this.builder.context
@@ -43,7 +43,7 @@ export class DirectPush {
       if (!entry || this.#reading.covers(entry)) break
       bytes += entry.contentBytes
       const isPlain = entry.channelRef === channel && !entry.lastValue?.original && entry.expiresMs > results.nowMs
-      if (!isPlain || bytes > options.answerBytes || messages.length === directMax.messages) return undefined
+      if (!isPlain || bytes > options.deliveryBytes || messages.length === directMax.messages) return undefined
       const id = formatId(entry)
       this.#cursor ??= endsAt(orderedLog, entry, id) ? id : this.builder.tip.text()
       messages.push(toDelivered(entry, id, false))

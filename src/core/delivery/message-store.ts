@@ -1,13 +1,13 @@
 // Combines an ordered log, its channels and their subscribers into one message store.
 
 import { Channels } from '../channels/channels.js'
-import type { Repeat } from '../channels/claims.js'
+import type { Repeat } from '../channels/dedup-keys.js'
 import { auditChannels, auditCommitted, auditMemory } from '../channels/invariants.js'
 import { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
-import type { MessageStoreOptions } from './answer-builder.js'
+import type { MessageStoreOptions } from './delivery-builder.js'
 import { Subscribers } from './subscribers.js'
 
 /**
@@ -56,7 +56,7 @@ export class MessageStore {
    */
   runAt(first: Entry, accepts?: (next: Entry) => boolean): Run {
     const mayGrow = first.origin.at(first.seq + 1)?.continues(first) && this.orderedLog.inOrder(first)
-    return mayGrow && this.channels.claims.areNew(first)
+    return mayGrow && this.channels.dedupKeys.areNew(first)
       ? first.runWhile(this.context.options.frameBytes, accepts)
       : [first]
   }
@@ -71,7 +71,7 @@ export class MessageStore {
     if (age < options.retentionMs) results.deliveryTimes.add(age, run.length)
     // The time to live counts from the publish, however long the message took to reach this node.
     if (run[0].ttlMs !== undefined && this.hasClusterClock)
-      for (const entry of run) entry.bornMs = Math.min(entry.bornMs, results.nowMs - age)
+      for (const entry of run) entry.acceptedAtMs = Math.min(entry.acceptedAtMs, results.nowMs - age)
     results.counters.committed += run.length
     try {
       if (run[0].contentBytes === 0) return this.#lose(run)

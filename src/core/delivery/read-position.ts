@@ -8,11 +8,11 @@
 import { Glob } from '../channels/glob.js'
 import { isPatternName, isPresenceName, plainName } from '../channels/names.js'
 import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
-import { type Now, placeOf } from '../log/lamport-order.js'
+import { type Now, orderPositionOf } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
-import { bornAt, type NodeId } from '../log/node-id.js'
+import { type NodeId, startTimeOf } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { Place, Position } from '../log/record.js'
+import type { OrderPosition, Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { GapReason, Poll } from '../step.js'
 
@@ -65,7 +65,7 @@ export class ReadPosition {
    * If a scan of the log has used up its work budget, the last record that it examined. The next cursor continues after
    * that record. For a last value that was carried over, it is the place of the original.
    */
-  scanned: Entry | Place | undefined
+  scanned: Entry | OrderPosition | undefined
   /** See `Cursor.lastOrigin`. If it is undefined, all last values up to and including `time` have been passed. */
   lastOrigin: NodeId | undefined
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
@@ -153,7 +153,7 @@ export class ReadPosition {
     return (this.seqs[origin.slot] ?? seq) >= seq
   }
 
-  #isBefore({ time, origin }: Place): boolean {
+  #isBefore({ time, origin }: OrderPosition): boolean {
     return this.time < time || (this.time === time && (this.lastOrigin ?? origin.id) < origin.id)
   }
 
@@ -265,7 +265,7 @@ export class ReadPosition {
    * message's own id cannot be used for this: after a network split, the id covers only the messages of the side that
    * accepted it.
    */
-  startAt({ time, origin: { id } }: Place): void {
+  startAt({ time, origin: { id } }: OrderPosition): void {
     for (const origin of this.orderedLog.origins)
       this.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(origin.id < id ? time : time - 1))
   }
@@ -274,14 +274,14 @@ export class ReadPosition {
   take(entry: Entry): string {
     // A last value's original id may name origins that have since been forgotten, which makes it useless as a
     // cursor.
-    const isExact = this.pass(placeOf(entry)) && !(entry.lastValue && this.reported)
+    const isExact = this.pass(orderPositionOf(entry)) && !(entry.lastValue && this.reported)
     return isExact ? formatId(entry) : this.text()
   }
 
   /** Advances the subscriber past a record or a place. Returns true if it is now exactly at the id of that record. */
-  pass(place: Place & { readonly position?: Position | undefined }): boolean {
-    const { time, origin, seq, position } = place
-    if (this.#isBefore(place)) this.lastOrigin = origin.id
+  pass(orderPosition: OrderPosition & { readonly position?: Position | undefined }): boolean {
+    const { time, origin, seq, position } = orderPosition
+    if (this.#isBefore(orderPosition)) this.lastOrigin = origin.id
     return this.merge(position ?? { time, origins: [origin.id], seqs: [seq] }) && position !== undefined
   }
 
@@ -390,10 +390,10 @@ export class UnknownOrigins {
 
   #mayHaveJustJoined(id: NodeId): boolean {
     const { viewSince, latestMs, graceMs, currentMs } = this.options
-    const bornMs = bornAt(id)
+    const acceptedAtMs = startTimeOf(id)
     // Give no grace period to a node that started before the current view, or whose id has a start time in the future.
     // It cannot be a member that has just joined.
-    if (bornMs < viewSince() - skewMs || bornMs > latestMs(this.#now) + skewMs) return false
+    if (acceptedAtMs < viewSince() - skewMs || acceptedAtMs > latestMs(this.#now) + skewMs) return false
     if (!this.#seenMs.has(id)) this.see(id, this.#now.ms)
     const seenMs = this.#seenMs.get(id) ?? missing()
     return this.#now.ms - seenMs < graceMs && !(currentMs && currentMs() > seenMs)

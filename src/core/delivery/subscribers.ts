@@ -9,8 +9,8 @@ import { type Cursor, formatPosition, originMarks } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Results } from '../results.js'
-import type { Answer, GapReason, Poll, Subscriber } from '../step.js'
-import { AnswerBuilder, answerWork, type StoreContext } from './answer-builder.js'
+import type { Delivery, GapReason, Poll, Subscriber } from '../step.js'
+import { DeliveryBuilder, deliveryWork, type StoreContext } from './delivery-builder.js'
 import { DirectPush } from './direct-push.js'
 import { findGap } from './gaps.js'
 import type { ReadPosition } from './read-position.js'
@@ -33,7 +33,7 @@ const sendWork = 100
 /** Subscribers that are woken together and receive identical answers, so that the answers are built only once. */
 interface Group {
   readonly isStream: boolean
-  readonly answers: readonly Answer[]
+  readonly deliveries: readonly Delivery[]
   /**
    * The work that building the answers took. Each user in the group is charged the full amount, because the answers may
    * have to be encoded separately for that user.
@@ -48,7 +48,7 @@ interface Group {
  */
 interface Waking {
   readonly before: Position
-  readonly workByPayer: Map<string, number>
+  readonly workByPrincipal: Map<string, number>
   readonly deferred: WaitingSubscription[]
 }
 
@@ -57,14 +57,14 @@ interface Waking {
  * cannot miss a message in between. While it waits, it is offered every newly committed message on its channels.
  */
 export class Subscribers {
-  readonly builder: AnswerBuilder
+  readonly builder: DeliveryBuilder
   readonly #results: Results
   readonly #waiting: WaitingList
   readonly #owedGaps = new WeakMap<Subscriber, GapReason>()
 
   constructor(readonly context: StoreContext) {
     this.#results = context.results
-    this.builder = new AnswerBuilder(context)
+    this.builder = new DeliveryBuilder(context)
     this.#waiting = new WaitingList(context.channels)
   }
 
@@ -116,8 +116,8 @@ export class Subscribers {
     const isSearching = ({ channel }: { channel: string }): boolean =>
       (channels.find(tenant, channel) as Pattern).searchFrom !== undefined
     const refusal =
-      channels.reserve(tenant, wanted, subscriber.payer, results.nowMs) ??
-      (wanted.some(isSearching) ? usage.check('memory', tenant, 1, subscriber.payer) : undefined)
+      channels.reserve(tenant, wanted, subscriber.principal, results.nowMs) ??
+      (wanted.some(isSearching) ? usage.check('memory', tenant, 1, subscriber.principal) : undefined)
     if (refusal) {
       this.reject(poll, refusal)
       return false
@@ -284,7 +284,7 @@ export class Subscribers {
   wake(before: Position, isInOrder = false): void {
     let changed = this.context.channels.takeDirty()
     if (changed.length === 0) return
-    const waking: Waking = { before, workByPayer: new Map(), deferred: [] }
+    const waking: Waking = { before, workByPrincipal: new Map(), deferred: [] }
     const direct = isInOrder ? new DirectPush(this.builder, before) : undefined
     if (direct) changed = changed.filter((channel) => !this.#push(channel, direct, waking))
     for (const audience of changed.length > 0 ? groupAudiences(changed) : [])
@@ -301,16 +301,16 @@ export class Subscribers {
   #push(channel: Channel, direct: DirectPush, waking: Waking): boolean {
     const { results } = this.context
     try {
-      const answer = direct.answer(channel)
-      if (!answer) return false
-      const work = answer.messages.reduce(
-        (sum, { tail }) => sum + answerWork.message + tail.length * answerWork.byte,
+      const delivery = direct.answer(channel)
+      if (!delivery) return false
+      const work = delivery.messages.reduce(
+        (sum, { tail }) => sum + deliveryWork.message + tail.length * deliveryWork.byte,
         0,
       )
       for (const subscription of channel.subscribers.slice())
         if (!this.#charge(subscription, work, waking)) waking.deferred.push(subscription)
-        else if (subscription.isStream) results.push([subscription.subscriber], answer)
-        else if (this.#takes(subscription, answer)) results.answer([subscription.subscriber], answer)
+        else if (subscription.isStream) results.push([subscription.subscriber], delivery)
+        else if (this.#takes(subscription, delivery)) results.answer([subscription.subscriber], delivery)
     } catch (error) {
       this.#fail(
         error,
@@ -321,12 +321,12 @@ export class Subscribers {
   }
 
   /**
-   * Charges a subscriber's payer for an answer. Returns false if that payer had already used up its work in this step.
+   * Charges a subscriber's principal for an answer. Returns false if that principal had already used up its work in this step.
    */
-  #charge({ payer }: WaitingSubscription, work: number, { workByPayer }: Waking): boolean {
-    if (payer === undefined) return true
-    const spent = workByPayer.get(payer) ?? 0
-    workByPayer.set(payer, spent + work + sendWork)
+  #charge({ principal }: WaitingSubscription, work: number, { workByPrincipal }: Waking): boolean {
+    if (principal === undefined) return true
+    const spent = workByPrincipal.get(principal) ?? 0
+    workByPrincipal.set(principal, spent + work + sendWork)
     return spent <= this.context.options.stepWorkMax
   }
 
@@ -343,15 +343,15 @@ export class Subscribers {
     this.#results.emit({ type: 'deferred', subscribers: plain, cursor: formatPosition(before) })
   }
 
-  #deliver(audience: Audience, { before, workByPayer, deferred }: Waking): void {
+  #deliver(audience: Audience, { before, workByPrincipal, deferred }: Waking): void {
     const { results, options } = this.context
     const groups = new Map<number | WaitingSubscription, Group>()
     const mustPollAgain = this.context.mustPollAgain?.(audience.channels, before)
     for (const subscription of audience.subscriptions) {
       if (subscription.isBehind) continue
-      const { payer, isStream, ahead, gap, limit } = subscription
+      const { principal, isStream, ahead, gap, limit } = subscription
       const key = ahead || gap ? subscription : isStream ? 0 : limit
-      const spent = payer === undefined ? 0 : (workByPayer.get(payer) ?? 0)
+      const spent = principal === undefined ? 0 : (workByPrincipal.get(principal) ?? 0)
       let group = groups.get(key)
       if (mustPollAgain || spent > options.stepWorkMax || (!group && results.work > options.stepWorkMax)) {
         deferred.push(subscription)
@@ -361,21 +361,23 @@ export class Subscribers {
         group = this.#createGroup(subscription, audience.channels, before)
         groups.set(key, group)
       }
-      if (payer !== undefined) workByPayer.set(payer, spent + group.work + sendWork)
-      const [answer] = group.answers
-      if (answer && (isStream || this.#takes(subscription, answer))) group.subscribers.push(subscription.subscriber)
+      if (principal !== undefined) workByPrincipal.set(principal, spent + group.work + sendWork)
+      const [delivery] = group.deliveries
+      if (delivery && (isStream || this.#takes(subscription, delivery))) group.subscribers.push(subscription.subscriber)
     }
-    for (const { isStream, answers, subscribers } of groups.values())
-      for (const answer of subscribers.length > 0 ? answers : [])
-        if (isStream) results.push(subscribers, answer)
-        else results.answer(subscribers, answer)
+    for (const { isStream, deliveries, subscribers } of groups.values())
+      for (const delivery of subscribers.length > 0 ? deliveries : [])
+        if (isStream) results.push(subscribers, delivery)
+        else results.answer(subscribers, delivery)
   }
 
   #createGroup(first: WaitingSubscription, channels: readonly Channel[], before: Position): Group {
     const { work } = this.#results
     const { isStream } = first
-    const answers = isStream ? [...this.builder.pages(channels, before)] : this.builder.offer(first, channels, before)
-    return { isStream, answers, work: this.#results.work - work, subscribers: [] }
+    const deliveries = isStream
+      ? [...this.builder.pages(channels, before)]
+      : this.builder.offer(first, channels, before)
+    return { isStream, deliveries, work: this.#results.work - work, subscribers: [] }
   }
 
   /** Sends the current cursor to those of these streams that have received all messages. */
@@ -422,7 +424,7 @@ export class Subscribers {
    * Returns true and ends the poll if this answer should be sent to it. A Tryton client is never sent an answer without
    * messages: its gap is saved for the next message instead.
    */
-  #takes(poll: WaitingSubscription, { messages, gap }: Answer): boolean {
+  #takes(poll: WaitingSubscription, { messages, gap }: Delivery): boolean {
     if (poll.lenient && messages.length === 0) {
       poll.gap = gap?.reason
       return false

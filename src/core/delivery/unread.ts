@@ -6,9 +6,9 @@
 
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
 import type { LastValues } from '../channels/last-values.js'
-import { byPlace, comparePlaces, earliestOf, placeOf } from '../log/lamport-order.js'
+import { byOrderPosition, compareOrderPositions, earliestOf, orderPositionOf } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
-import type { Place } from '../log/record.js'
+import type { OrderPosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ReadPosition } from './read-position.js'
 
@@ -122,7 +122,7 @@ export const recent = (
   page: PageBudget,
 ): readonly Entry[] => {
   const startOf = ({ ring }: Channel): number =>
-    ring.search(({ bornMs, lastValue }) => bornMs < sinceMs || !!lastValue?.original)
+    ring.search(({ acceptedAtMs, lastValue }) => acceptedAtMs < sinceMs || !!lastValue?.original)
   return startFresh(channels, startOf, reading, page)
 }
 
@@ -209,9 +209,9 @@ const siftDown = (heap: Head[], from: number): void => {
     let child = 2 * at + 1
     const [left, right] = [heap[child], heap[child + 1]]
     if (!left) break
-    if (right && byPlace(right.entry, left.entry) < 0) child++
+    if (right && byOrderPosition(right.entry, left.entry) < 0) child++
     const least = heap[child] as Head
-    if (byPlace(moved.entry, least.entry) <= 0) break
+    if (byOrderPosition(moved.entry, least.entry) <= 0) break
     heap[at] = least
     at = child
   }
@@ -298,12 +298,13 @@ const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origi
  * Yields the records after the subscriber's position, each with the place at which it is met. A copy of a last value
  * is met twice: at the place of its original, and again in its log.
  */
-function* walk(reading: ReadPosition, lastValues: LastValues): Generator<readonly [Entry, Place]> {
+function* walk(reading: ReadPosition, lastValues: LastValues): Generator<readonly [Entry, OrderPosition]> {
   const heads = firstUnread(reading)
   const copies = lastValues.copiesAfter(reading.time, reading.lastOrigin)
   let copy = copies.next().value
   for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
-    for (; copy && comparePlaces(placeOf(copy), entry) <= 0; copy = copies.next().value) yield [copy, placeOf(copy)]
+    for (; copy && compareOrderPositions(orderPositionOf(copy), entry) <= 0; copy = copies.next().value)
+      yield [copy, orderPositionOf(copy)]
     yield [entry, entry]
     heads[entry.origin.slot] = recordAfter(entry.origin, entry.seq)
   }
@@ -318,16 +319,17 @@ function* scanned(
   const isSelected = selecting(channels.map(({ name }) => name))
   const tenant = channels[0]?.tenant
   const untilWork = step.work + workMax
-  let previous: Place | undefined
-  for (const [entry, place] of walk(reading, lastValues)) {
+  let previous: OrderPosition | undefined
+  for (const [entry, orderPosition] of walk(reading, lastValues)) {
     if (step.work >= untilWork) {
       reading.hasMore = true
       reading.scanned = previous
       return
     }
-    const holders = entry.kept && entry.tenant === tenant && place === placeOf(entry) ? channelsOf(entry) : []
-    if (holders.some(isSelected) && reading.wants(entry, step.nowMs)) yield entry
-    step.work += holders.reduce((sum, { patterns }) => sum + 1 + patterns.length, 1)
-    previous = place
+    const retaining =
+      entry.kept && entry.tenant === tenant && orderPosition === orderPositionOf(entry) ? channelsOf(entry) : []
+    if (retaining.some(isSelected) && reading.wants(entry, step.nowMs)) yield entry
+    step.work += retaining.reduce((sum, { patterns }) => sum + 1 + patterns.length, 1)
+    previous = orderPosition
   }
 }

@@ -2,14 +2,14 @@
 // stream.
 //
 // `StreamHistory` shares the page fetches fairly among users. A `HistoryRead` decides which pages one answer needs. It
-// follows the same rules as the rings: `SeenClaims` recognizes duplicates, and `Findings` keeps only the newest
+// follows the same rules as the rings: `SeenDedupKeys` recognizes duplicates, and `Findings` keeps only the newest
 // messages of a channel where a retention rule or `last:N` says so.
 
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
 import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
 import { createRetentionLookup } from '../channels/retention.js'
-import { onChannels } from '../delivery/answer-builder.js'
+import { onChannels } from '../delivery/delivery-builder.js'
 import type { ReadPosition } from '../delivery/read-position.js'
 import type { LogContext } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
@@ -24,8 +24,8 @@ import {
 import { withReported } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
 import type { Owned } from '../log/record.js'
-import type { Answer, GapReason, Poll, Subscriber } from '../step.js'
-import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
+import type { Delivery, GapReason, Poll, Subscriber } from '../step.js'
+import { endOf, offsetOf, type StreamLog, seqAfter } from './stream-log.js'
 
 /** The state of the JetStream log that all open tenants of a node share. */
 export interface SharedState {
@@ -54,7 +54,7 @@ export interface SharedState {
    */
   isInterrupted(tenant: string): boolean
   /** Counts a new stream against this user's limit. Returns a refusal if the limit is reached. */
-  chargeStream(tenant: string, payer: string | undefined): Refusal | undefined
+  chargeStream(tenant: string, principal: string | undefined): Refusal | undefined
 }
 
 /** The parts of a `StreamTenant` that its history and its stream reader use. */
@@ -99,7 +99,7 @@ export class StreamHistory {
   readonly #reads = new Map<string, HistoryRead>()
   readonly #bySubscriber = new WeakMap<Subscriber, HistoryRead>()
   /** The page requests in flight, by request id. Each is answered with a page or with a failure. */
-  readonly #pages = new Map<number, Readonly<{ read: HistoryRead; payer: string | undefined; until: number }>>()
+  readonly #pages = new Map<number, Readonly<{ read: HistoryRead; principal: string | undefined; until: number }>>()
 
   constructor(readonly tenant: TenantContext) {}
 
@@ -125,11 +125,11 @@ export class StreamHistory {
       if (this.#pages.size >= historyLimits.pages) return
       const pages = [...this.#pages.values()]
       if (pages.some((page) => page.read === read)) continue
-      for (const { payer } of read.polls.keys()) {
-        if (payer !== undefined && pages.some((page) => page.payer === payer)) continue
+      for (const { principal } of read.polls.keys()) {
+        if (principal !== undefined && pages.some((page) => page.principal === principal)) continue
         const fetch = shared.takeNumber()
         const { range } = read
-        this.#pages.set(fetch, { read, payer, until: range.until })
+        this.#pages.set(fetch, { read, principal, until: range.until })
         shared.counters.stream_fetches++
         context.results.emit({ type: 'log', request: { type: 'fetch', tenant: name, fetch, ...range } })
         break
@@ -174,12 +174,12 @@ export class StreamHistory {
     const { isStream } = read.poll
     read.polls.clear()
     this.#reads.delete(read.key)
-    const answer = refusal ? undefined : read.makeAnswer()
+    const delivery = refusal ? undefined : read.makeDelivery()
     for (const [subscriber, poll] of polls)
       if (refusal) subscribers.reject(poll, refusal)
-      else if (!answer) subscribers.poll(read.continueInRings(poll))
+      else if (!delivery) subscribers.poll(read.continueInRings(poll))
       else if (!isStream) subscribers.cancel(subscriber)
-    if (answer) results.answer([...polls.keys()], answer, isStream)
+    if (delivery) results.answer([...polls.keys()], delivery, isStream)
   }
 }
 
@@ -200,20 +200,20 @@ class HistoryRead {
   /** When the read began or got its latest page. */
   pageMs: number
   readonly #beganMs: number
-  readonly #firstPlace: number
+  readonly #firstOffset: number
   /** Set for `from=last:N`: `count` is N, and the messages are counted backwards from the log position `upTo`. */
   readonly #last: { readonly count: number; readonly upTo: number } | undefined
   readonly #globs: readonly Glob[]
   readonly #found: Findings
-  readonly #claims = new SeenClaims()
-  /** The window that is being read: the log positions above `#low` and up to `#high`. It is read up to `#place`. */
+  readonly #dedupKeys = new SeenDedupKeys()
+  /** The window that is being read: the log positions above `#low` and up to `#high`. It is read up to `#offset`. */
   #low = 0
   #high = 0
-  #place = 0
+  #offset = 0
   #next: PageRange['from'] = 0
   #gap: GapReason | undefined
   #isFresh: boolean
-  /** Set if the rings can serve the poll after all: either entirely (`all`), or from `#place` onwards (`rest`). */
+  /** Set if the rings can serve the poll after all: either entirely (`all`), or from `#offset` onwards (`rest`). */
   #inRings: 'all' | 'rest' | undefined
 
   constructor(
@@ -227,7 +227,7 @@ class HistoryRead {
     this.#beganMs = context.results.nowMs
     this.pageMs = this.#beganMs
     this.tip = log.origin.committed
-    this.#firstPlace = Math.max(log.reached(start), endOf(0))
+    this.#firstOffset = Math.max(log.reached(start), endOf(0))
     const count = start.missed ? 0 : (last ?? reported?.time)
     this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
     this.#globs = log.store.channels.findAll(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
@@ -242,10 +242,11 @@ class HistoryRead {
   /** Starts reading a range (window) of `size` stream messages that ends at the log position `high`. */
   #openWindow(high: number, size: number): void {
     this.#high = high
-    this.#low = size < seqAfter(high) ? Math.max(this.#firstPlace, endOf(seqAfter(high) - 1 - size)) : this.#firstPlace
-    this.#place = this.#low
+    this.#low =
+      size < seqAfter(high) ? Math.max(this.#firstOffset, endOf(seqAfter(high) - 1 - size)) : this.#firstOffset
+    this.#offset = this.#low
     this.#next = seqAfter(this.#low)
-    this.#claims.startAt(this.#next)
+    this.#dedupKeys.startAt(this.#next)
   }
 
   get #end(): number {
@@ -254,9 +255,9 @@ class HistoryRead {
 
   get range(): PageRange {
     const from = this.#next
-    const scans = this.#globs.length > 0 || (typeof from === 'number' && from <= this.#claims.scansUpTo)
+    const scans = this.#globs.length > 0 || (typeof from === 'number' && from <= this.#dedupKeys.scansUpTo)
     const channels = scans ? undefined : [...this.#found.wanted.keys()]
-    const bytes = this.#place === this.#firstPlace ? 2 * this.#found.bytesMax : undefined
+    const bytes = this.#offset === this.#firstOffset ? 2 * this.#found.bytesMax : undefined
     return { from, until: seqAfter(this.#end) - 1, channels, bytes }
   }
 
@@ -271,7 +272,7 @@ class HistoryRead {
    */
   get hasAdvanced(): boolean {
     if (this.poll.lenientMs !== undefined) return this.#found.size > 0
-    return this.#isSearching ? this.#high !== this.#last?.upTo : this.#place > this.#firstPlace
+    return this.#isSearching ? this.#high !== this.#last?.upTo : this.#offset > this.#firstOffset
   }
 
   /** Processes one page of the stream. Like each of its steps below, it returns false if the read ends here. */
@@ -292,7 +293,7 @@ class HistoryRead {
     if (!this.#readMessages(page)) return false
     if (this.#found.size === 0) this.tip = this.tenant.log.origin.committed
     this.#leaveRestToRings()
-    return !this.#inRings && this.#place < this.tip
+    return !this.#inRings && this.#offset < this.tip
   }
 
   /** Reads ever earlier windows, until they hold the last N messages. */
@@ -301,7 +302,7 @@ class HistoryRead {
     this.#skipDeleted(page)
     if (!this.#readMessages(page)) return false
     if (this.#found.size === 0) this.tip = this.tenant.log.origin.committed
-    if (this.#place < this.#high || this.#widen(page.stream)) return true
+    if (this.#offset < this.#high || this.#widen(page.stream)) return true
     this.#leaveRestToRings()
     return false
   }
@@ -316,47 +317,47 @@ class HistoryRead {
 
   /** A read that has found nothing before the oldest message of the rings continues there. */
   #leaveRestToRings(): void {
-    if (this.#found.size === 0 && this.#place >= this.tenant.log.keptFrom(this.poll)) this.#inRings = 'rest'
+    if (this.#found.size === 0 && this.#offset >= this.tenant.log.keptFrom(this.poll)) this.#inRings = 'rest'
   }
 
   /** Passes the messages that the stream has deleted before this page, for a subscriber that is not owed them. */
   #skipDeleted({ start }: StreamPage): void {
-    if (endOf(start - 1) > this.#place) this.#place = Math.min(endOf(start - 1), this.#end)
+    if (endOf(start - 1) > this.#offset) this.#offset = Math.min(endOf(start - 1), this.#end)
   }
 
   /** Reports a gap for the messages that the stream has deleted before this page, unless the rings still have them. */
   #reportDeleted({ start }: StreamPage): boolean {
     const { log } = this.tenant
-    const place = endOf(start - 1)
-    if (place <= this.#place) return true
+    const offset = endOf(start - 1)
+    if (offset <= this.#offset) return true
     // A gap always refers to the time before the messages of its answer, so those that were found are sent first.
     if (this.#found.size > 0) return false
-    const to = Math.min(place, Math.max(this.#place, log.keptFrom(this.poll)))
-    if (to > this.#place && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
-    this.#place = to
-    if (to < place) this.#inRings = 'rest'
+    const to = Math.min(offset, Math.max(this.#offset, log.keptFrom(this.poll)))
+    if (to > this.#offset && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
+    this.#offset = to
+    if (to < offset) this.#inRings = 'rest'
     return !this.#inRings
   }
 
   /** Adds the matching messages of a page to the answer. Returns false if the answer is full. */
   #readMessages({ start, end, messages: streamMessages }: StreamPage): boolean {
     const { results, options } = this.tenant.context
-    if (typeof this.#next !== 'number') this.#claims.startAt(start)
-    if (streamMessages.length <= end - start) this.#claims.skipOthers(end)
+    if (typeof this.#next !== 'number') this.#dedupKeys.startAt(start)
+    if (streamMessages.length <= end - start) this.#dedupKeys.skipOthers(end)
     for (const streamMessage of streamMessages) {
       const { storedMs } = streamMessage
       this.#next = streamMessage.seq
       const messages = streamMessage.seq < seqAfter(this.#end) ? (streamMessage.batch?.messages ?? []) : []
       for (const [i, message] of messages.entries()) {
-        const place = placeOf(streamMessage.seq, i, messages.length)
-        const channels = place > this.#place ? this.#select(message, place, streamMessage) : []
-        if (channels.length > 0 && this.#claims.rewindsFor(message, streamMessage)) {
+        const offset = offsetOf(streamMessage.seq, i, messages.length)
+        const channels = offset > this.#offset ? this.#select(message, offset, streamMessage) : []
+        if (channels.length > 0 && this.#dedupKeys.rewindsFor(message, streamMessage)) {
           this.#next = unseenFrom(streamMessage)
           return true
         }
-        const isNew = !this.#claims.repeats(message, place, streamMessage)
-        if (isNew && channels.length > 0 && !this.#found.add({ message, place, storedMs, channels })) return false
-        this.#place = Math.max(this.#place, place)
+        const isNew = !this.#dedupKeys.repeats(message, offset, streamMessage)
+        if (isNew && channels.length > 0 && !this.#found.add({ message, offset, storedMs, channels })) return false
+        this.#offset = Math.max(this.#offset, offset)
       }
       // Stop partway through the page if pattern matching has taken too much work. The rest of the page is fetched
       // again later, and other clients are served meanwhile.
@@ -364,7 +365,7 @@ class HistoryRead {
       if (streamMessage.seq === end) break
     }
     this.#next = Math.max(start, end + 1)
-    this.#place = Math.max(this.#place, Math.min(endOf(end), this.#end))
+    this.#offset = Math.max(this.#offset, Math.min(endOf(end), this.#end))
     return true
   }
 
@@ -372,52 +373,52 @@ class HistoryRead {
    * Returns the channels of this message that the subscriber follows, or none if the message should be skipped. The
    * subscriber never learns the names of the message's other channels.
    */
-  #select({ channel, ttlMs }: Owned, place: number, { storedMs }: StreamMessage): readonly string[] {
+  #select({ channel, ttlMs }: Owned, offset: number, { storedMs }: StreamMessage): readonly string[] {
     const { log, reader, context } = this.tenant
     const names = namesIn(channel)
     context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
     if (ttlMs !== undefined && storedMs + ttlMs <= reader.serverMs) return []
     // Skip old member lists: only a room's current list may be read, and every node keeps that one in memory.
-    if (isPresenceName(channel) && !log.origin.at(place)) return []
+    if (isPresenceName(channel) && !log.origin.at(offset)) return []
     return names.filter((name) => this.#found.wanted.has(name) || this.#globs.some((glob) => glob.matches(name)))
   }
 
   /** Ends a window. If a `from=last` read still needs messages, opens a larger, earlier window and returns true. */
   #widen({ first }: StreamDescription): boolean {
     if (!this.#last || this.#globs.length > 0) return false
-    this.#found.endWindow(this.#low <= Math.max(this.#firstPlace, endOf(first - 1)))
-    if (!this.#isSearching) this.#place = this.#last.upTo
+    this.#found.endWindow(this.#low <= Math.max(this.#firstOffset, endOf(first - 1)))
+    if (!this.#isSearching) this.#offset = this.#last.upTo
     else this.#openWindow(this.#low, (seqAfter(this.#high) - seqAfter(this.#low)) * historyLimits.window.growth)
     return this.#isSearching
   }
 
   /** Builds the answer from the messages found. Returns undefined if the rings should serve the poll instead. */
-  makeAnswer(): Answer | undefined {
+  makeDelivery(): Delivery | undefined {
     const { log, context } = this.tenant
     if (this.#inRings) return undefined
-    const cursorAt = (place: number, count = 0, upTo = 0): string =>
-      place < upTo
-        ? withReported(log.idAt(place), { time: count, origins: [log.origin.id], seqs: [upTo] })
-        : log.idAt(place)
+    const cursorAt = (offset: number, count = 0, upTo = 0): string =>
+      offset < upTo
+        ? withReported(log.idAt(offset), { time: count, origins: [log.origin.id], seqs: [upTo] })
+        : log.idAt(offset)
     const { count = 0, upTo = 0 } = this.#last ?? {}
     if (this.#isSearching) {
       const lacking = count - Math.min(...this.#found.wanted.values())
-      return { messages: [], cursor: cursorAt(this.#firstPlace, lacking, this.#high), more: true }
+      return { messages: [], cursor: cursorAt(this.#firstOffset, lacking, this.#high), more: true }
     }
     const page = this.#found.firstPage()
     const isCut = page.length < this.#found.size
-    const place = isCut ? (page.at(-1)?.place ?? 0) : this.#place
-    const messages = page.map(({ message, place, storedMs, channels }) => {
+    const offset = isCut ? (page.at(-1)?.offset ?? 0) : this.#offset
+    const messages = page.map(({ message, offset, storedMs, channels }) => {
       const { channel, head, tail, attributes, publisher } = message
       const provenance = { publisher, ageMs: this.tenant.reader.serverMs - storedMs }
-      return onChannels({ channel, head, tail, id: log.idAt(place), late: false, attributes, provenance }, channels)
+      return onChannels({ channel, head, tail, id: log.idAt(offset), late: false, attributes, provenance }, channels)
     })
     // With a single channel, the cursor need not remember the `last:N` search: all messages after the first one
     // returned are among the last N too, so the next pages simply read forwards.
     const isSingle = this.poll.channels.length === 1 && this.#globs.length === 0
-    const cursor = cursorAt(place, count, isSingle ? 0 : upTo)
-    const answer = context.results.makeAnswer(messages, cursor, this.#gap, messages[0]?.id)
-    return place < this.tip ? { ...answer, more: true } : answer
+    const cursor = cursorAt(offset, count, isSingle ? 0 : upTo)
+    const delivery = context.results.makeDelivery(messages, cursor, this.#gap, messages[0]?.id)
+    return offset < this.tip ? { ...delivery, more: true } : delivery
   }
 
   /**
@@ -426,7 +427,7 @@ class HistoryRead {
    */
   continueInRings(poll: Poll): Poll {
     const { log, context } = this.tenant
-    const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: log.idAt(this.#place) }
+    const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: log.idAt(this.#offset) }
     return { ...poll, from, waitMs: Math.max(0, this.#beganMs + poll.waitMs - context.results.nowMs) }
   }
 }
@@ -434,7 +435,7 @@ class HistoryRead {
 /** A message for an answer. Newer messages may still replace it on some or all of its channels. */
 interface Found {
   readonly message: Owned
-  readonly place: number
+  readonly offset: number
   readonly storedMs: number
   channels: readonly string[]
 }
@@ -456,7 +457,7 @@ class Findings {
     private readonly last = 0,
   ) {
     this.wanted = new Map(poll.channels.map((name) => [name, 0]))
-    this.bytesMax = poll.bytes ?? tenant.context.options.answerBytes
+    this.bytesMax = poll.bytes ?? tenant.context.options.deliveryBytes
     this.#retentionOf = createRetentionLookup(tenant.context.options)
   }
 
@@ -483,7 +484,7 @@ class Findings {
       const newest = this.#newest.get(name) ?? []
       this.#newest.set(name, newest)
       const channel = this.tenant.log.store.channels.find(this.tenant.name, name)
-      if (channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.place) this.#remove(found, name)
+      if (channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.offset) this.#remove(found, name)
       else if (newest.push(found) + (this.wanted.get(name) ?? 0) > count) this.#remove(newest.shift() as Found, name)
     }
     return true
@@ -508,7 +509,7 @@ class Findings {
   /** Returns the oldest messages, as many as fit into one answer. */
   firstPage(): Found[] {
     let left = this.bytesMax
-    const oldestFirst = [...this.#all].sort((a, b) => a.place - b.place)
+    const oldestFirst = [...this.#all].sort((a, b) => a.offset - b.offset)
     return oldestFirst.filter(({ message }, i) => {
       left -= bytesOf(message)
       return i === 0 || (i < this.poll.limit && left >= 0)
@@ -517,11 +518,11 @@ class Findings {
 }
 
 /** The claims that a read has passed, by which it recognizes duplicates. */
-class SeenClaims {
+class SeenDedupKeys {
   /** Up to this stream sequence number, pages must include all channels, because the read needs their claims. */
   scansUpTo = 0
   /** The log position of the original message of each claim. */
-  readonly #places = new Map<string, number>()
+  readonly #offsets = new Map<string, number>()
   /** The stream sequence numbers from which every claim was seen: on the poll's `own` channels, and on `all`. */
   #knownFrom = { own: 0, all: 0 }
 
@@ -539,22 +540,22 @@ class SeenClaims {
    * True if the read must go back to `unseenFrom(message)`, because it may have missed this message's original. A
    * producer's retry is on the same channel as its original, but an idempotency key may have been used on any channel.
    */
-  rewindsFor({ claim }: Owned, message: StreamMessage): boolean {
+  rewindsFor({ dedupKey }: Owned, message: StreamMessage): boolean {
     const from = unseenFrom(message)
     const { own, all } = this.#knownFrom
-    if (!claim || from >= Math.min(message.seq, claim.digest === undefined ? own : all)) return false
+    if (!dedupKey || from >= Math.min(message.seq, dedupKey.digest === undefined ? own : all)) return false
     this.#knownFrom = { own: Math.min(own, from), all: from }
     this.scansUpTo = message.seq
     return true
   }
 
   /** True if the message's claim was stored earlier, but too late for the publishing node to have seen it. */
-  repeats({ claim, number }: Owned, place: number, message: StreamMessage): boolean {
-    if (!claim) return false
-    const key = `${claim.user}\0${claim.key}\0${number}`
-    const first = this.#places.get(key) ?? 0
-    if (first < place && first > endOf(unseenFrom(message) - 1)) return true
-    this.#places.set(key, place)
+  repeats({ dedupKey, number }: Owned, offset: number, message: StreamMessage): boolean {
+    if (!dedupKey) return false
+    const key = `${dedupKey.user}\0${dedupKey.key}\0${number}`
+    const first = this.#offsets.get(key) ?? 0
+    if (first < offset && first > endOf(unseenFrom(message) - 1)) return true
+    this.#offsets.set(key, offset)
     return false
   }
 }

@@ -24,12 +24,12 @@ export const tenantLimits = {
    */
   open: 3000,
   /** The maximum number of tenants that may be open because of one user's requests. */
-  openPerPayer: 100,
+  openPerPrincipal: 100,
   /**
    * The number of JetStream streams that one user may create at a node within `creationMs`. It is limited because
    * streams are permanent, and NATS reserves their full size.
    */
-  createdPerPayer: 20,
+  createdPerPrincipal: 20,
   creationMs: 86_400_000,
   /**
    * A tenant is closed after this long without requests or subscribers. By then, the presence leases of its users
@@ -80,7 +80,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   /** The tenant of each subscriber's latest poll, so that a cancellation can be routed to it. */
   readonly #asked = new WeakMap<Subscriber, StreamTenant>()
   /** For each user, the tenants whose streams that user has created since `sinceMs`. */
-  #created = { sinceMs: 0, byPayer: new Map<string, Set<string>>() }
+  #created = { sinceMs: 0, byPrincipal: new Map<string, Set<string>>() }
   readonly #nodes = new KnownNodes(this)
   now: Now
   #number = 0
@@ -107,8 +107,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return this.#touched.map(({ log }) => log.store)
   }
 
-  storeOf(tenant: string, open = false, payer?: string): MessageStore | undefined {
-    const found = open ? this.#use(tenant, payer) : this.#tenants.get(tenant)
+  storeOf(tenant: string, open = false, principal?: string): MessageStore | undefined {
+    const found = open ? this.#use(tenant, principal) : this.#tenants.get(tenant)
     return found instanceof StreamTenant ? found.log.store : undefined
   }
 
@@ -185,13 +185,13 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   publish(publish: Publish): void {
-    const tenant = this.#use(publish.messages[0]?.tenant ?? '', publish.payer)
+    const tenant = this.#use(publish.messages[0]?.tenant ?? '', publish.principal)
     if (tenant instanceof StreamTenant) tenant.publish(publish)
     else this.context.results.refuse(publish, tenant)
   }
 
   poll(poll: Poll): void {
-    const tenant = this.#use(poll.tenant, poll.subscriber.payer)
+    const tenant = this.#use(poll.tenant, poll.subscriber.principal)
     if (tenant instanceof StreamTenant) {
       this.#asked.set(poll.subscriber, tenant)
       tenant.poll(poll)
@@ -210,16 +210,16 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   /** Returns the tenant, which is opened at its first use, or why it cannot be opened. */
-  #use(name: string, payer?: string): StreamTenant | Refusal {
-    const tenant = this.#tenants.get(name) ?? this.#open(name, payer)
+  #use(name: string, principal?: string): StreamTenant | Refusal {
+    const tenant = this.#tenants.get(name) ?? this.#open(name, principal)
     if (tenant instanceof StreamTenant) this.#touched.push(tenant)
     return tenant
   }
 
-  #open(name: string, payer: string | undefined): StreamTenant | Refusal {
-    const chargedTo = isLeaseTenant(name) ? this.#use(publicTenantOf(name), payer) : payer
+  #open(name: string, principal: string | undefined): StreamTenant | Refusal {
+    const chargedTo = isLeaseTenant(name) ? this.#use(publicTenantOf(name), principal) : principal
     if (typeof chargedTo === 'object' && !(chargedTo instanceof StreamTenant)) return chargedTo
-    const refusal = chargedTo instanceof StreamTenant ? undefined : (this.away ?? this.#checkCapacity(payer))
+    const refusal = chargedTo instanceof StreamTenant ? undefined : (this.away ?? this.#checkCapacity(principal))
     if (refusal) return refusal
     const tenant = new StreamTenant(detachString(name), this, this.context, chargedTo)
     this.#tenants.set(tenant.name, tenant)
@@ -228,22 +228,25 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return tenant
   }
 
-  #checkCapacity(payer: string | undefined): Refusal | undefined {
-    const { open, openPerPayer } = tenantLimits
-    if (payer !== undefined && this.#sum(({ chargedTo }) => Number(chargedTo === payer)) >= openPerPayer)
-      return overUserQuota(`a user opens at most ${openPerPayer} tenants at a node: unused ones close in two minutes`)
+  #checkCapacity(principal: string | undefined): Refusal | undefined {
+    const { open, openPerPrincipal } = tenantLimits
+    if (principal !== undefined && this.#sum(({ chargedTo }) => Number(chargedTo === principal)) >= openPerPrincipal)
+      return overUserQuota(
+        `a user opens at most ${openPerPrincipal} tenants at a node: unused ones close in two minutes`,
+      )
     if (this.#public.length < open) return undefined
     return overloaded('tenants', `a node has at most ${open} tenants open: route them over more nodes`)
   }
 
-  chargeStream(tenant: string, payer: string | undefined): Refusal | undefined {
-    const { createdPerPayer, creationMs } = tenantLimits
-    if (payer === undefined) return undefined
-    if (this.now.ms - this.#created.sinceMs > creationMs) this.#created = { sinceMs: this.now.ms, byPayer: new Map() }
-    const created = this.#created.byPayer.get(payer) ?? new Set()
-    if (created.size >= createdPerPayer && !created.has(tenant))
-      return overUserQuota(`a user creates at most ${createdPerPayer} tenants a day: publish first with an API key`)
-    this.#created.byPayer.set(payer, created.add(tenant))
+  chargeStream(tenant: string, principal: string | undefined): Refusal | undefined {
+    const { createdPerPrincipal, creationMs } = tenantLimits
+    if (principal === undefined) return undefined
+    if (this.now.ms - this.#created.sinceMs > creationMs)
+      this.#created = { sinceMs: this.now.ms, byPrincipal: new Map() }
+    const created = this.#created.byPrincipal.get(principal) ?? new Set()
+    if (created.size >= createdPerPrincipal && !created.has(tenant))
+      return overUserQuota(`a user creates at most ${createdPerPrincipal} tenants a day: publish first with an API key`)
+    this.#created.byPrincipal.set(principal, created.add(tenant))
     return undefined
   }
 

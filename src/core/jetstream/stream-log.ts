@@ -3,7 +3,7 @@
 // any node.
 
 import type { Channel } from '../channels/channel.js'
-import { completeClaims, type Repeat } from '../channels/claims.js'
+import { completeDedupKeys, type Repeat } from '../channels/dedup-keys.js'
 import { isPresenceName, plainName } from '../channels/names.js'
 import { findGap } from '../delivery/gaps.js'
 import { MessageStore } from '../delivery/message-store.js'
@@ -21,10 +21,10 @@ import type { Poll } from '../step.js'
 
 /**
  * The number of log positions ("places") reserved for each stream message, which holds a batch of messages. A message's
- * place is `seq * placesEach` plus its index in the batch. The last message of a batch always gets the highest index,
+ * place is `seq * offsetsPerBatch` plus its index in the batch. The last message of a batch always gets the highest index,
  * so its place shows that the whole batch was read.
  */
-const placesEach = 1024
+const offsetsPerBatch = 1024
 
 /**
  * A placeholder id for a tenant that has no stream yet. A cursor with this id continues at the beginning of the
@@ -47,7 +47,7 @@ export interface CommittedMessage {
 /**
  * The ordered log of one tenant: a JetStream stream, whose newest messages this node keeps in memory.
  * 1. A record's sequence number and Lamport time are both its position in the stream, so they are equal on all nodes.
- * 2. Duplicates are recognized from the stream's content alone (see `Claims`), so all nodes decide alike. For that,
+ * 2. Duplicates are recognized from the stream's content alone (see `DedupKeys`), so all nodes decide alike. For that,
  *    each batch says in `seen` how far its publishing node had read the stream.
  * 3. The stream may have older messages than this node. `StreamHistory` reads those.
  */
@@ -111,11 +111,11 @@ export class StreamLog {
 
   /** Skips the stream messages up to `seq`, which the stream has deleted or which are older than this node retains. */
   missed(seq: number): void {
-    const place = endOf(seq)
-    this.origin.skip(place, place, 0)
-    this.store.orderedLog.advanceTo(this.origin, place)
-    this.store.orderedLog.passTime(place)
-    this.origin.evictedUpTo = place
+    const offset = endOf(seq)
+    this.origin.skip(offset, offset, 0)
+    this.store.orderedLog.advanceTo(this.origin, offset)
+    this.store.orderedLog.passTime(offset)
+    this.origin.evictedUpTo = offset
     this.store.channels.touchAll()
   }
 
@@ -123,11 +123,11 @@ export class StreamLog {
   take({ seq, storedMs, batch }: StreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
     const messages = batch?.messages ?? []
     this.#ageMs = now.wall - storedMs
-    const complete = completeClaims(endOf(batch?.seen ?? 0))
+    const complete = completeDedupKeys(endOf(batch?.seen ?? 0))
     const taken = messages.map((message, i): CommittedMessage => {
-      const place = placeOf(seq, i, messages.length)
-      const run = this.origin.append(message, place, place, now.ms - ageMs)
-      run[0].claim = complete(message.claim)
+      const offset = offsetOf(seq, i, messages.length)
+      const run = this.origin.append(message, offset, offset, now.ms - ageMs)
+      run[0].dedupKey = complete(message.dedupKey)
       this.store.orderedLog.commit(run)
       return { entry: run[0], first: this.store.commit(run) }
     })
@@ -146,7 +146,7 @@ export class StreamLog {
   before(poll: Poll, first: number): ReadPosition | undefined {
     this.metNewer = false
     const start = this.store.subscribers.builder.resolveStart(poll)
-    this.lastRead = start ? Math.floor(this.reached(start) / placesEach) : 0
+    this.lastRead = start ? Math.floor(this.reached(start) / offsetsPerBatch) : 0
     if (!start || poll.from === 'now') return undefined
     // If a Tryton client's cursor comes from another log, give it only the messages within the retention time, as a
     // mesh cluster would. These clients display every message that they get, so they must not receive the stream's
@@ -155,26 +155,26 @@ export class StreamLog {
     // If the cursor belongs to an unfinished `from=last` search, the poll must be served from the stream, even if
     // memory has the messages.
     if (start.reported?.time && !start.missed) return start
-    const place = Math.max(this.reached(start), endOf(first - 1))
-    if (place >= this.keptFrom(poll) || this.#keepsNewest(poll, start, place)) return undefined
+    const offset = Math.max(this.reached(start), endOf(first - 1))
+    if (offset >= this.keptFrom(poll) || this.#keepsNewest(poll, start, offset)) return undefined
     const isDeleted = ({ losses }: Channel): boolean =>
-      (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= place
+      (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= offset
     if (start.isEarliest && this.store.channels.findAll(poll).some(isDeleted)) start.missed = 'evicted'
     return start
   }
 
   /**
    * True if the poll asks only for the newest or most recent messages, and this node has all of those in memory.
-   * Messages up to the log position `place` are ignored, because the stream has deleted them.
+   * Messages up to the log position `offset` are ignored, because the stream has deleted them.
    */
-  #keepsNewest(poll: Poll, start: ReadPosition, place: number): boolean {
+  #keepsNewest(poll: Poll, start: ReadPosition, offset: number): boolean {
     const { last = 0, recentMs } = start
     if (last === 0 && recentMs === undefined) return false
     if (poll.channels.every((name) => isPresenceName(plainName(name)))) return true
     const { results, options } = this.context
     const named = this.store.channels.findAll(poll)
     if (countMatches(named) > options.lastChannelsMax) return false
-    const hasLost = ({ losses }: Channel): boolean => (losses.get(this.origin)?.seq ?? 0) > place
+    const hasLost = ({ losses }: Channel): boolean => (losses.get(this.origin)?.seq ?? 0) > offset
     const mergedFloor = start.mergedFloor(this.origin)
     /** Returns the index from which a ring is complete. A publisher that gives way can leave holes before it. */
     const completeFrom = ({ ring, losses }: Channel): number =>
@@ -183,7 +183,7 @@ export class StreamLog {
       const sinceMs = results.nowMs - recentMs
       const hasLostRecent = (channel: Channel): boolean =>
         (channel.losses.get(this.origin)?.atMs ?? sinceMs) > sinceMs &&
-        (channel.ring.at(completeFrom(channel))?.bornMs ?? results.nowMs) >= sinceMs
+        (channel.ring.at(completeFrom(channel))?.acceptedAtMs ?? results.nowMs) >= sinceMs
       const mayBeRemoved = mergedFloor > this.origin.evictedUpTo
       return recentMs <= options.retentionMs && !mayBeRemoved && !listed(named).some(hasLostRecent)
     }
@@ -201,7 +201,7 @@ export class StreamLog {
     }
     // If the stream has older messages than this node, memory suffices only if every channel is named explicitly and
     // has enough messages here. A pattern could match older channels that this node has never seen.
-    if (mergedFloor > place) return named.length === poll.channels.length && !named.some(isShort)
+    if (mergedFloor > offset) return named.length === poll.channels.length && !named.some(isShort)
     return !listed(named).some((channel) => hasLost(channel) && isShort(channel))
   }
 
@@ -210,16 +210,16 @@ export class StreamLog {
   }
 
   /** Returns the id of the message at this log position. The id is also a cursor. */
-  idAt(place: number): string {
-    return formatPosition({ time: place, origins: [this.origin.id], seqs: [place] })
+  idAt(offset: number): string {
+    return formatPosition({ time: offset, origins: [this.origin.id], seqs: [offset] })
   }
 
   /** Returns the log position after which this node has all messages of the poll's channels in memory. */
   keptFrom(poll: Poll): number {
-    let place = Math.max(this.origin.evictedUpTo, this.origin.prefixFloors.highest)
+    let offset = Math.max(this.origin.evictedUpTo, this.origin.prefixFloors.highest)
     for (const { losses } of this.store.channels.findAll(poll))
-      place = Math.max(place, losses.get(this.origin)?.seq ?? 0)
-    return place
+      offset = Math.max(offset, losses.get(this.origin)?.seq ?? 0)
+    return offset
   }
 }
 
@@ -227,13 +227,13 @@ export class StreamLog {
  * Returns the log position of the message at `index` in a batch of `count` messages, which the stream stores under the
  * sequence number `seq`.
  */
-export const placeOf = (seq: number, index: number, count: number): number =>
-  index === count - 1 ? endOf(seq) : seq * placesEach + index
+export const offsetOf = (seq: number, index: number, count: number): number =>
+  index === count - 1 ? endOf(seq) : seq * offsetsPerBatch + index
 
-export const endOf = (seq: number): number => (seq + 1) * placesEach - 1
+export const endOf = (seq: number): number => (seq + 1) * offsetsPerBatch - 1
 
 /**
  * Returns the sequence number of the first stream message that a subscriber at this log position has not read
  * completely.
  */
-export const seqAfter = (place: number): number => Math.floor((place + 1) / placesEach)
+export const seqAfter = (offset: number): number => Math.floor((offset + 1) / offsetsPerBatch)

@@ -129,8 +129,8 @@ export class StreamReader {
     const behindMs = this.#nowMs - this.#currentMs
     // Only a node that was keeping up waits for a leader election, during which no messages are stored. If the node was
     // already lagging, the likelier cause of the silence is a congested line, and the stream keeps growing.
-    const patienceMs = this.#lagMs < interruption.afterMs ? outageMs : 0
-    if (behindMs <= Math.max(patienceMs, maxObserverLagMs) && this.#lagMs <= maxObserverLagMs) return undefined
+    const waitLimitMs = this.#lagMs < interruption.afterMs ? outageMs : 0
+    if (behindMs <= Math.max(waitLimitMs, maxObserverLagMs) && this.#lagMs <= maxObserverLagMs) return undefined
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
   }
 

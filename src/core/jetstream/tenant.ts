@@ -70,7 +70,7 @@ export class StreamTenant {
     readonly shared: SharedState,
     readonly context: LogContext,
     /**
-     * Who caused this tenant to be opened: the payer of the request or, for an internal presence tenant,
+     * Who caused this tenant to be opened: the principal of the request or, for an internal presence tenant,
      * its parent tenant.
      */
     readonly chargedTo: string | StreamTenant | undefined,
@@ -155,10 +155,10 @@ export class StreamTenant {
    * Starts creating the tenant's stream if it has none. Returns a refusal if this user has reached the limit on new
    * streams.
    */
-  #requireStream(payer: string | undefined): Refusal | undefined {
+  #requireStream(principal: string | undefined): Refusal | undefined {
     const { reader } = this
     if (reader.state !== 'absent' || reader.creates) return undefined
-    const refusal = this.shared.chargeStream(publicTenantOf(this.name), payer)
+    const refusal = this.shared.chargeStream(publicTenantOf(this.name), principal)
     if (refusal) return refusal
     reader.creates = true
     reader.check()
@@ -167,7 +167,7 @@ export class StreamTenant {
 
   publish(publish: Publish, sinceMs?: number): void {
     const isOwn = publish.publisher instanceof OwnPublisher
-    const refusal = isOwn && !this.#isWritten ? undefined : this.#requireStream(publish.payer)
+    const refusal = isOwn && !this.#isWritten ? undefined : this.#requireStream(publish.principal)
     if (!isOwn) this.usedMs = this.context.results.nowMs
     this.#isWritten ||= this.reader.isOpen
     if (refusal) this.context.results.refuse(publish, refusal)
@@ -185,7 +185,7 @@ export class StreamTenant {
     let refusal = this.failure
     if (leases)
       refusal ??=
-        leases.leaseFailure ?? this.#requireStream(subscriber.payer) ?? leases.#requireStream(subscriber.payer)
+        leases.leaseFailure ?? this.#requireStream(subscriber.principal) ?? leases.#requireStream(subscriber.principal)
     if (refusal) subscribers.reject(poll, refusal)
     else if (!reader.isLoaded || (leases && !(reader.isOpen && leases.reader.isOpen))) this.#postpone(poll)
     else if (this.#correctedMs > 0 && mayGetLists(poll)) this.#postpone(poll)

@@ -25,11 +25,11 @@ export class Int32Ring {
 
   /** Returns the number at this index, or undefined beyond the end. The index must not be negative. */
   at(index: number): number | undefined {
-    return index < this.length ? this.#ring[this.#place(index)] : undefined
+    return index < this.length ? this.#ring[this.#slot(index)] : undefined
   }
 
   put(index: number, cell: number): void {
-    this.#ring[this.#place(index)] = cell
+    this.#ring[this.#slot(index)] = cell
   }
 
   push(cell: number): void {
@@ -38,7 +38,7 @@ export class Int32Ring {
   }
 
   shift(): void {
-    this.#head = this.#place(1)
+    this.#head = this.#slot(1)
     this.#shorten()
   }
 
@@ -58,15 +58,15 @@ export class Int32Ring {
   /** Removes the number at this index, and closes the gap from the nearer end unless that part wraps around. */
   remove(index: number): void {
     const ring = this.#ring
-    const [place, last] = [this.#place(index), this.#place(this.length - 1)]
-    if (place >= this.#head && (place > last || index < this.length / 2)) {
-      ring.copyWithin(this.#head + 1, this.#head, place)
-      this.#head = this.#place(1)
-    } else ring.copyWithin(place, place + 1, last + 1)
+    const [slot, last] = [this.#slot(index), this.#slot(this.length - 1)]
+    if (slot >= this.#head && (slot > last || index < this.length / 2)) {
+      ring.copyWithin(this.#head + 1, this.#head, slot)
+      this.#head = this.#slot(1)
+    } else ring.copyWithin(slot, slot + 1, last + 1)
     this.#shorten()
   }
 
-  #place(index: number): number {
+  #slot(index: number): number {
     return (this.#head + index) & (this.#ring.length - 1)
   }
 
@@ -193,7 +193,8 @@ export class Arena {
     let from = 0
     for (const { slab, index } of rows) {
       const length = slab.lengths[index] ?? missing()
-      const bytes = length > longMost ? this.#placeAlone(slab, index, length) : this.#place(slab, index, length).bytes
+      const bytes =
+        length > longMost ? this.#allocateAlone(slab, index, length) : this.#allocate(slab, index, length).bytes
       const at = slab.ats[index] ?? missing()
       if (length <= longMost) this.bytes += length
       if (bytes !== filled) copyContent(tail, bytes, at + copyContent(head, bytes, at), from)
@@ -202,7 +203,7 @@ export class Arena {
     }
   }
 
-  #placeAlone(slab: TextColumns, index: number, length: number): Buffer {
+  #allocateAlone(slab: TextColumns, index: number, length: number): Buffer {
     const bytes = Buffer.allocUnsafeSlow(length)
     slab.regions[index] = ownRegion
     slab.ats[index] = 0
@@ -262,7 +263,7 @@ export class Arena {
     if (waste > this.bytes / 2 + slackRegions * regionBytes) this.#evacuate()
   }
 
-  #place(slab: TextColumns, index: number, length: number): Region {
+  #allocate(slab: TextColumns, index: number, length: number): Region {
     const region = this.#regionFor(length)
     slab.regions[index] = region.number
     slab.ats[index] = region.used
@@ -321,7 +322,7 @@ export class Arena {
     const at = slab.ats[index] ?? missing()
     const rank = slab.ranks[index] ?? missing()
     const length = slab.lengths[index] ?? missing()
-    const to = this.#place(slab, index, length)
+    const to = this.#allocate(slab, index, length)
     from.bytes.copy(to.bytes, slab.ats[index] ?? missing(), at, at + length)
     this.#leave(from, rank, length)
   }

@@ -53,8 +53,8 @@ const areAlike = (previous: NewMessage, message: NewMessage): boolean =>
   previous.publisher === message.publisher &&
   previous.attributes === message.attributes &&
   previous.ttlMs === message.ttlMs &&
-  previous.claim === message.claim &&
-  (!message.claim || (previous.number ?? Number.NaN) + 1 === message.number)
+  previous.dedupKey === message.dedupKey &&
+  (!message.dedupKey || (previous.number ?? Number.NaN) + 1 === message.number)
 
 const toBlock = (messages: readonly NewMessage[]): Block => {
   const first = messages[0] ?? missing()

@@ -38,15 +38,15 @@ export class CellIndex {
 
   /** Returns the cell of the record with this sequence number, or undefined if it is not held. */
   get(seq: number): number | undefined {
-    const place = this.#search(seq)
-    const cell = place < this.#end && this.#seqs[place] === seq ? (this.#cells[place] ?? -1) : -1
+    const slot = this.#search(seq)
+    const cell = slot < this.#end && this.#seqs[slot] === seq ? (this.#cells[slot] ?? -1) : -1
     return cell < 0 ? undefined : cell
   }
 
   /** Returns the cell of the first record whose number is above `seq`. */
   after(seq: number): number | undefined {
-    const place = this.#skipRemoved(this.#search(seq + 1))
-    return place < this.#end ? this.#cells[place] : undefined
+    const slot = this.#skipRemoved(this.#search(seq + 1))
+    return slot < this.#end ? this.#cells[slot] : undefined
   }
 
   /** Removes a record, which must be in the index. */
@@ -68,10 +68,10 @@ export class CellIndex {
     let end = this.#end - this.#start === this.#count ? this.#count : 0
     seqs.set(this.#seqs.subarray(this.#start, this.#start + end))
     cells.set(this.#cells.subarray(this.#start, this.#start + end))
-    for (let place = this.#start + end; place < this.#end; place++) {
-      const cell = this.#cells[place] ?? -1
+    for (let slot = this.#start + end; slot < this.#end; slot++) {
+      const cell = this.#cells[slot] ?? -1
       if (cell < 0) continue
-      seqs[end] = this.#seqs[place] ?? missing()
+      seqs[end] = this.#seqs[slot] ?? missing()
       cells[end++] = cell
     }
     this.#seqs = seqs
@@ -107,10 +107,10 @@ export class CellIndex {
     const cells = this.#cells
     let found = from
     while (found < this.#end && (cells[found] ?? missing()) < 0) found -= cells[found] ?? missing()
-    for (let place = from; place < found; ) {
-      const next = place - (cells[place] ?? missing())
-      cells[place] = place - found
-      place = next
+    for (let slot = from; slot < found; ) {
+      const next = slot - (cells[slot] ?? missing())
+      cells[slot] = slot - found
+      slot = next
     }
     return found
   }

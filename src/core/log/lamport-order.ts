@@ -1,5 +1,5 @@
 // The total order of all records, and the logical clock from which it follows (Lamport, 1978).
-import type { Place } from './record.js'
+import type { OrderPosition } from './record.js'
 import type { Entry } from './record-store.js'
 
 /** The time of a step, in milliseconds. `ms` is the monotonic clock; `wall` is wall-clock time, which may jump. */
@@ -24,13 +24,14 @@ export const earliestOf = (heads: readonly (Entry | undefined)[]): Entry | undef
 export const byOrder = (a: Entry, b: Entry): number => (precedes(a, b) ? -1 : a.is(b) ? 0 : 1)
 
 /** Returns where subscribers see a record in the order. A copy of a last value stands where its original stood. */
-export const placeOf = (entry: Entry): Place => entry.lastValue?.original ?? entry
+export const orderPositionOf = (entry: Entry): OrderPosition => entry.lastValue?.original ?? entry
 
-export const comparePlaces = (a: Place, b: Place): number =>
+export const compareOrderPositions = (a: OrderPosition, b: OrderPosition): number =>
   a.time - b.time || Number(a.origin.id > b.origin.id) - Number(a.origin.id < b.origin.id)
 
 /** Sorts records as subscribers see them. Copies of the same value follow each other in the order of the log. */
-export const byPlace = (a: Entry, b: Entry): number => comparePlaces(placeOf(a), placeOf(b)) || byOrder(a, b)
+export const byOrderPosition = (a: Entry, b: Entry): number =>
+  compareOrderPositions(orderPositionOf(a), orderPositionOf(b)) || byOrder(a, b)
 
 /** Lamport time has 1,024 ticks per millisecond. It stays a safe integer until the year 2248. */
 export const ticksPerMs = 1024

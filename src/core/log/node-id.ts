@@ -46,7 +46,7 @@ export const parseNodeId = (text: unknown): NodeId | undefined =>
   typeof text === 'string' && form.test(text) ? (text as NodeId) : undefined
 
 /** Returns when the node with this id started, or the stream was created, in milliseconds by its own wall clock. */
-export const bornAt = (id: NodeId): number =>
+export const startTimeOf = (id: NodeId): number =>
   [...id.slice(isStreamId(id) ? 1 : 0, 8)].reduce((ms, digit) => ms * 64 + alphabet.indexOf(digit), 0)
 
 /** True if both lists hold the same ids in the same order. */

@@ -16,7 +16,7 @@ import type { NodeId } from './node-id.js'
 import { PrefixFloors } from './prefix-floors.js'
 import {
   type Block,
-  type Claim,
+  type DedupKey,
   isShared,
   type LastValue,
   type Mutable,
@@ -40,7 +40,7 @@ const allFree = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
 export class Slab {
   readonly seqs = new Float64Array(slabCells)
   readonly times = new Float64Array(slabCells)
-  readonly bornMs = new Float64Array(slabCells)
+  readonly acceptedAtMs = new Float64Array(slabCells)
   /** The size that each record is charged against the retention limit, in bytes. */
   readonly sizes = new Int32Array(slabCells)
   /** The region of the `Arena` in which each record's payload lies. `ats` and `lengths` say where within it. */
@@ -64,10 +64,10 @@ export class Slab {
   readonly older = new Int32Array(slabCells)
   readonly newer = new Int32Array(slabCells)
   readonly recent = new Uint8Array(slabCells)
-  readonly claims: (Claim | undefined)[] = emptyColumn.slice()
+  readonly dedupKeys: (DedupKey | undefined)[] = emptyColumn.slice()
   /**
    * For each record, 1 if it is kept so that a retry with the same idempotency key or producer can be recognized. See
-   * `Claims`.
+   * `DedupKeys`.
    */
   readonly held = new Uint8Array(slabCells)
   /**
@@ -110,7 +110,7 @@ export class Slab {
     this.channelRefs[index] = undefined
     this.positionSources[index] = undefined
     this.publishers[index] = ''
-    this.claims[index] = undefined
+    this.dedupKeys[index] = undefined
     this.held[index] = 0
     if (this.attributes) this.attributes[index] = undefined
     if (this.lastValue) this.lastValue[index] = undefined
@@ -245,17 +245,17 @@ export class Entry {
   }
 
   /** When some node accepted this message, in integer milliseconds of this node's monotonic clock. */
-  get bornMs(): number {
-    return this.slab.bornMs[this.index] ?? missing()
+  get acceptedAtMs(): number {
+    return this.slab.acceptedAtMs[this.index] ?? missing()
   }
 
-  set bornMs(ms: number) {
-    this.slab.bornMs[this.index] = Math.floor(ms)
+  set acceptedAtMs(ms: number) {
+    this.slab.acceptedAtMs[this.index] = Math.floor(ms)
   }
 
   /** When the message's time to live ends, after which no subscriber receives it. Infinity if it has none. */
   get expiresMs(): number {
-    return this.bornMs + (this.ttlMs ?? Number.POSITIVE_INFINITY)
+    return this.acceptedAtMs + (this.ttlMs ?? Number.POSITIVE_INFINITY)
   }
 
   get ttlMs(): number | undefined {
@@ -382,20 +382,20 @@ export class Entry {
    * The record's idempotency key or producer id. After the commit, the field stays set only if later duplicates are to
    * be checked against this record.
    */
-  get claim(): Claim | undefined {
-    return this.slab.claims[this.index]
+  get dedupKey(): DedupKey | undefined {
+    return this.slab.dedupKeys[this.index]
   }
 
-  set claim(claim: Claim | undefined) {
-    this.slab.claims[this.index] = claim
+  set dedupKey(dedupKey: DedupKey | undefined) {
+    this.slab.dedupKeys[this.index] = dedupKey
   }
 
-  get isHolder(): boolean {
+  get isDedupRecord(): boolean {
     return this.slab.held[this.index] === 1
   }
 
-  set isHolder(isHolder: boolean) {
-    this.slab.held[this.index] = isHolder ? 1 : 0
+  set isDedupRecord(isDedupRecord: boolean) {
+    this.slab.held[this.index] = isDedupRecord ? 1 : 0
   }
 
   /** The message's sequence number at its producer, or 0 if it has no producer. */
@@ -449,7 +449,7 @@ export class Entry {
    */
   decide(copy: StampedBlock): void {
     this.positionSource = copy.position
-    this.claim = copy.claim
+    this.dedupKey = copy.dedupKey
     this.since = copy.since ?? this.number
     this.preceding = copy.preceding ?? 0
     if (copy.tail.length === 0) this.strip()
@@ -506,11 +506,11 @@ export class Entry {
       slab.joined[index] === 1 &&
       slab.origin === other.origin &&
       slab.seqs[index] === (other.seqs[at] as number) + 1 &&
-      slab.bornMs[index] === other.bornMs[at] &&
+      slab.acceptedAtMs[index] === other.acceptedAtMs[at] &&
       slab.positionSources[index] === other.positionSources[at] &&
-      slab.claims[index] === other.claims[at] &&
+      slab.dedupKeys[index] === other.dedupKeys[at] &&
       // A committed record with a claim is a holder, which carries its own `since` and `preceding`.
-      !(slab.claims[index] && slab.positionSources[index]) &&
+      !(slab.dedupKeys[index] && slab.positionSources[index]) &&
       slab.lastValue?.[index] === other.lastValue?.[at] &&
       // The payloads must still lie side by side in one region.
       (slab.regions[index] as number) >= 0 &&
@@ -533,7 +533,7 @@ export class Entry {
 
   /** Returns this record, or the run that it begins, as a block. The payloads are not copied. */
   borrow(run?: Run): StampedBlock {
-    const { tenant, channel, head, seq, time, claim, attributes, ttlMs, batchRemaining, slab, index } = this
+    const { tenant, channel, head, seq, time, dedupKey, attributes, ttlMs, batchRemaining, slab, index } = this
     const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
     const record: Mutable<StampedBlock> = { tenant, channel, head, tail, seq, time }
     if (run && run.length > 1 && tail !== '') {
@@ -543,8 +543,8 @@ export class Entry {
       record.columns = { channels: run.map((each) => each.channel), lengths }
     }
     if (this.publisher !== '') record.publisher = this.publisher
-    if (claim) record.claim = claim
-    if (claim && claim.digest === undefined) record.number = this.number
+    if (dedupKey) record.dedupKey = dedupKey
+    if (dedupKey && dedupKey.digest === undefined) record.number = this.number
     if (attributes !== undefined) record.attributes = attributes
     if (ttlMs !== undefined) record.ttlMs = ttlMs
     if (this.lastValue) record.lastValue = this.lastValue
@@ -555,10 +555,10 @@ export class Entry {
   /** Like `borrow`, but with the age and the position, as a node that catches up needs them. */
   copy(nowMs: number, run?: Run): StampedBlock {
     const copy: Mutable<StampedBlock> = this.borrow(run)
-    copy.ageMs = Math.max(0, Math.floor(nowMs - this.bornMs))
-    const { positionSource, claim, since, preceding, number } = this
+    copy.ageMs = Math.max(0, Math.floor(nowMs - this.acceptedAtMs))
+    const { positionSource, dedupKey, since, preceding, number } = this
     if (positionSource !== undefined) copy.position = positionSource
-    if (claim && since < number) Object.assign(copy, { since, preceding })
+    if (dedupKey && since < number) Object.assign(copy, { since, preceding })
     return copy
   }
 }
@@ -648,10 +648,10 @@ export class OriginLog {
     block: Block & Partial<StampedBlock>,
     seq: number,
     time: number,
-    bornMs: number,
+    acceptedAtMs: number,
     channels?: ChannelFinder,
   ): Run {
-    const { tenant, channel, head, tail, columns, claim, number = 0, attributes, ttlMs = -1, publisher = '' } = block
+    const { tenant, channel, head, tail, columns, dedupKey, number = 0, attributes, ttlMs = -1, publisher = '' } = block
     const entries = new Array<Entry>(countOf(block))
     for (let i = 0; i < entries.length; i++) {
       const entry = this.records.take(this)
@@ -660,7 +660,7 @@ export class OriginLog {
       const length = columns?.lengths[i] ?? (tail.length > 0 ? head.length + tail.length : 0)
       slab.seqs[index] = seq + i
       slab.times[index] = time + i
-      slab.bornMs[index] = Math.floor(bornMs)
+      slab.acceptedAtMs[index] = Math.floor(acceptedAtMs)
       slab.lengths[index] = length
       slab.sizes[index] = length + name.length + recordOverhead
       slab.channelRefs[index] = channels?.find(tenant, name) ?? { tenant, name }
@@ -669,8 +669,8 @@ export class OriginLog {
       slab.batchRemainders[index] = 0
       slab.joined[index] = i > 0 ? 1 : 0
       slab.publishers[index] = publisher
-      slab.claims[index] = claim
-      entry.number = claim ? number + i : 0
+      slab.dedupKeys[index] = dedupKey
+      entry.number = dedupKey ? number + i : 0
       if (attributes !== undefined) entry.attributes = attributes
       this.#cells.push(seq + i, entry.cell)
       entries[i] = entry
@@ -682,7 +682,7 @@ export class OriginLog {
     if (block.lastValue) first.lastValue = block.lastValue
     this.received = seq + entries.length - 1
     this.time = time + entries.length - 1
-    this.touchedMs = first.bornMs
+    this.touchedMs = first.acceptedAtMs
     try {
       if (tail.length > 0) this.records.arena.hold(entries, tail, head)
     } catch (error) {

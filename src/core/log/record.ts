@@ -48,9 +48,9 @@ export class Piece {
 
 /**
  * What identifies a retry of a message: an idempotency key, or the id of a producer (a client that numbers its
- * messages). A producer's messages in one request share one such object. See `Claims`.
+ * messages). A producer's messages in one request share one such object. See `DedupKeys`.
  */
-export interface Claim {
+export interface DedupKey {
   /** The `sub` of the publisher's token, or the empty string. Each user has its own keys and producers. */
   readonly user: string
   /** The idempotency key, or the id of the producer. */
@@ -96,8 +96,8 @@ export interface NewMessage {
    */
   readonly publisher?: string
   /** Lets the cluster recognize the message if it is published again. */
-  readonly claim?: Claim
-  /** The sequence number of this message among those of the producer that `claim` names. */
+  readonly dedupKey?: DedupKey
+  /** The sequence number of this message among those of the producer that `dedupKey` names. */
   readonly number?: number
   /**
    * JSON properties that subscribers receive beside the message, such as `traceparent`, each preceded by a comma. The
@@ -111,7 +111,7 @@ export interface NewMessage {
 }
 
 /** Where a record stands in the total order, and in the log of its origin. */
-export interface Place {
+export interface OrderPosition {
   readonly time: number
   readonly origin: { readonly id: NodeId }
   readonly seq: number
@@ -122,7 +122,7 @@ export interface LastValue {
   /** When the value ends, in integer milliseconds of the cluster's clock. */
   readonly untilMs: number
   /** Set if the record is a copy that has carried the value out of a dead node's log: where it was first published. */
-  readonly original?: Place
+  readonly original?: OrderPosition
 }
 
 /**

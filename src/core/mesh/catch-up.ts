@@ -137,7 +137,7 @@ export class CatchUp {
   /** True if this node keeps waiting for a leader that it cannot reach. */
   #awaits(leader: PeerState): boolean {
     const { isCaughtUp, viewChange, detector, options, now } = this.#mesh
-    if (!leader.state.ready || !detector.showsLife(leader, now.ms, leaderSilences * options.suspectTimeoutMs))
+    if (!leader.state.ready || !detector.isRunning(leader, now.ms, leaderSilences * options.suspectTimeoutMs))
       return false
     // A node without `--join` cannot drop its first copy. If it went on alone, it would have to report a gap, which
     // would reach every subscriber of the cluster when the connection returns.

@@ -1,5 +1,5 @@
 // The last step of a view (membership) change: every member commits the agreed set of records, in the same order.
-import type { Repeat } from '../channels/claims.js'
+import type { Repeat } from '../channels/dedup-keys.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { toRuns, uncommitted } from '../cluster/staging.js'
 import { ticksPerMs } from '../log/lamport-order.js'

@@ -20,12 +20,12 @@ import {
   isOfObserver,
   type KnownMember,
   knownMember,
+  type MemberHeartbeat,
   type MemberMessage,
   type MemberState,
   type ObserverState,
   type Page,
   type PagePart,
-  type Pulse,
   type RecordBatch,
   type SourceClocks,
   type Sync,
@@ -73,7 +73,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   readonly gossip: Gossip
   readonly #startedMs: number
   #checkedMs = Number.NEGATIVE_INFINITY
-  #pulses = 0
+  #heartbeatCounters = 0
 
   constructor(context: LogContext) {
     super(context, context.options.suspectTimeoutMs)
@@ -162,14 +162,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     const { view, frozen } = this.viewChange
     if (this.now.ms < this.#startedMs + this.options.bootstrapMs) return undefined
     const isWaiting = (origin: OriginLog): boolean =>
-      (origin.at(origin.committed + 1)?.bornMs ?? this.now.ms) < this.now.ms - stalledMs
+      (origin.at(origin.committed + 1)?.acceptedAtMs ?? this.now.ms) < this.now.ms - stalledMs
     return view.members[0] === this.self && !frozen && !this.orderedLog.origins.some(isWaiting)
       ? viewText(view.id)
       : undefined
   }
 
-  pulse(): Pulse {
-    return { member: this.self, counter: ++this.#pulses }
+  memberHeartbeat(): MemberHeartbeat {
+    return { member: this.self, counter: ++this.#heartbeatCounters }
   }
 
   get clockMs(): number {

@@ -117,7 +117,7 @@ export class Readiness {
     // one.
     const mayReturn = [...detector.all()].some(
       (peer) =>
-        peer.state.ready && !peer.superseded && detector.showsLife(peer, now.ms, silences * options.suspectTimeoutMs),
+        peer.state.ready && !peer.superseded && detector.isRunning(peer, now.ms, silences * options.suspectTimeoutMs),
     )
     return !mayReturn && !this.#isNew && this.#isAlone && detector.living(now.ms).every(({ id }) => id > self)
   }

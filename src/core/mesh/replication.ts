@@ -7,7 +7,7 @@
 
 import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
 import { Channel } from '../channels/channel.js'
-import { completeClaims, type Repeat } from '../channels/claims.js'
+import { completeDedupKeys, type Repeat } from '../channels/dedup-keys.js'
 import { copyValues } from '../channels/last-values.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { blocksAfter, countOf, lastSeqOf, lastTimeOf } from '../log/block.js'
@@ -57,10 +57,10 @@ export class OwnLog implements PublishLog {
     const count = publish.fresh.length
     publish.firstSeq = origin.received + 1
     const { orderedLog, options } = this.#mesh
-    const complete = completeClaims(orderedLog.seen(), Math.ceil(options.retentionMs))
+    const complete = completeDedupKeys(orderedLog.seen(), Math.ceil(options.retentionMs))
     for (const block of blocks) {
-      const claim = complete(block.claim)
-      for (const entry of this.#stamp(block)) entry.claim = claim
+      const dedupKey = complete(block.dedupKey)
+      for (const entry of this.#stamp(block)) entry.dedupKey = dedupKey
     }
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.batchRemaining = count - 1
@@ -196,22 +196,22 @@ export class Replication {
     // Schedule an acknowledgement even if this node already had all of these records. The sender probably repeated them
     // because the previous acknowledgement was lost.
     if (batch.records.length > 0) this.replicator.touch()
-    this.#count(from, batch.row, now.ms)
+    this.#count(from, batch.ackVector, now.ms)
     this.commit()
   }
 
-  #count(from: NodeId, row: readonly number[], nowMs: number): void {
+  #count(from: NodeId, ackVector: readonly number[], nowMs: number): void {
     const { orderedLog, origin } = this.#mesh
-    this.#matrixClock.note(from, row)
-    if (!this.#matrixClock.applyRows((id) => orderedLog.received(id))) return
+    this.#matrixClock.note(from, ackVector)
+    if (!this.#matrixClock.applyAckVectors((id) => orderedLog.received(id))) return
     this.replicator.confirm(from, this.#matrixClock.of(from, origin.id), nowMs)
   }
 
-  #fault(origin: OriginLog, { first, row, records }: RecordBatch, nowMs: number): string | undefined {
+  #fault(origin: OriginLog, { first, ackVector, records }: RecordBatch, nowMs: number): string | undefined {
     const own = this.#mesh.origin
-    if (row.length !== this.#origins.length)
+    if (ackVector.length !== this.#origins.length)
       return 'a row of acknowledgements whose length differs from the size of the view'
-    if ((row[this.#matrixClock.indexOf(own.id)] ?? missing()) > own.received)
+    if ((ackVector[this.#matrixClock.indexOf(own.id)] ?? missing()) > own.received)
       return 'an acknowledgement of more messages than were ever sent'
     let [seq, time] = [first - 1, 0]
     for (const block of records) {
@@ -279,29 +279,29 @@ export class Replication {
   /** Sends this node's new records and acknowledgements to the other members, if a send is due. */
   flush(): void {
     const { now } = this.#mesh
-    if (this.replicator.nextMs <= now.ms) this.replicator.flush(this.#row(), now.ms, this.#send)
+    if (this.replicator.nextMs <= now.ms) this.replicator.flush(this.#ackVector(), now.ms, this.#send)
   }
 
   /** Retransmits the records that a member has not acknowledged for a while, in case they were lost. */
   resend(): void {
-    this.replicator.retransmit(this.#row(), this.#mesh.now.ms, this.#send)
+    this.replicator.retransmit(this.#ackVector(), this.#mesh.now.ms, this.#send)
   }
 
   /** Returns the other members that have not confirmed some record which this node has held since before this time. */
   findLate(beforeMs: number): NodeId[] {
     const isLate = (id: NodeId, origin: OriginLog): boolean =>
-      (origin.at(this.#matrixClock.of(id, origin.id) + 1)?.bornMs ?? beforeMs) < beforeMs
+      (origin.at(this.#matrixClock.of(id, origin.id) + 1)?.acceptedAtMs ?? beforeMs) < beforeMs
     const others = this.#matrixClock.members.filter((id) => id !== this.#mesh.self)
     return others.filter((id) => this.#origins.some((origin) => isLate(id, origin)))
   }
 
-  #row(): number[] {
+  #ackVector(): number[] {
     return this.#origins.map((origin) => origin.received)
   }
 }
 
 /**
- * A matrix clock (Wuu and Bernstein, 1984): `rows[j][k]` is the last sequence number of member k's log that member j
+ * A matrix clock (Wuu and Bernstein, 1984): `ackVectors[j][k]` is the last sequence number of member k's log that member j
  * has acknowledged. Entries never decrease (invariant I5).
  *
  * An acknowledgement from j takes effect only after this node has received all records that j had written when it sent
@@ -309,7 +309,7 @@ export class Replication {
  */
 class MatrixClock {
   readonly #index: ReadonlyMap<NodeId, number>
-  readonly #rows: number[][]
+  readonly #ackVectors: number[][]
   readonly #pending: number[][]
   readonly #me: number
 
@@ -319,7 +319,7 @@ class MatrixClock {
     start: readonly number[],
   ) {
     this.#index = new Map(members.map((id, i) => [id, i]))
-    this.#rows = members.map(() => start.slice())
+    this.#ackVectors = members.map(() => start.slice())
     this.#pending = members.map(() => start.slice())
     this.#me = this.indexOf(self)
   }
@@ -334,27 +334,27 @@ class MatrixClock {
 
   /** Returns the sequence number up to which `member` is known to hold the log of `origin`. */
   of(member: NodeId, origin: NodeId): number {
-    return this.#rows[this.indexOf(member)]?.[this.indexOf(origin)] ?? missing()
+    return this.#ackVectors[this.indexOf(member)]?.[this.indexOf(origin)] ?? missing()
   }
 
-  note(from: NodeId, row: readonly number[]): void {
+  note(from: NodeId, ackVector: readonly number[]): void {
     const pending = this.#pending[this.indexOf(from)]
-    if (pending) raise(pending, row)
+    if (pending) raise(pending, ackVector)
   }
 
   /**
    * Applies the pending acknowledgements of each member whose own records have all arrived, up to the point at which it
    * sent them. Returns true if any entry of the matrix has advanced.
    */
-  applyRows(have: (id: NodeId) => number): boolean {
+  applyAckVectors(have: (id: NodeId) => number): boolean {
     let changed = false
     for (let j = 0; j < this.members.length; j++) {
       const id = this.members[j]
       const pending = this.#pending[j]
-      const row = this.#rows[j]
-      if (j === this.#me || !id || !pending || !row) continue
+      const ackVector = this.#ackVectors[j]
+      if (j === this.#me || !id || !pending || !ackVector) continue
       if (have(id) < (pending[j] ?? missing())) continue
-      if (raise(row, pending)) changed = true
+      if (raise(ackVector, pending)) changed = true
     }
     return changed
   }
@@ -365,17 +365,17 @@ class MatrixClock {
     if (this.members.length === 1) return true
     const k = this.indexOf(origin)
     for (let j = 0; j < this.members.length; j++)
-      if (j !== this.#me && (this.#rows[j]?.[k] ?? missing()) < seq) return false
+      if (j !== this.#me && (this.#ackVectors[j]?.[k] ?? missing()) < seq) return false
     return true
   }
 }
 
-const raise = (row: number[], by: readonly number[]): boolean => {
+const raise = (ackVector: number[], by: readonly number[]): boolean => {
   let raised = false
-  for (let k = 0; k < row.length; k++) {
+  for (let k = 0; k < ackVector.length; k++) {
     const value = by[k] ?? missing()
-    if (value <= (row[k] ?? missing())) continue
-    row[k] = value
+    if (value <= (ackVector[k] ?? missing())) continue
+    ackVector[k] = value
     raised = true
   }
   return raised

@@ -49,7 +49,7 @@ export class Replicator {
    * True if this node has received records since it last sent its acknowledgements (its "row"), so other members may be
    * waiting for them.
    */
-  #owesRow = true
+  #owesAckVector = true
   #flushedMs = Number.NEGATIVE_INFINITY
   /** When a member last acknowledged records of this node. */
   #confirmedMs = Number.NEGATIVE_INFINITY
@@ -85,12 +85,12 @@ export class Replicator {
 
   /** Makes the next flush send this node's acknowledgements, even if there are no new records to send. */
   touch(): void {
-    this.#owesRow = true
+    this.#owesAckVector = true
   }
 
   /** The time at which `flush` should be called next. */
   get nextMs(): number {
-    return this.#members.length === 0 ? Number.POSITIVE_INFINITY : Math.min(this.#rowMs, this.#recordsMs)
+    return this.#members.length === 0 ? Number.POSITIVE_INFINITY : Math.min(this.#ackVectorMs, this.#recordsMs)
   }
 
   get #isConfirmed(): boolean {
@@ -101,8 +101,8 @@ export class Replicator {
    * When this node's acknowledgements (its "row") must be sent. Other members need them to commit, so they go
    * immediately, unless this node has unacknowledged records of its own and will soon send a frame anyway.
    */
-  get #rowMs(): number {
-    if (!this.#owesRow) return Number.POSITIVE_INFINITY
+  get #ackVectorMs(): number {
+    if (!this.#owesAckVector) return Number.POSITIVE_INFINITY
     return this.#isConfirmed ? 0 : this.#flushedMs + this.options.coalesceMs / 2
   }
 
@@ -119,12 +119,12 @@ export class Replicator {
   }
 
   /**
-   * Sends this node's new records and its acknowledgements (`row`) by calling `send` for each frame. Members that need
+   * Sends this node's new records and its acknowledgements (`ackVector`) by calling `send` for each frame. Members that need
    * the same records share a frame.
    */
-  flush(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: RecordBatch) => void): void {
+  flush(ackVector: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: RecordBatch) => void): void {
     if (nowMs < this.nextMs) return
-    this.#owesRow = false
+    this.#owesAckVector = false
     this.#flushedMs = nowMs
     if (this.#waiting > 0) this.#sentTogether = this.#waiting
     this.#sent = this.origin.received
@@ -133,7 +133,7 @@ export class Replicator {
       const to = members.map(({ peer }) => peer)
       do {
         const records = this.#records(from + 1)
-        send(to, { type: 'batch', view: this.view.id, row, first: from + 1, records })
+        send(to, { type: 'batch', view: this.view.id, ackVector, first: from + 1, records })
         from += countAll(records)
         if (records.length === 0) break
       } while (from < this.origin.received)
@@ -195,7 +195,7 @@ export class Replicator {
     member.sent = member.confirmed
     member.retryMs = this.options.retransmitMs
     member.resentMs = nowMs
-    this.#owesRow = true
+    this.#owesAckVector = true
   }
 
   /**
@@ -213,7 +213,11 @@ export class Replicator {
   }
 
   /** Sends each member the first frame of its unconfirmed records again, with exponential back-off. */
-  retransmit(row: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: RecordBatch) => void): void {
+  retransmit(
+    ackVector: readonly number[],
+    nowMs: number,
+    send: (to: readonly NodeId[], batch: RecordBatch) => void,
+  ): void {
     for (const member of this.#members) {
       if (member.confirmed >= member.sent) {
         member.stillMs = nowMs
@@ -222,7 +226,7 @@ export class Replicator {
         member.resentMs = nowMs
         member.retryMs = Math.min(retryMostMs, member.retryMs * 2)
         const records = this.#records(member.confirmed + 1)
-        send([member.peer], { type: 'batch', view: this.view.id, row, first: member.confirmed + 1, records })
+        send([member.peer], { type: 'batch', view: this.view.id, ackVector, first: member.confirmed + 1, records })
       }
     }
   }
@@ -248,7 +252,7 @@ export class Replicator {
 
   /** True if the first record that this member has not confirmed was accepted before this time. */
   #isOld({ confirmed }: ReplicationProgress, beforeMs: number): boolean {
-    return (this.origin.at(confirmed + 1)?.bornMs ?? beforeMs) < beforeMs
+    return (this.origin.at(confirmed + 1)?.acceptedAtMs ?? beforeMs) < beforeMs
   }
 
   /**

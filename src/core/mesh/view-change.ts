@@ -206,9 +206,9 @@ export class ViewChange {
     // The rank delays this node's proposal, so that older members propose first. Use no delay if this node was away and
     // the members are unchanged, because then no other node knows that a new view is needed.
     const rank = wasAway && !differs ? 0 : this.#rankAmong(want)
-    const patience = (differs ? delayMs : dividedMs + this.#changeMs) + rank * rankMs * (1 + this.#attempts)
+    const timeoutMs = (differs ? delayMs : dividedMs + this.#changeMs) + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
-    if (mayPropose && this.#nowMs - this.#differsSinceMs >= patience) this.#propose(want)
+    if (mayPropose && this.#nowMs - this.#differsSinceMs >= timeoutMs) this.#propose(want)
   }
 
   /**
@@ -235,8 +235,8 @@ export class ViewChange {
     const mine = this.promised.proposer === mesh.self
     if (mine && this.#nowMs < this.#retryMs) return
     const want = this.#wanted
-    const patience = mine ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(want) * rankMs
-    if (this.#nowMs - this.#promisedMs < patience) this.fetched()
+    const timeoutMs = mine ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(want) * rankMs
+    if (this.#nowMs - this.#promisedMs < timeoutMs) this.fetched()
     else this.#propose(want)
   }
 

@@ -90,10 +90,10 @@ export class Forwards {
   }
 
   /** Forwards the publish of one of this observer's own clients. */
-  append({ publisher, messages, ack, minReplicas, payer }: Publish): void {
+  append({ publisher, messages, ack, minReplicas, principal }: Publish): void {
     const { self, results } = this.#observer
     const plain = { type: 'forward', observer: self, number: ++this.#number, ageMs: 0, ack, minReplicas } as const
-    this.#add({ ...plain, messages: messages.map(detachBlock), more: false }, publisher, results.nowMs, payer)
+    this.#add({ ...plain, messages: messages.map(detachBlock), more: false }, publisher, results.nowMs, principal)
   }
 
   /** Forwards a publish that came from another observer, which follows this one. */
@@ -105,10 +105,10 @@ export class Forwards {
     this.#add(forward, new ForwardedPublisher(from, { observer, number }), this.#observer.results.nowMs - ageMs)
   }
 
-  #add(forward: Forward, publisher: Publisher, sinceMs: number, payer?: string): void {
+  #add(forward: Forward, publisher: Publisher, sinceMs: number, principal?: string): void {
     const { store, results } = this.#observer
     const bytes = sizeOfAll(forward.messages)
-    if (!store.context.usage.unconfirmed.take(payer, bytes, this.bytes)) {
+    if (!store.context.usage.unconfirmed.take(principal, bytes, this.bytes)) {
       const refusal = overloaded(
         'unacknowledged_bytes',
         'too many messages are waiting for confirmation by the members',

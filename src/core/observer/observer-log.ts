@@ -6,7 +6,7 @@
 // than `--max-observer-lag`.
 
 import { ClusterLog } from '../cluster/cluster-log.js'
-import { withoutClaim } from '../cluster/followers.js'
+import { withoutDedupKey } from '../cluster/followers.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { lastSeqOf } from '../log/block.js'
@@ -19,12 +19,12 @@ import {
   isOfObserver,
   type KnownMember,
   knownMember,
+  type MemberHeartbeat,
   type ObserverMessage,
   type ObserverState,
   type Page,
   type PeerMessage,
   type Pong,
-  type Pulse,
   type SourceClocks,
 } from '../peer-messages.js'
 import { byName, flattenInfo, ownStatus } from '../status.js'
@@ -35,7 +35,7 @@ import { Forwards } from './forwards.js'
 /** After this observer stops following a node, it does not choose that node again for this long. */
 const avoidMs = 200
 /** The maximum number of members whose latest pulse (sign of life) an observer remembers. */
-const pulsesMax = 64
+const heartbeatCountersMax = 64
 /**
  * How often an observer reports its state to the node that it follows, and pings the other nodes that it could follow.
  * The followed node is pinged more often.
@@ -134,8 +134,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     return { clusterMs: clusterMs + ageMs, latestMs: latestMs + ageMs, viewSinceMs }
   }
 
-  pulse(): Pulse {
-    return this.source.pulse ?? { member: this.self, counter: 0 }
+  memberHeartbeat(): MemberHeartbeat {
+    return this.source.memberHeartbeat ?? { member: this.self, counter: 0 }
   }
 
   get clockMs(): number {
@@ -291,7 +291,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   /** Stages the records of a page. An observer that serves nobody commits them immediately. */
   #takePage(from: NodeId, page: Page): void {
-    const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutClaim) }))
+    const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutDedupKey) }))
     // Stop serving when staging is full, because only an observer that serves nobody may commit a part of its copy.
     if (this.staging.isFull) this.#completeMs = Number.NEGATIVE_INFINITY
     const isCommitting = !this.serves && !this.draining
@@ -350,7 +350,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     }
     this.receiver.streams.clear()
     this.receiver.done()
-    const isNews = this.source.hear(following.pulse, ms)
+    const isNews = this.source.hear(following.memberHeartbeat, ms)
     this.source.isComplete = true
     this.#clocks = following.clocks
     this.#clocksMs = ms
@@ -396,7 +396,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   #commit(message: Committed): void {
     const { ms } = this.now
-    const isNews = this.source.hear(message.pulse, ms)
+    const isNews = this.source.hear(message.memberHeartbeat, ms)
     if (!this.log.take(message, ms)) this.#follow()
     else if (isNews) this.followers.pass(message)
   }
@@ -473,11 +473,11 @@ class FollowedSource {
   readonly #context: LogContext
   readonly candidates = new Map<NodeId, Candidate>()
   /** For each member, the highest counter seen in its pulses (numbered signs of life). */
-  readonly #pulses = new Map<NodeId, number>()
+  readonly #heartbeatCounters = new Map<NodeId, number>()
   id: NodeId | undefined
   /** True once the source has sent everything that this observer lacked at its last request. */
   isComplete = false
-  pulse: Pulse | undefined
+  memberHeartbeat: MemberHeartbeat | undefined
   /**
    * When the followed node last passed on a new sign of life from a member. Initially, it is when that node was chosen.
    */
@@ -543,14 +543,14 @@ class FollowedSource {
    * Records a pulse (a member's numbered sign of life). Returns false if that pulse, or a later one, has arrived
    * before.
    */
-  hear(pulse: Pulse, nowMs: number): boolean {
-    const { member, counter } = pulse
-    if (counter <= (this.#pulses.get(member) ?? 0)) return false
-    this.#pulses.delete(member)
-    this.#pulses.set(member, counter)
-    const [oldest] = this.#pulses.keys()
-    if (this.#pulses.size > pulsesMax && oldest) this.#pulses.delete(oldest)
-    this.pulse = pulse
+  hear(memberHeartbeat: MemberHeartbeat, nowMs: number): boolean {
+    const { member, counter } = memberHeartbeat
+    if (counter <= (this.#heartbeatCounters.get(member) ?? 0)) return false
+    this.#heartbeatCounters.delete(member)
+    this.#heartbeatCounters.set(member, counter)
+    const [oldest] = this.#heartbeatCounters.keys()
+    if (this.#heartbeatCounters.size > heartbeatCountersMax && oldest) this.#heartbeatCounters.delete(oldest)
+    this.memberHeartbeat = memberHeartbeat
     this.#heardMs = nowMs
     return true
   }

@@ -25,7 +25,7 @@ export const recoveryMs = 1500
  * One user's session to one presence room, with the subscribers that the session has on this node. This node renews the
  * session's lease.
  */
-interface Seat extends Writer {
+interface LocalSession extends Writer {
   readonly key: string
   /** The tenant and the name of the channel that holds the session's lease. */
   readonly tenant: string
@@ -48,8 +48,8 @@ interface Seat extends Writer {
  * node. If several nodes write it, the last write in the total order counts.
  */
 export class Leases {
-  readonly #seats = new Map<string, Seat>()
-  readonly #bySubscriber = new WeakMap<Subscriber, readonly Seat[]>()
+  readonly #localSessions = new Map<string, LocalSession>()
+  readonly #bySubscriber = new WeakMap<Subscriber, readonly LocalSession[]>()
   #checkedMs = Number.POSITIVE_INFINITY
   #lastPause = { fromMs: 0, recoveredMs: Number.NEGATIVE_INFINITY }
 
@@ -103,8 +103,8 @@ export class Leases {
    * session, it schedules a new check of the lease.
    */
   changed({ tenant, name }: Channel): void {
-    const seat = this.#seats.get(`${tenant}\0${name}`)
-    if (seat) seat.dueMs = 0
+    const localSession = this.#localSessions.get(`${tenant}\0${name}`)
+    if (localSession) localSession.dueMs = 0
   }
 
   /**
@@ -122,18 +122,18 @@ export class Leases {
   hold({ subscriber, tenant, memberships = [] }: Poll): void {
     this.release(subscriber, true)
     if (memberships.length === 0) return
-    const seats = memberships.map((membership) => this.#openSeat(leaseTenantOf(tenant), membership))
-    this.#bySubscriber.set(subscriber, seats)
-    for (const seat of seats) {
-      seat.subscribers.add(subscriber)
-      this.#note(seat, 'asked')
+    const localSessions = memberships.map((membership) => this.#openLocalSession(leaseTenantOf(tenant), membership))
+    this.#bySubscriber.set(subscriber, localSessions)
+    for (const localSession of localSessions) {
+      localSession.subscribers.add(subscriber)
+      this.#note(localSession, 'asked')
     }
   }
 
-  #openSeat(tenant: string, membership: Membership): Seat {
+  #openLocalSession(tenant: string, membership: Membership): LocalSession {
     const { entry } = membership
     const key = detachString(`${tenant}\0${leaseName(membership)}`)
-    const seat = this.#seats.get(key) ?? {
+    const localSession = this.#localSessions.get(key) ?? {
       key,
       tenant: key.slice(0, tenant.length),
       name: key.slice(tenant.length + 1),
@@ -143,9 +143,9 @@ export class Leases {
       dueMs: 0,
       isWriting: false,
     }
-    seat.entry = entry
-    this.#seats.set(key, seat)
-    return seat
+    localSession.entry = entry
+    this.#localSessions.set(key, localSession)
+    return localSession
   }
 
   /**
@@ -153,17 +153,17 @@ export class Leases {
    * false if this node is sending the client to another node.
    */
   release(subscriber: Subscriber, hasLeft: boolean): void {
-    const seats = this.#seats.size > 0 ? this.#bySubscriber.get(subscriber) : undefined
-    if (!seats) return
+    const localSessions = this.#localSessions.size > 0 ? this.#bySubscriber.get(subscriber) : undefined
+    if (!localSessions) return
     this.#bySubscriber.delete(subscriber)
-    for (const seat of seats) {
-      if (seat.subscribers.delete(subscriber) && hasLeft) this.#note(seat, 'closed')
+    for (const localSession of localSessions) {
+      if (localSession.subscribers.delete(subscriber) && hasLeft) this.#note(localSession, 'closed')
     }
   }
 
-  #note(seat: Seat, news: Seat['news']): void {
-    seat.news = news
-    seat.dueMs = 0
+  #note(localSession: LocalSession, news: LocalSession['news']): void {
+    localSession.news = news
+    localSession.dueMs = 0
   }
 
   /** Writes the leases that are due. It is called several times a second while the node is ready. */
@@ -171,41 +171,42 @@ export class Leases {
     if (nowMs - this.#checkedMs > recoveryMs)
       this.#lastPause = { fromMs: this.#checkedMs, recoveredMs: nowMs + recoveryMs }
     this.#checkedMs = nowMs
-    for (const seat of this.#seats.values()) if (seat.dueMs <= nowMs && !seat.isWriting) this.#check(seat, nowMs, out)
+    for (const localSession of this.#localSessions.values())
+      if (localSession.dueMs <= nowMs && !localSession.isWriting) this.#check(localSession, nowMs, out)
   }
 
-  #check(seat: Seat, nowMs: number, out: OwnPublishes): void {
+  #check(localSession: LocalSession, nowMs: number, out: OwnPublishes): void {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
-    const { tenant, name, subscribers } = seat
-    const news = seat.news === 'shortened' && seat.hasFailed ? 'closed' : seat.news
+    const { tenant, name, subscribers } = localSession
+    const news = localSession.news === 'shortened' && localSession.hasFailed ? 'closed' : localSession.news
     // Remove the subscribers whose polls have been answered. Unlike a disconnect, an answered poll causes no `cancel`
     // input that would remove it.
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
     const write = (ttlMs: number): void =>
-      out.add(seat, { tenant, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) })
-    seat.news = undefined
+      out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
+    localSession.news = undefined
     if (this.mayBeOutdated(nowMs)) {
-      if (subscribers.size === 0) this.#seats.delete(seat.key)
-    } else if (this.hasLeft(seat)) {
+      if (subscribers.size === 0) this.#localSessions.delete(localSession.key)
+    } else if (this.hasLeft(localSession)) {
       // A leave has ended the session, although a proxy may still hold its connection open. Overwrite its lease with
       // one that expires immediately. After a network split, the old lease could otherwise outlast the record that says
       // the session has ended.
       if (leftMs > 0) write(1)
-      this.#seats.delete(seat.key)
+      this.#localSessions.delete(localSession.key)
     } else if (subscribers.size > 0 || news === 'asked') {
       const ttlMs = presenceTimeoutMs - this.#requestAgeMs(nowMs)
-      seat.dueMs = nowMs + leftMs - ttlMs * renewedBelow
+      localSession.dueMs = nowMs + leftMs - ttlMs * renewedBelow
       // Rewrite the lease immediately if the user's entry has changed, for instance because a new token carries
       // different `info`. Other members should not have to wait for the next renewal to see it.
-      if (news === 'asked' && lease?.tail !== seat.entry) seat.dueMs = nowMs
-      if (seat.dueMs <= nowMs) write(ttlMs)
+      if (news === 'asked' && lease?.tail !== localSession.entry) localSession.dueMs = nowMs
+      if (localSession.dueMs <= nowMs) write(ttlMs)
     } else if (news === 'closed' && leftMs > presenceGraceMs) {
       // A disconnect shortens the lease to the grace period instead of ending it. If the session is still connected to
       // another node, that node renews it.
       write(presenceGraceMs)
-      seat.news = 'shortened'
-    } else this.#seats.delete(seat.key)
+      localSession.news = 'shortened'
+    } else this.#localSessions.delete(localSession.key)
   }
 }

@@ -202,8 +202,8 @@ export class Rooms {
     const members = hasNames ? formatMembers(ids.sort(), census, before) : undefined
     const content = members ? `"count":${count},"members":${members},` : `"count":${count}}`
     const isSame = last ? last.tail.startsWith(content) : count === 0
-    const refreshAtMs = last && count > 0 ? last.bornMs + this.#refreshMs : Number.POSITIVE_INFINITY
-    const isStale = last !== undefined && (last.bornMs <= room.staleMs || nowMs >= refreshAtMs)
+    const refreshAtMs = last && count > 0 ? last.acceptedAtMs + this.#refreshMs : Number.POSITIVE_INFINITY
+    const isStale = last !== undefined && (last.acceptedAtMs <= room.staleMs || nowMs >= refreshAtMs)
     room.dueMs = Math.min(room.dueMs, refreshAtMs)
     if (isSame && !isStale) return
     const tail = members ? content + formatChanges(ids, before) : content
@@ -238,8 +238,12 @@ export class Rooms {
         if (state.version + (isCopy ? 0.5 : 0) > (states.get(id)?.version ?? -1)) states.set(id, state)
         continue
       }
-      const isHandover = kind === 'left' && nowMs < record.bornMs + handoverMs
-      const endMs = isHandover ? record.bornMs + handoverMs : this.leases.hasLeft(channel) ? never : record.expiresMs
+      const isHandover = kind === 'left' && nowMs < record.acceptedAtMs + handoverMs
+      const endMs = isHandover
+        ? record.acceptedAtMs + handoverMs
+        : this.leases.hasLeft(channel)
+          ? never
+          : record.expiresMs
       ends.set(id, Math.max(endMs, ends.get(id) ?? never))
       room.records.set(channel, endMs > nowMs ? record.tail : undefined)
       if (endMs > nowMs) room.dueMs = Math.min(room.dueMs, endMs)
@@ -255,11 +259,11 @@ export class Rooms {
    */
   #keepState(room: RoomState, state: PresenceState, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
     const { version, text, record } = state
-    const { tenant, channel, bornMs, ttlMs = 0 } = record
+    const { tenant, channel, acceptedAtMs, ttlMs = 0 } = record
     if (text === '') return
     // Decide when the state is next written. The state of a user who is not in the room (`absent`) is erased only after
     // the grace period, because a state update can arrive before the user's first lease.
-    const dueMs = bornMs + { present: this.#refreshMs, absent: this.options.presenceGraceMs, left: never }[member]
+    const dueMs = acceptedAtMs + { present: this.#refreshMs, absent: this.options.presenceGraceMs, left: never }[member]
     room.dueMs = Math.min(room.dueMs, dueMs)
     if (dueMs > this.#announcedMs) return
     const tail = `${version} ${member === 'present' ? text : ''}`

@@ -5,11 +5,11 @@ import type { IncomingHttpHeaders } from 'node:http'
  * The permission that a request needs. A client has `connect` if it may either subscribe or publish. `admin` applies to
  * the node as a whole, not to a tenant.
  */
-export type Right = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'admin'
+export type Permission = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'admin'
 
 /** A request to be authenticated. Its body may not have arrived yet. */
 export interface AuthRequest {
-  readonly right: Right
+  readonly permission: Permission
   /** The path pattern of the route that the request matched, such as `/{tenant}/bus`. */
   readonly path?: string | undefined
   readonly tenant: string
@@ -61,7 +61,7 @@ export interface Identity {
    * The name under which this user's CPU time and memory are charged. It combines the user with the tenants that
    * the credential is valid for.
    */
-  readonly payer?: string | undefined
+  readonly principal?: string | undefined
   /**
    * The longest time that this client's long poll may wait. Its login session is checked only when a poll begins, so
    * this limits the time between checks.

@@ -48,9 +48,9 @@ const forwardedHosts = (headers: IncomingHttpHeaders): readonly string[] => {
  */
 export const isSameOrigin = (origin: string, headers: IncomingHttpHeaders, isBehindProxy: boolean): boolean => {
   if (!/^https?:\/\//i.test(origin)) return false
-  const place = parseHost(origin.replace(/^https?:\/\//i, ''))
+  const originHost = parseHost(origin.replace(/^https?:\/\//i, ''))
   const hosts = [headers.host ?? '', ...(isBehindProxy ? forwardedHosts(headers) : [])]
-  return place !== undefined && hosts.some((host) => parseHost(host) === place)
+  return originHost !== undefined && hosts.some((host) => parseHost(host) === originHost)
 }
 
 /**

@@ -42,10 +42,10 @@ export class PublishRate {
    * Takes `count` messages from the client's bucket, or one for every `publishUnitBytes` of `bytes` if that is more.
    * Throws BusError `too_many_requests`, and takes nothing, if the client must wait.
    */
-  charge(count: number, { identity, payer }: { identity: Identity; payer: string }, bytes = 0): void {
+  charge(count: number, { identity, principal }: { identity: Identity; principal: string }, bytes = 0): void {
     if (identity.isServer) return
     const messages = Math.max(count, bytes / this.options.publishUnitBytes)
-    const bucket = this.#openBucket(payer)
+    const bucket = this.#openBucket(principal)
     const missing = Math.min(messages, this.options.publishBurst) - bucket.available
     if (missing > tolerance) throw this.#rateError(missing)
     bucket.available -= messages
@@ -55,9 +55,9 @@ export class PublishRate {
    * Charges for a bad request. It never throws, because the client must learn what is wrong. A client that is in debt
    * already is not charged, or a retry loop could lock it out for hours.
    */
-  chargeRefused({ payer }: { payer: string }, bytes: number): void {
+  chargeRefused({ principal }: { principal: string }, bytes: number): void {
     if (this.options.publishRate === 0) return
-    const bucket = this.#openBucket(payer)
+    const bucket = this.#openBucket(principal)
     if (bucket.available > 0) bucket.available -= Math.max(1, bytes / this.options.publishUnitBytes)
   }
 

@@ -7,7 +7,7 @@ import type { HttpOptions } from '../limits.js'
 interface Sender {
   readonly tenant: string
   readonly identity: Identity
-  readonly payer: string
+  readonly principal: string
 }
 
 /**
@@ -27,27 +27,27 @@ export class Inbound {
    * client without a token user, because such a client could name any tenant. `stop` is called if the sender has
    * to give way to another, and must release the bytes.
    */
-  openAccount({ tenant, identity, payer }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
-    const group = identity.user === undefined ? `\0${payer}` : tenant
+  openAccount({ tenant, identity, principal }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
+    const group = identity.user === undefined ? `\0${principal}` : tenant
     const quota = this.#quota
     let held = 0
     return (bytes) => {
-      if (bytes > held && !this.#admits(group, bytes - held, payer))
+      if (bytes > held && !this.#admits(group, bytes - held, principal))
         throw new BusError('overloaded', `too many bodies are being received; ${shareHint}`, { limit: 'inbound_bytes' })
-      quota.add(group, bytes - held, payer)
+      quota.add(group, bytes - held, principal)
       held = bytes
-      if (bytes > 0) quota.holdings.hold(payer, stop)
-      else quota.holdings.release(payer, stop)
+      if (bytes > 0) quota.holdings.hold(principal, stop)
+      else quota.holdings.release(principal, stop)
       for (const stopOther of quota.takeBack()) stopOther(new BusError(displaced.code, displaced.reason, displaced))
     }
   }
 
-  #admits(group: string, bytes: number, payer: string): boolean {
+  #admits(group: string, bytes: number, principal: string): boolean {
     const quota = this.#quota
     const { maxBatchBytes, maxHeaderBytes } = this.options
     // One request of the largest allowed size must always fit, even if it exceeds the sender's share.
     if (quota.used + bytes <= quota.max && quota.usedBy(group) + bytes <= maxBatchBytes + maxHeaderBytes) return true
-    return quota.admits(group, bytes, payer)
+    return quota.admits(group, bytes, principal)
   }
 }
 

@@ -71,16 +71,16 @@ export class Connection {
   isLeaving = false
   /**
    * The user or address that sent the latest request, and that is charged for this connection's work. See
-   * `BusRequest.payer`.
+   * `BusRequest.principal`.
    */
-  payer = ''
+  principal = ''
   /** The limit on connections that this one exceeds. It may then make one request, and only about the node itself. */
   exceededLimit: Limit | undefined
   #held: Buffer | undefined
   #pauses = 0
   #isInputEnded = false
   #isScheduled = false
-  #unsent: { readonly payer: string; readonly bytes: number } | undefined
+  #unsent: { readonly principal: string; readonly bytes: number } | undefined
   #heapBytes = 0
   /** The deadline by which the client must have read the pending response. Undefined if no response is pending. */
   #readByMs: number | undefined
@@ -137,7 +137,7 @@ export class Connection {
     this.all.workQueue.defer(() => {
       this.#isScheduled = false
       this.#readHeld()
-    }, this.payer)
+    }, this.principal)
   }
 
   #readHeld(): void {
@@ -187,7 +187,7 @@ export class Connection {
   whenSent(bytes: number, sent: () => void): void {
     const { options } = this.all
     this.countUnsent(bytes)
-    if (this.all.isBacklogged(this.payer)) {
+    if (this.all.isBacklogged(this.principal)) {
       this.#cut()
       return
     }
@@ -204,10 +204,10 @@ export class Connection {
    * responses.
    */
   countUnsent(bytes: number): void {
-    const { payer } = this
-    if (this.#unsent) this.all.unsent.add(this.#unsent.payer, -this.#unsent.bytes)
-    this.#unsent = bytes > 0 ? { payer, bytes } : undefined
-    this.all.unsent.add(payer, bytes)
+    const { principal } = this
+    if (this.#unsent) this.all.unsent.add(this.#unsent.principal, -this.#unsent.bytes)
+    this.#unsent = bytes > 0 ? { principal, bytes } : undefined
+    this.all.unsent.add(principal, bytes)
   }
 
   /**
@@ -364,8 +364,8 @@ export class Connections {
   }
 
   /** True if this client has left more bytes unread than its share of the node's limit. */
-  isBacklogged(payer: string): boolean {
-    return this.unsent.usedBy(payer) > smallUnsentBytes && this.unsent.capacityFor(payer) < 0
+  isBacklogged(principal: string): boolean {
+    return this.unsent.usedBy(principal) > smallUnsentBytes && this.unsent.capacityFor(principal) < 0
   }
 
   [Symbol.iterator](): Iterator<Connection> {

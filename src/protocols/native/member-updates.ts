@@ -8,7 +8,7 @@ import type { PublishFormat } from '../../http/bus-request.js'
 import { readInteger, refuse } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
-import { type ClaimSource, type Defaults, type PublishItem, toNewMessage } from '../publishing.js'
+import { type DedupKeySource, type Defaults, type PublishItem, toNewMessage } from '../publishing.js'
 import { checkMember, interestReaders, readObjectText } from '../subscribing.js'
 
 /** The parsers for the fields that a member sends instead of `message`. */
@@ -31,7 +31,7 @@ export type MemberFields = {
 /** Converts an item with `state` or `leave` to a message for the hidden tenant. Throws BusError if it is invalid. */
 export const toMemberUpdate = (
   item: PublishItem & MemberFields,
-  source: ClaimSource,
+  source: DedupKeySource,
   defaults: Defaults,
 ): NewMessage => {
   const {

@@ -1,5 +1,5 @@
 // The long poll of the native API: parses the body of `POST /{tenant}/bus/poll`, and formats the response.
-import type { Answer } from '../../core/step.js'
+import type { Delivery } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
 import type { Route } from '../../http/request.js'
@@ -26,7 +26,7 @@ const preferredWait = (prefer: string | string[] | undefined): number | undefine
   return digits === undefined ? undefined : Number(digits)
 }
 
-const pageBody = ({ messages, cursor, gap, more }: Answer): Output => {
+const pageBody = ({ messages, cursor, gap, more }: Delivery): Output => {
   const body = new RopeBuilder()
   body.add('{"messages":[')
   let separator = '{'

@@ -8,9 +8,9 @@ import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-
 import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import {
-  type ClaimSource,
-  createClaim,
-  createClaimSource,
+  createDedupKey,
+  createDedupKeySource,
+  type DedupKeySource,
   type Defaults,
   headerKey,
   itemReaders,
@@ -29,7 +29,7 @@ export const nativeItemFields = new Fields(nativeReaders)
 /** One message of a batch, or the reason why it could not be parsed. */
 type BatchItem = (PublishItem & MemberFields) | BusError
 
-const toMessage = (item: BatchItem, source: ClaimSource, defaults: Defaults): NewMessage => {
+const toMessage = (item: BatchItem, source: DedupKeySource, defaults: Defaults): NewMessage => {
   if (item instanceof BusError) throw item
   if (item.state_version !== undefined && item.state === undefined) refuse('state_version needs state')
   return (item.state ?? item.leave) === undefined
@@ -37,7 +37,7 @@ const toMessage = (item: BatchItem, source: ClaimSource, defaults: Defaults): Ne
     : toMemberUpdate(item, source, defaults)
 }
 
-const readItems = (reader: JsonReader, source: ClaimSource): readonly BatchItem[] => {
+const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchItem[] => {
   const { messagesPerRequest } = source.options
   if (reader.kind !== 'array') wrongType(reader, 'messages must be a list')
   const items: BatchItem[] = []
@@ -55,7 +55,7 @@ const readItems = (reader: JsonReader, source: ClaimSource): readonly BatchItem[
 }
 
 /** Checks each message of a refused batch alone, so that the client can send all good ones in its next request. */
-const findErrors = (items: readonly BatchItem[], source: ClaimSource, { identity }: BusRequest): MessageError[] =>
+const findErrors = (items: readonly BatchItem[], source: DedupKeySource, { identity }: BusRequest): MessageError[] =>
   items.flatMap((item, index) => {
     try {
       const { tenant, channel } = toMessage(item, source, {})
@@ -108,7 +108,7 @@ export const publish = (
   body: JsonReader,
   headers: IncomingHttpHeaders = request.headers,
 ): void => {
-  const source = createClaimSource(request)
+  const source = createDedupKeySource(request)
   const item = publishFields.readBody(body, source)
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
   const defaults: Defaults = { traceparent, producer: createProducer(item, source) }
@@ -123,17 +123,17 @@ export const publish = (
 interface ParsedPublish {
   readonly request: BusRequest
   readonly item: ReturnType<typeof publishFields.readBody>
-  readonly source: ClaimSource
+  readonly source: DedupKeySource
   readonly defaults: Defaults
   /** The value of the `Idempotency-Key` header. */
   readonly key: string | undefined
 }
 
-const createProducer = (item: ParsedPublish['item'], source: ClaimSource): Defaults['producer'] => {
+const createProducer = (item: ParsedPublish['item'], source: DedupKeySource): Defaults['producer'] => {
   const { producer, sequence: number = 0, acked_below: ackedBelow = number } = item
   if ((producer === undefined) !== (item.sequence === undefined)) refuse('give both producer and sequence, or neither')
   if (ackedBelow > number) refuse('acked_below must not be greater than sequence')
-  return producer ? { claim: createClaim(source, producer, undefined, ackedBelow), number } : undefined
+  return producer ? { dedupKey: createDedupKey(source, producer, undefined, ackedBelow), number } : undefined
 }
 
 const publishOne = (parsed: ParsedPublish): void => {

@@ -24,8 +24,8 @@ const methods = ['POST']
 
 /** Returns the routes of Carillon's own protocol: publish, long poll, event stream and WebSocket. */
 export const nativeRoutes = (streams: Streams, directory: Directory): readonly Route[] => [
-  { path: '/{tenant}/bus/publish', methods, right: 'publish', bodyLimit: 'maxBatchBytes', handle: publish },
-  { path: '/{tenant}/bus/poll', methods, right: 'subscribe', bodyLimit: 'maxMessageBytes', handle: poll },
+  { path: '/{tenant}/bus/publish', methods, permission: 'publish', bodyLimit: 'maxBatchBytes', handle: publish },
+  { path: '/{tenant}/bus/poll', methods, permission: 'subscribe', bodyLimit: 'maxMessageBytes', handle: poll },
   {
     path: '/{tenant}/bus/ticket',
     methods,

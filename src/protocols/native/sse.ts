@@ -1,6 +1,6 @@
 // Server-sent events (HTML Standard, section 9.2) at `/{tenant}/bus/events`. Each event's id is a cursor, so a plain
 // `EventSource` resumes at any node without losing a message.
-import type { Answer } from '../../core/step.js'
+import type { Delivery } from '../../core/step.js'
 import type { Directory } from '../../http/directory.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
@@ -40,7 +40,7 @@ const retryLine = ({ retryMs }: HttpOptions): string => `retry: ${Math.round(ret
  * Formats messages as events, preceded by a `gap` event if the client has missed some. If messages follow, the `gap`
  * event has no id, so that a client that disconnects right after it is told about the gap again.
  */
-const encodeEvents = ({ messages, cursor, gap }: Answer): Output => {
+const encodeEvents = ({ messages, cursor, gap }: Delivery): Output => {
   const builder = new RopeBuilder()
   if (gap) builder.add(event('gap', messages.length > 0 ? undefined : cursor, { gap: true, ...gap }))
   for (const message of messages) {
@@ -78,7 +78,7 @@ const events = new LastResult(encodeEvents)
  * group of events accordingly, for example as an HTTP chunk.
  */
 const formatWith = (framing: readonly string[], wrap: (events: Output) => Output): EventFormat => {
-  const wrapped = new LastResult((answer: Answer) => wrap(events.of(answer)))
+  const wrapped = new LastResult((delivery: Delivery) => wrap(events.of(delivery)))
   const frames = new Frames({
     add(builder, before, middle, after) {
       builder.add(`data: ${encodeData(before)}`)
@@ -90,7 +90,7 @@ const formatWith = (framing: readonly string[], wrap: (events: Output) => Output
   return {
     headers: [...eventHeaders, ...framing],
     started: (cursor, options) => wrap(retryLine(options) + event('position', cursor, { cursor })),
-    answer: (answer) => wrapped.of(answer),
+    answer: (delivery) => wrapped.of(delivery),
     caughtUp: (cursor) => wrap(event('caught_up', cursor, { cursor })),
     heartbeat: (cursor, moved) => wrap(encodeHeartbeat(cursor, moved)),
     end: ({ body }, options) => wrap(`${retryLine(options)}event: end\ndata: ${body || '{}'}\n\n`),
@@ -166,14 +166,14 @@ export const eventsRoute = (streams: Streams, directory: Directory): Route => {
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
       // Start the subscriptions through the work queue, one at a time, because each may have many retained messages to
       // read.
-      for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.payer)
+      for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.principal)
     }
   }
   const methods = ['GET', 'HEAD', 'POST']
   return {
     path: '/{tenant}/bus/events',
     methods,
-    right: 'subscribe',
+    permission: 'subscribe',
     bodyLimit: 'maxMessageBytes',
     handle,
     formatRefusal,

@@ -2,7 +2,7 @@
 // streams and long polls all use this file to read them and to write their frames. An error in one subscription ends
 // only that subscription.
 import { BusError } from '../../core/errors.js'
-import type { Answer, From } from '../../core/step.js'
+import type { Delivery, From } from '../../core/step.js'
 import { type Authorized, checkAccess } from '../../http/bus-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
@@ -69,7 +69,7 @@ const cachedMax = 64
  * same batch often goes to many subscribers.
  */
 export class Frames {
-  #answer: Answer | undefined
+  #delivery: Delivery | undefined
   #cached = new Map<number | undefined, Output>()
 
   constructor(private readonly framing: Framing) {}
@@ -83,21 +83,21 @@ export class Frames {
 
   createFormat(subscription: number | undefined): Format {
     return {
-      answer: (answer, at) => this.#encodeAnswer(subscription, answer, at),
+      answer: (delivery, at) => this.#encodeDelivery(subscription, delivery, at),
       heartbeat: (cursor) => this.one('heartbeat', subscription, encodeJson({ cursor })),
     }
   }
 
-  #encodeAnswer(subscription: number | undefined, answer: Answer, at: string): Output {
+  #encodeDelivery(subscription: number | undefined, delivery: Delivery, at: string): Output {
     // `clear` would not do: V8 links a cleared table to its successor, so all frames would survive until a full collection.
-    if (this.#answer !== answer) this.#cached = new Map()
-    this.#answer = answer
+    if (this.#delivery !== delivery) this.#cached = new Map()
+    this.#delivery = delivery
     const cached = this.#cached.get(subscription)
     if (cached !== undefined) return cached
     const builder = new RopeBuilder()
-    addAnswer(this.framing, builder, subscription, answer, at)
+    addAnswer(this.framing, builder, subscription, delivery, at)
     const body = this.framing.wrap(builder.end())
-    if (!answer.gap && this.#cached.size < cachedMax) this.#cached.set(subscription, body)
+    if (!delivery.gap && this.#cached.size < cachedMax) this.#cached.set(subscription, body)
     return body
   }
 }
@@ -150,7 +150,7 @@ export class Subscriptions {
   async authorize(): Promise<void> {
     const { request } = this.parent
     for (const [subscription, stream] of this.#all) {
-      await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.payer))
+      await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.principal))
       if (stream.isClosed) continue
       try {
         checkAccess(request.identity, stream)
@@ -196,7 +196,7 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
     return this.#allowance.take(wanted)
   }
 
-  protected take({ subscription, from }: Wanted, result: Answer | ErrorResponse): boolean {
+  protected take({ subscription, from }: Wanted, result: Delivery | ErrorResponse): boolean {
     if ('status' in result) {
       this.request.context.counters.refuse(result, this.request.concerned)
       addFrame(this, this.#body, frameStart('error', subscription), result.body)
@@ -311,10 +311,10 @@ const addAnswer = (
   framing: Framing,
   builder: RopeBuilder,
   subscription: number | undefined,
-  answer: Answer,
+  delivery: Delivery,
   at: string,
 ): void => {
-  const { gap, messages, cursor } = answer
+  const { gap, messages, cursor } = delivery
   if (gap) {
     const members = { ...gap, cursor: messages.length > 0 ? at : cursor }
     addFrame(framing, builder, frameStart('gap', subscription), encodeJson(members))

@@ -232,7 +232,7 @@ export class FrameReader implements ConnectionHandler {
       connection.resume()
     }
     // A client may close its socket without waiting for the response to its last publish.
-    context.workQueue.defer(pass, request.payer, { isAbandoned: false, shed: () => pass(true) })
+    context.workQueue.defer(pass, request.principal, { isAbandoned: false, shed: () => pass(true) })
   }
 
   /** Charges the client's memory quota for a message that is incomplete or waiting in the work queue. */

@@ -466,5 +466,5 @@ export const socketRoute = (streams: Streams, directory: Directory): Route => {
       connection.socket.uncork()
     }
   }
-  return { path: '/{tenant}/bus/socket', methods: ['GET'], right: 'connect', handle, formatRefusal }
+  return { path: '/{tenant}/bus/socket', methods: ['GET'], permission: 'connect', handle, formatRefusal }
 }

@@ -66,13 +66,13 @@ export class TrytondAuthenticator implements Authenticator {
   }
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
-    const { tenant: database, right } = caller
+    const { tenant: database, permission } = caller
     const headers = withOwnCookies(caller, this.isTls)
-    if (right === 'admin') throw tokenNeeded()
+    if (permission === 'admin') throw tokenNeeded()
     const credentials = readCredentials(headers)
     // Refuse a database name with a slash, because it would change the path of our request to trytond.
     if (!credentials || database.includes('/')) throw this.#unauthorized(caller)
-    if (right !== 'subscribe' && right !== 'connect')
+    if (permission !== 'subscribe' && permission !== 'connect')
       throw new BusError('forbidden', 'a session of trytond may only read')
     const question = { database, credentials, address: caller.clientAddress, host: headers.host }
     const key = createCacheKey(question)
@@ -163,7 +163,7 @@ const createCacheKey = ({ database, credentials, address }: SessionQuestion): st
 const createIdentity = (database: string, user: number): Identity => {
   const own = `user:${user}`
   const reads: Identity['reads'] = (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own]
-  return { reads, publisher: String(user), payer: `${database}\0${user}` }
+  return { reads, publisher: String(user), principal: `${database}\0${user}` }
 }
 
 /** Reports the start and the end of an outage of trytond once each, however many clients are affected. */

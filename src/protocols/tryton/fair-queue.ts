@@ -6,7 +6,7 @@ import { BusError } from '../../core/errors.js'
  * A pool of slots for tasks. A group of tasks, such as those of one client, gets another slot only while it holds fewer
  * slots than are still free. So no group gets more than half of the pool.
  */
-class Places {
+class Slots {
   #free: number
   /** Counts the slots of each group. It sets no limit itself, because one slot may count for several groups. */
   readonly #taken = new SharedLimit(Number.POSITIVE_INFINITY, 1)
@@ -43,8 +43,8 @@ interface QueuedTask {
  * only itself.
  */
 export class FairQueue {
-  readonly #running: Places
-  readonly #all: Places
+  readonly #running: Slots
+  readonly #all: Slots
   readonly #waiting = new Set<QueuedTask>()
 
   /**
@@ -52,8 +52,8 @@ export class FairQueue {
    * tasks.
    */
   constructor(runningMax: number, tasksMax: number) {
-    this.#running = new Places(runningMax)
-    this.#all = new Places(tasksMax)
+    this.#running = new Slots(runningMax)
+    this.#all = new Slots(tasksMax)
   }
 
   /**

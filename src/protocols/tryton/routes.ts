@@ -1,5 +1,5 @@
 // The routes that make a node a drop-in replacement for the bus of trytond, Tryton's server.
-import type { Answer } from '../../core/step.js'
+import type { Delivery } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
 import { checkChannel } from '../../http/names.js'
@@ -7,7 +7,7 @@ import type { Route } from '../../http/request.js'
 import { Fields, isNull, readInteger, readString, readStringOrNone, refuse, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
-import { createClaimSource, headerKey, publishedOne, readMinReplicas, toNewMessage } from '../publishing.js'
+import { createDedupKeySource, headerKey, publishedOne, readMinReplicas, toNewMessage } from '../publishing.js'
 import { headText, readChannels, waitWithin } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
@@ -18,7 +18,7 @@ export const trytonFields = new Fields({
   last_message: readStringOrNone,
 })
 
-const trytonBody = ({ messages, gap }: Answer): Output => {
+const trytonBody = ({ messages, gap }: Delivery): Output => {
   const [message] = messages
   if (!message) return '{"channel":null,"message":null}'
   const body = new RopeBuilder()
@@ -70,7 +70,7 @@ export const notifyFields = new Fields({
 
 /** Handles `POST /{tenant}/bus/notify`, which publishes a notification that Tryton's clients show to the user. */
 export const notify: Route['handle'] = (request, body) => {
-  const source = createClaimSource(request)
+  const source = createDedupKeySource(request)
   const fields = notifyFields.readBody(body, source)
   const { title, body: text = 'null', priority = 1, user, client, min_replicas: minReplicas = 1 } = fields
   if (title === undefined) return refuse('title is needed')
@@ -96,6 +96,13 @@ const methods = ['POST']
 
 /** The routes for Tryton's clients and servers. */
 export const trytonRoutes: readonly Route[] = [
-  { path: busPath, alias: busAlias, methods, right: 'subscribe', bodyLimit: 'maxMessageBytes', handle: pollForTryton },
-  { path: '/{tenant}/bus/notify', methods, right: 'publish', bodyLimit: 'maxMessageBytes', handle: notify },
+  {
+    path: busPath,
+    alias: busAlias,
+    methods,
+    permission: 'subscribe',
+    bodyLimit: 'maxMessageBytes',
+    handle: pollForTryton,
+  },
+  { path: '/{tenant}/bus/notify', methods, permission: 'publish', bodyLimit: 'maxMessageBytes', handle: notify },
 ]

@@ -130,7 +130,7 @@ export class SubscriberHistory {
 export const sequenceOf = (chain: SubscriberHistory): readonly Deliver[] =>
   [...chain.of.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
 
-interface DeliveryPlace {
+interface DeliveryVertex {
   readonly first: Deliver
   readonly next: Set<string>
   before: number
@@ -142,27 +142,27 @@ interface DeliveryPlace {
  */
 class OrderGraph {
   readonly #ranks = new Map<string, number>()
-  readonly #places = new Map<string, string>()
+  readonly #vertices = new Map<string, string>()
   /**
    * A delivery that lies on a cycle in the combined order of all subscribers, if their orders contradict each other.
    */
   readonly circle: Deliver | undefined
 
   /**
-   * Builds the graph from each subscriber's deliveries. `placeOf` returns the name of a delivery's vertex, or undefined
+   * Builds the graph from each subscriber's deliveries. `vertexOf` returns the name of a delivery's vertex, or undefined
    * to leave the message out. Messages that may arrive in any order share one vertex.
    */
-  constructor(chains: readonly SubscriberHistory[], placeOf: (delivery: Deliver) => string | undefined) {
-    const places = new Map<string, DeliveryPlace>()
-    for (const chain of chains) this.#add(places, sequenceOf(chain), placeOf)
-    let ready = [...places].filter(([, { before }]) => before === 0).map(([name]) => name)
-    while (places.size > 0) {
+  constructor(chains: readonly SubscriberHistory[], vertexOf: (delivery: Deliver) => string | undefined) {
+    const vertices = new Map<string, DeliveryVertex>()
+    for (const chain of chains) this.#add(vertices, sequenceOf(chain), vertexOf)
+    let ready = [...vertices].filter(([, { before }]) => before === 0).map(([name]) => name)
+    while (vertices.size > 0) {
       if (ready.length === 0) {
-        const [name, { first }] = [...places].reduce((a, b) => (b[1].first.at < a[1].first.at ? b : a))
+        const [name, { first }] = [...vertices].reduce((a, b) => (b[1].first.at < a[1].first.at ? b : a))
         this.circle ??= first
         ready = [name]
       }
-      ready = ready.flatMap((name) => this.#take(places, name))
+      ready = ready.flatMap((name) => this.#take(vertices, name))
     }
   }
 
@@ -171,27 +171,27 @@ class OrderGraph {
    * delivered only with the `late` (out of order) mark.
    */
   of(message: string): number | undefined {
-    const place = this.#places.get(message)
-    return place === undefined ? undefined : this.#ranks.get(place)
+    const vertex = this.#vertices.get(message)
+    return vertex === undefined ? undefined : this.#ranks.get(vertex)
   }
 
   #add(
-    places: Map<string, DeliveryPlace>,
+    vertices: Map<string, DeliveryVertex>,
     sequence: readonly Deliver[],
-    placeOf: (delivery: Deliver) => string | undefined,
+    vertexOf: (delivery: Deliver) => string | undefined,
   ): void {
-    let last: DeliveryPlace | undefined
+    let last: DeliveryVertex | undefined
     for (const first of sequence) {
-      const name = this.#places.get(first.message) ?? placeOf(first)
+      const name = this.#vertices.get(first.message) ?? vertexOf(first)
       if (name === undefined) continue
-      this.#places.set(first.message, name)
-      const place = places.get(name) ?? { first, next: new Set<string>(), before: 0 }
-      places.set(name, place)
-      if (last && last !== place && !last.next.has(name)) {
+      this.#vertices.set(first.message, name)
+      const vertex = vertices.get(name) ?? { first, next: new Set<string>(), before: 0 }
+      vertices.set(name, vertex)
+      if (last && last !== vertex && !last.next.has(name)) {
         last.next.add(name)
-        place.before++
+        vertex.before++
       }
-      last = place
+      last = vertex
     }
   }
 
@@ -199,13 +199,13 @@ class OrderGraph {
    * Removes a vertex from the graph, and returns the vertices that have no predecessor any more (a step of Kahn's
    * topological sort).
    */
-  #take(places: Map<string, DeliveryPlace>, name: string): readonly string[] {
-    const place = places.get(name)
-    if (!place) return []
+  #take(vertices: Map<string, DeliveryVertex>, name: string): readonly string[] {
+    const vertex = vertices.get(name)
+    if (!vertex) return []
     this.#ranks.set(name, this.#ranks.size)
-    places.delete(name)
-    return [...place.next].filter((next) => {
-      const other = places.get(next)
+    vertices.delete(name)
+    return [...vertex.next].filter((next) => {
+      const other = vertices.get(next)
       if (other) other.before--
       return other?.before === 0
     })

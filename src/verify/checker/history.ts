@@ -90,20 +90,20 @@ export interface SubscribeEvent extends Timed {
   readonly from: 'now' | 'earliest'
 }
 
-interface PlacedEvent extends Timed {
+interface SubscriberEvent extends Timed {
   readonly subscriber: string
   readonly node: string
   readonly transport: string
 }
 
 /** Records that a subscriber starts reading at a node, from its last cursor. */
-export interface ReadStart extends PlacedEvent {
+export interface ReadStart extends SubscriberEvent {
   readonly type: 'read'
   readonly cursor: string
 }
 
 /** Records that a subscriber's cursor moved without a message, or that a poll was answered with no messages. */
-export interface PositionEvent extends PlacedEvent {
+export interface PositionEvent extends SubscriberEvent {
   readonly type: 'position'
   readonly cursor: string
   /** True if the node has said that it has no further message. */
@@ -111,7 +111,7 @@ export interface PositionEvent extends PlacedEvent {
 }
 
 /** Records that a subscriber received a message. The message's id becomes the subscriber's cursor. */
-export interface Deliver extends PlacedEvent {
+export interface Deliver extends SubscriberEvent {
   readonly type: 'deliver'
   readonly message: string
   readonly id: string
@@ -123,14 +123,14 @@ export interface Deliver extends PlacedEvent {
   readonly text?: string
 }
 
-export interface GapEvent extends PlacedEvent {
+export interface GapEvent extends SubscriberEvent {
   readonly type: 'gap'
   readonly reason: string
   readonly oldest?: string
 }
 
 /** A request or stream failed. */
-export interface Failed extends PlacedEvent {
+export interface Failed extends SubscriberEvent {
   readonly type: 'failed'
   readonly why: string
 }

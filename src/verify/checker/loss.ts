@@ -15,8 +15,8 @@ type Path = ReadonlyMap<string, number>
 
 const buildPaths = ({ subscribers: chains, order: ranks }: HistoryIndex): readonly Path[] =>
   [...chains.values()].map((chain) => {
-    const placed = sequenceOf(chain).filter(({ message }) => ranks.of(message) !== undefined)
-    return new Map(placed.map(({ message }, i) => [message, i]))
+    const ranked = sequenceOf(chain).filter(({ message }) => ranks.of(message) !== undefined)
+    return new Map(ranked.map(({ message }, i) => [message, i]))
   })
 
 /**

@@ -8,7 +8,7 @@ interface Sequence {
   readonly chain: SubscriberHistory
   readonly deliveries: readonly Deliver[]
   /** The position of each message in this subscriber's order, by message name. */
-  readonly places: ReadonlyMap<string, number>
+  readonly indexes: ReadonlyMap<string, number>
 }
 
 const disorder = (a: Deliver, b: Deliver, what: string): Violation => ({
@@ -21,11 +21,11 @@ const disorder = (a: Deliver, b: Deliver, what: string): Violation => ({
 
 /** Compares the order of two subscribers and yields each contradiction. */
 function* breaks(index: HistoryIndex, one: Sequence, other: Sequence): Generator<Violation> {
-  const shared = other.deliveries.filter(({ message }) => one.places.has(message))
-  const placeOf = ({ message }: Deliver): number => one.places.get(message) ?? missing()
+  const shared = other.deliveries.filter(({ message }) => one.indexes.has(message))
+  const indexOf = ({ message }: Deliver): number => one.indexes.get(message) ?? missing()
   for (const [i, delivery] of shared.entries()) {
     const last = shared[i - 1]
-    if (!last || placeOf(delivery) >= placeOf(last)) continue
+    if (!last || indexOf(delivery) >= indexOf(last)) continue
     const what = `${other.chain.name} received ${last.message} before ${delivery.message}; ${one.chain.name} received them in reverse order`
     if (index.order.of(last.message) !== index.order.of(delivery.message)) yield disorder(last, delivery, what)
   }
@@ -35,7 +35,7 @@ function* breaks(index: HistoryIndex, one: Sequence, other: Sequence): Generator
 export const oneOrder = (index: HistoryIndex): Finding => {
   const sequences = [...index.subscribers.values()].map((chain) => {
     const deliveries = sequenceOf(chain).filter(({ message }) => index.order.of(message) !== undefined)
-    return { chain, deliveries, places: new Map(deliveries.map(({ message }, i) => [message, i])) }
+    return { chain, deliveries, indexes: new Map(deliveries.map(({ message }, i) => [message, i])) }
   })
   const violations: Violation[] = []
   let checked = 0
@@ -66,7 +66,7 @@ const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly
  * True if both messages were acknowledged at their first attempt by the same cluster member, and that node did not
  * restart in between.
  */
-const isOneLife = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): boolean => {
+const isSameIncarnation = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): boolean => {
   const [first, second] = [a.attempts[0], b.attempts[0]]
   if (!first || !second || a.attempts.length > 1 || b.attempts.length > 1) return false
   if (first.sent.node !== second.sent.node || a.acknowledged.length + b.acknowledged.length < 2) return false
@@ -75,7 +75,7 @@ const isOneLife = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): b
 
 /** True if `a` was acknowledged before `b` was sent and no split can have reordered them. */
 const isBefore = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): boolean =>
-  a.acknowledgedAt <= b.sentAt && (isOneLife(index, a, b) || index.periods.isConnected(a.sentAt, b.settledAt))
+  a.acknowledgedAt <= b.sentAt && (isSameIncarnation(index, a, b) || index.periods.isConnected(a.sentAt, b.settledAt))
 
 /**
  * Checks that the messages of one publisher arrive in the order in which they were published. For messages that the

@@ -40,8 +40,8 @@ const mesh = (): World => {
       const simulated = findNode(node)
       const subscriber = simulated.poll(fromOf(from), channels, { tenant, limit })
       net.pass(1)
-      const answer = simulated.answers.get(subscriber)
-      return answer ? pageOf(answer) : refused(simulated.refusals.get(subscriber))
+      const delivery = simulated.deliveries.get(subscriber)
+      return delivery ? pageOf(delivery) : refused(simulated.refusals.get(subscriber))
     },
     restart,
     lose: () => restart(0),
@@ -52,37 +52,42 @@ const mesh = (): World => {
 /** Nodes on a simulated JetStream log. Only the core is real. */
 const streams = (): World => {
   const site = new SimulatedCluster()
-  const seats = names.map((name) => site.start(name, { retentionCount }))
-  const seatOf = (node: number) => seats[node] ?? site.start('none')
+  const simulatedNodes = names.map((name) => site.start(name, { retentionCount }))
+  const simulatedNodeOf = (node: number) => simulatedNodes[node] ?? site.start('none')
   return {
     nodes: names.length,
     keepsHistory: true,
     publish: async (node, tenant, wishes, minReplicas = 1) => {
       await turn()
-      const seat = seatOf(node)
-      const publisher = seat.publish(toNewMessages(tenant, wishes), { minReplicas })
-      for (let i = 0; i < 200 && !seat.outcomes.has(publisher); i++) site.pass(100)
-      return publishedOf(seat, publisher)
+      const simulatedNode = simulatedNodeOf(node)
+      const publisher = simulatedNode.publish(toNewMessages(tenant, wishes), { minReplicas })
+      for (let i = 0; i < 200 && !simulatedNode.outcomes.has(publisher); i++) site.pass(100)
+      return publishedOf(simulatedNode, publisher)
     },
     poll: async (node, tenant, channels, from, limit = 1000) => {
       await turn()
-      const seat = seatOf(node)
-      const subscriber = seat.poll(fromOf(from), channels, { tenant, limit })
-      for (let i = 0; i < 50 && !seat.answers.has(subscriber) && !seat.refusals.has(subscriber); i++) site.pass(100)
-      const answer = seat.answers.get(subscriber)
-      return answer ? pageOf(answer) : refused(seat.refusals.get(subscriber)?.code)
+      const simulatedNode = simulatedNodeOf(node)
+      const subscriber = simulatedNode.poll(fromOf(from), channels, { tenant, limit })
+      for (
+        let i = 0;
+        i < 50 && !simulatedNode.deliveries.has(subscriber) && !simulatedNode.refusals.has(subscriber);
+        i++
+      )
+        site.pass(100)
+      const delivery = simulatedNode.deliveries.get(subscriber)
+      return delivery ? pageOf(delivery) : refused(simulatedNode.refusals.get(subscriber)?.code)
     },
     restart: async (node) => {
       await turn()
-      site.seats.splice(site.seats.indexOf(seatOf(node)), 1)
-      seats[node] = site.start(names[node] ?? '', { retentionCount })
+      site.simulatedNodes.splice(site.simulatedNodes.indexOf(simulatedNodeOf(node)), 1)
+      simulatedNodes[node] = site.start(names[node] ?? '', { retentionCount })
       site.pass(200)
     },
     lose: async () => {
       await turn()
-      for (const seat of seats) seat.cut()
+      for (const simulatedNode of simulatedNodes) simulatedNode.cut()
       site.pass(1000)
-      for (const seat of seats) seat.mend()
+      for (const simulatedNode of simulatedNodes) simulatedNode.mend()
       site.pass(1000)
     },
     forget: async (tenant) => {

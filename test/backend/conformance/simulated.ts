@@ -1,5 +1,5 @@
 import type { NewMessage } from '../../../src/core/log/record.js'
-import type { Answer, From } from '../../../src/core/step.js'
+import type { Delivery, From } from '../../../src/core/step.js'
 import { message, textsOf } from '../../support/single-node.js'
 import type { Page, Published, PublishRequest, Refused } from './world.js'
 
@@ -12,12 +12,12 @@ export const toNewMessages = (tenant: string, wishes: readonly PublishRequest[])
 
 export const fromOf = (text: string): From => (text === 'now' || text === 'earliest' ? text : { cursor: text })
 
-export const pageOf = (answer: Answer): Page => ({
-  texts: textsOf(answer),
-  ids: answer.messages.map(({ id }) => id),
-  cursor: answer.cursor,
-  gap: answer.gap?.reason,
-  oldest: answer.gap?.oldest,
+export const pageOf = (delivery: Delivery): Page => ({
+  texts: textsOf(delivery),
+  ids: delivery.messages.map(({ id }) => id),
+  cursor: delivery.cursor,
+  gap: delivery.gap?.reason,
+  oldest: delivery.gap?.oldest,
 })
 
 interface Outcomes {

@@ -16,7 +16,7 @@ const pairOf = async (t: Parameters<typeof open>[0], options = {}) => {
 const large = (bytes: number): PeerMessage => ({
   type: 'batch',
   view: { ballot: 1, proposer: idOf(1) },
-  row: [1],
+  ackVector: [1],
   first: 1,
   records: [{ tenant: 'main', channel: 'c', head: '', tail: 'x'.repeat(bytes), seq: 1, time: 1 }],
 })

@@ -32,16 +32,16 @@ test('every message is decoded as it was encoded', (t) => {
 test('names keep a byte order mark, however long they are', (t) => {
   for (const length of [1, 40, 200]) {
     const channel = `\ufeff${'a'.repeat(length)}`
-    const claim = { user: channel, key: channel, digest: 7, keyCheckedUpTo: 1, holdMs: 1 }
-    const record = { time: 5, seq: 1, head: '', tail: '}', channel, tenant: channel, claim }
+    const dedupKey = { user: channel, key: channel, digest: 7, keyCheckedUpTo: 1, holdMs: 1 }
+    const record = { time: 5, seq: 1, head: '', tail: '}', channel, tenant: channel, dedupKey }
     const batch: RecordBatch = {
       type: 'batch',
       view: { ballot: 1, proposer: idOf(1) },
-      row: [],
+      ackVector: [],
       first: 1,
       records: [record],
     }
-    t.match(decode(encode(batch)), { records: [{ channel, tenant: channel, claim }] }, `${length} letters`)
+    t.match(decode(encode(batch)), { records: [{ channel, tenant: channel, dedupKey }] }, `${length} letters`)
   }
   t.end()
 })
@@ -167,7 +167,7 @@ test('fields are held to their types and ranges', (t) => {
 const batchOf = (dataBytes: number, count: number): RecordBatch => ({
   type: 'batch',
   view: { ballot: 12, proposer: idOf(1) },
-  row: [123_456, 234_567, 345_678],
+  ackVector: [123_456, 234_567, 345_678],
   first: 123_457,
   records: Array.from({ length: count }, (_, i) => ({
     tenant: 'main',
@@ -192,18 +192,18 @@ test('a batch costs at most 1.3 times its messages and 60 bytes', (t) => {
 
 test('a batch is held to its layout and ranges, also inside a relay', (t) => {
   const good = batchOf(2, 2)
-  const row = encode(batchOf(0, 0))
+  const ackVector = encode(batchOf(0, 0))
   const withRecords = (change: object, first = good.first): Uint8Array =>
     encode({ ...good, first, records: good.records.map((each, i) => ({ ...each, seq: first + i, ...change })) })
   const invalid = 'a record with an invalid time, number or tenant'
   const cases: readonly (readonly [what: string, bytes: Uint8Array, reason: string])[] = [
-    ['a byte too many', Buffer.concat([row, hex('00')]), 'bytes after the end'],
+    ['a byte too many', Buffer.concat([ackVector, hex('00')]), 'bytes after the end'],
     ['a byte too few', encode(good).subarray(0, -1), 'cut off'],
-    ['one block', Buffer.concat([row.subarray(0, -1), hex('01 00')]), 'expected a list of 2 to 2 items'],
-    ['three blocks', Buffer.concat([row.subarray(0, -1), hex('03 00 00 00')]), 'expected an integer up to 2'],
+    ['one block', Buffer.concat([ackVector.subarray(0, -1), hex('01 00')]), 'expected a list of 2 to 2 items'],
+    ['three blocks', Buffer.concat([ackVector.subarray(0, -1), hex('03 00 00 00')]), 'expected an integer up to 2'],
     ['a bad proposer', hex('02 01 01 61 00 01 00'), 'expected a node id'],
-    ['a row too long', encode({ ...good, row: new Array(4097).fill(1) }), 'expected an integer up to 4096'],
-    ['a row beyond exact', encode({ ...good, row: [2 ** 53] }), `expected an integer up to ${2 ** 53 - 1}`],
+    ['a row too long', encode({ ...good, ackVector: new Array(4097).fill(1) }), 'expected an integer up to 4096'],
+    ['a row beyond exact', encode({ ...good, ackVector: [2 ** 53] }), `expected an integer up to ${2 ** 53 - 1}`],
     ['a hole', encode({ ...good, first: 1 }), 'records with a hole'],
     ['a name too long', withRecords({ tenant: 'x'.repeat(258) }), 'expected an integer up to 257'],
     ['a name too long in UTF-8', withRecords({ tenant: 'é'.repeat(129) }), 'expected an integer up to 257'],
@@ -219,7 +219,7 @@ test('a batch is held to its layout and ranges, also inside a relay', (t) => {
     t.equal(refusalOf(bytes).reason, reason, what)
     t.equal(refusalOf(relay(bytes)).reason, reason, `${what}, relayed`)
   }
-  t.equal(refusalOf(relay(relay(row))).reason, 'expected a batch')
+  t.equal(refusalOf(relay(relay(ackVector))).reason, 'expected a batch')
   t.end()
 })
 

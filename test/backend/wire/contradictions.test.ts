@@ -57,11 +57,11 @@ test('a relay carries neither a relay nor a message of an observer', (t) => {
 
 test('the details of a record must fit each other', (t) => {
   const transfer = (more: object) => parseRecords(packRecords([{ ...record, ...more }], 0), 0)[0]
-  const claim = { user: '', key: 'p', holdMs: 5000 }
+  const dedupKey = { user: '', key: 'p', holdMs: 5000 }
   const details = { number: 5, since: 2, preceding: 3, publisher: 'ann' }
-  t.hasStrict(transfer({ claim, ...details }), details)
-  t.throws(() => transfer({ claim, ...details, preceding: 4 }), /contradict each other/)
-  t.throws(() => transfer({ claim }), /a producer without one/)
+  t.hasStrict(transfer({ dedupKey, ...details }), details)
+  t.throws(() => transfer({ dedupKey, ...details, preceding: 4 }), /contradict each other/)
+  t.throws(() => transfer({ dedupKey }), /a producer without one/)
   t.throws(() => parseRecords([Buffer.alloc(0), Buffer.from('}')], 0), /content without a record/)
   t.end()
 })
@@ -81,15 +81,15 @@ test('each kind of field refuses what lies just outside its range', (t) => {
 test('a block of several messages must be consistent to its last record', (t) => {
   const block = { ...record, tail: '}}}', columns: { channels: ['a', 'b'], lengths: [1, 2] } }
   const transfer = (more: object) => parseRecords(packRecords([{ ...block, ...more }], 0), 0)[0]
-  const claim = { user: '', key: 'p' }
+  const dedupKey = { user: '', key: 'p' }
   t.strictSame(transfer({})?.columns, block.columns)
-  const ofOne = [{ head: '{' }, { lastValue: { untilMs: 1 } }, { claim: { ...claim, digest: 1 } }]
-  for (const more of [...ofOne, { claim, number: 5, since: 1 }, { claim, number: 5, preceding: 1 }])
+  const ofOne = [{ head: '{' }, { lastValue: { untilMs: 1 } }, { dedupKey: { ...dedupKey, digest: 1 } }]
+  for (const more of [...ofOne, { dedupKey, number: 5, since: 1 }, { dedupKey, number: 5, preceding: 1 }])
     t.throws(() => transfer(more), /details of a single one/)
   for (const length of [0, 3, 4])
     t.throws(() => transfer({ columns: { ...block.columns, lengths: [1, length] } }), /empty message|up to 3/)
   for (const field of ['time', 'seq', 'number'])
-    t.throws(() => transfer({ claim, number: 1, [field]: Number.MAX_SAFE_INTEGER }), /invalid time, number/)
+    t.throws(() => transfer({ dedupKey, number: 1, [field]: Number.MAX_SAFE_INTEGER }), /invalid time, number/)
   const part = { origin: id, since: 0, after: 0, to: 2, time: 101, lost: 0, floors: [], records: [block] }
   t.equal(judge({ ...sample('page'), parts: [part] }), 'taken')
   for (const end of [{ to: 1 }, { time: 100 }])

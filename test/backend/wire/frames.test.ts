@@ -19,14 +19,14 @@ const attributes = ',"traceparent":"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa
 const keyed = {
   ...plain,
   head: '"a":1,',
-  claim: { user: 'alice', key: 'k', digest: 7, keyCheckedUpTo: 90, holdMs: 5000 },
+  dedupKey: { user: 'alice', key: 'k', digest: 7, keyCheckedUpTo: 90, holdMs: 5000 },
   attributes,
 }
 const records = [
   { ...keyed, seq: 4, time: 100, batchRemaining: 1 },
   {
     ...plain,
-    claim: { user: '', key: 'p', ackedBelow: 2, keyCheckedUpTo: 90, holdMs: 5000 },
+    dedupKey: { user: '', key: 'p', ackedBelow: 2, keyCheckedUpTo: 90, holdMs: 5000 },
     number: 3,
     seq: 5,
     time: 101,
@@ -37,7 +37,7 @@ const records = [
   { ...plain, seq: 8, time: 120, lastValue: { untilMs: 9, original: { seq: 1, time: 2, origin: { id: b } } } },
 ]
 const deadEnds = [{ id: b, seq: 2, after: have }]
-const pulse = { member: a, counter: 9 }
+const memberHeartbeat = { member: a, counter: 9 }
 const closed = [{ origin: b, seq: 2, view }]
 const roster = { founder: a, nodes: [{ id: b, name: 'two', silentMs: 7 }], hasLoss: true }
 const rates = { published_per_second: 5, delivered_per_second: 6, catch_up: 'far' }
@@ -67,7 +67,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
       },
     ],
   },
-  batch: { view, row: [5, 2], first: 4, records },
+  batch: { view, ackVector: [5, 2], first: 4, records },
   propose: { id, members: [a, b] },
   nack: { id, ballot: 8 },
   state: {
@@ -132,7 +132,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
   unfollow: {},
   following: {
     stream: 1,
-    pulse,
+    memberHeartbeat,
     committed: have,
     lost: [2],
     time: 101,
@@ -145,7 +145,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
   },
   ping: { sentMs: 9 },
   pong: { sentMs: 9, behindMs: 7, isFollowed: true, rank: 5 },
-  committed: { pulse, before: have, runs: [{ origin: a, first: 4, records }] },
+  committed: { memberHeartbeat, before: have, runs: [{ origin: a, first: 4, records }] },
   unfollowed: { ready: true },
   forward: { ...forwardId, ageMs: 3, ack: 'local', minReplicas: 2, messages: [keyed], more: false },
   forwarded: {

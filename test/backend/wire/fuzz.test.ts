@@ -89,8 +89,8 @@ const writeTree = (writer: BinaryWriter, value: unknown): void => {
 const spoil = (message: PeerMessage, prng: Prng): Uint8Array => {
   if (prng.chance(0.5)) return mutated(encode(message), prng, words)
   if (message.type !== 'batch') return pack(bent(unpack(encode(message)), prng))
-  const { view, row, first, records } = message
-  const fields = bent([view.ballot, view.proposer, row, first, packRecords(records, first - 1)], prng)
+  const { view, ackVector, first, records } = message
+  const fields = bent([view.ballot, view.proposer, ackVector, first, packRecords(records, first - 1)], prng)
   const writer = new BinaryWriter(64)
   for (const field of [2, fields].flat()) writeTree(writer, field)
   return writer.bytes
@@ -155,7 +155,7 @@ test('changed frames between nodes make none of them fail', async (t) => {
       must(!failure, 'an assertion was reached', failure)
       // A peer that claims this node's name makes it leave (R1), which it reports.
       const hasSteppedAside = node.refusals.get(asked) === 'draining'
-      must(node.answers.has(asked) || hasSteppedAside, 'it does not answer')
+      must(node.deliveries.has(asked) || hasSteppedAside, 'it does not answer')
     }
   })
   compare(t, bad, '>', 0, 'some was noticed')

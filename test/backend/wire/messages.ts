@@ -1,7 +1,7 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
 import {
-  type Claim,
+  type DedupKey,
   type LogEnd,
   Piece,
   type Position,
@@ -93,11 +93,11 @@ const message = fc.record(
 )
 
 /** A record has no claim, a key, a new producer, or the claim of the record before. */
-const claim = fc.record(
+const dedupKey = fc.record(
   { user: text, key: name, digest: fc.nat(2 ** 31 - 1), ackedBelow: small, keyCheckedUpTo: small, holdMs: small },
   { requiredKeys: ['user', 'key'] },
 )
-const claiming = fc.oneof(fc.constantFrom('none' as const, 'same' as const), claim)
+const withDedupKey = fc.oneof(fc.constantFrom('none' as const, 'same' as const), dedupKey)
 
 /** The channels and payloads of a block of several messages, or none. */
 const further = fc.array(fc.tuple(name, content.filter(Boolean)), { maxLength: 3 })
@@ -105,20 +105,20 @@ const further = fc.array(fc.tuple(name, content.filter(Boolean)), { maxLength: 3
 /** Blocks with rising times and numbers without a hole. */
 const records = (first: number): Arbitrary<StampedBlock[]> =>
   fc
-    .array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), claiming, fc.nat(2), further), { maxLength: 8 })
+    .array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), withDedupKey, fc.nat(2), further), { maxLength: 8 })
     .map((list) => {
       let time = 0
       let number = 0
       let seq = first
-      let claim: Claim | undefined
-      return list.map(([some, step, claiming, distance, further]) => {
+      let dedupKey: DedupKey | undefined
+      return list.map(([some, step, withDedupKey, distance, further]) => {
         time += step
         number += distance
-        if (claiming !== 'same') claim = claiming === 'none' ? undefined : claiming
-        const numbering = claim && claim.digest === undefined && { number, ...(distance === 2 && { since: 1 }) }
-        const record = { ...some, seq: seq++, time, ...(claim && { claim }), ...numbering }
+        if (withDedupKey !== 'same') dedupKey = withDedupKey === 'none' ? undefined : withDedupKey
+        const numbering = dedupKey && dedupKey.digest === undefined && { number, ...(distance === 2 && { since: 1 }) }
+        const record = { ...some, seq: seq++, time, ...(dedupKey && { dedupKey }), ...numbering }
         const [[channel] = [], ...rest] = further
-        if (!channel || rest.length === 0 || claim?.digest !== undefined || distance === 2) return record
+        if (!channel || rest.length === 0 || dedupKey?.digest !== undefined || distance === 2) return record
         seq += rest.length
         time += rest.length
         number += rest.length
@@ -174,7 +174,7 @@ const direct: readonly Arbitrary<Direct>[] = [
     fc.record({
       type: fc.constant('batch'),
       view: viewId,
-      row: fc.array(count, { maxLength: 5 }),
+      ackVector: fc.array(count, { maxLength: 5 }),
       first: fc.constant(first),
       records: records(first),
     }),

@@ -18,7 +18,7 @@ interface Parts {
 /** What observers and their sources may send. */
 export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
   const { id, count, text, ends, message, observers, records } = parts
-  const pulse = fc.record({ member: id, counter: count })
+  const memberHeartbeat = fc.record({ member: id, counter: count })
   const clock = fc.nat(2 ** 40)
   const run = fc
     .nat(2 ** 40)
@@ -56,7 +56,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
       fc.record({
         type: fc.constant('following' as const),
         stream: count,
-        pulse,
+        memberHeartbeat,
         committed: fc.constant(committed),
         lost: fc.constant(committed.map(([, seq]) => seq)),
         time: count,
@@ -68,7 +68,12 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
         members: fc.array(fc.record({ id, name: text, address: text, url: text }), { maxLength: 3 }),
       }),
     ),
-    fc.record({ type: fc.constant('committed' as const), pulse, before: ends, runs: fc.array(run, { maxLength: 3 }) }),
+    fc.record({
+      type: fc.constant('committed' as const),
+      memberHeartbeat,
+      before: ends,
+      runs: fc.array(run, { maxLength: 3 }),
+    }),
     fc.record({ type: fc.constant('unfollowed' as const), ready: fc.boolean() }),
     fc.record({
       type: fc.constant('forward' as const),

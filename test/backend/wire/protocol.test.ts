@@ -11,13 +11,13 @@ import { heartbeat, idOf, open } from '../mesh/support.js'
 
 test('two nodes speak the highest protocol that both know', (t) => {
   const own = { min: 2, max: 4 }
-  const rows: readonly (readonly [header: unknown, spoken: number])[] = [
+  const ackVectors: readonly (readonly [header: unknown, spoken: number])[] = [
     ['2-4', 4],
     ['1-2', 2],
     ['3-9', 4],
     ['4-4', 4],
   ]
-  for (const [header, spoken] of rows) t.equal(agree(own, header), spoken, String(header))
+  for (const [header, spoken] of ackVectors) t.equal(agree(own, header), spoken, String(header))
   t.match(agree(own, '5-6'), {
     code: closeCodes.wrongVersion,
     message: 'it speaks protocols 5 to 6, and this node protocols 2 to 4',

@@ -25,10 +25,10 @@ const recordAt = (seq: number, more: Partial<StampedBlock> = {}): StampedBlock =
 })
 
 test("a producer's numbers survive, and take no capacity while they count up", (t) => {
-  const claim = { user: '', key: 'producer' }
+  const dedupKey = { user: '', key: 'producer' }
   const pack = (...numbers: number[]): Uint8Array[] =>
     packRecords(
-      numbers.map((number, i) => recordAt(i + 1, { claim, number })),
+      numbers.map((number, i) => recordAt(i + 1, { dedupKey, number })),
       0,
     )
   const [counting, jumping] = [pack(5, 6, 7), pack(5, 9, 7)]

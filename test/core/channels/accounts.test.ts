@@ -77,7 +77,7 @@ test('the accounts agree with a recount after every change, and are empty once e
   t.equal(JSON.stringify(books), JSON.stringify(recounts))
   for (let i = 0; i < 3; i++) store.sweep(100_000)
   t.strictSame(booksOf(store.usage), emptyBooks)
-  t.strictSame(store.usage.memory.holdings.payers, [])
+  t.strictSame(store.usage.memory.holdings.principals, [])
   t.equal(store.channels.lastValues.count, 0)
   t.end()
 })
@@ -95,7 +95,7 @@ test('a closed store gives back all that it held, and leaves the accounts of oth
     t.equal(usage.eviction.uncharged.length, listed)
     closed.channels.close()
     t.strictSame(booksOf(usage), recount(open))
-    t.strictSame([usage.holdings.payers, usage.upkeep.payers], [[], []])
+    t.strictSame([usage.holdings.principals, usage.maintenance.principals], [[], []])
     t.strictSame(closed.presence.slice(1), [['presence:a', false]])
     t.equal(usage.eviction.uncharged.length, retentionBytes === 1000 ? 0 : 1, 'only the open store is remembered')
   }

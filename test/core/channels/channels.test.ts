@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Channels, upkeepLimits } from '../../../src/core/channels/channels.js'
+import { Channels, maintenanceLimits } from '../../../src/core/channels/channels.js'
 import {
   joinNames,
   joinPresenceName,
@@ -44,7 +44,7 @@ t.test('an evicted message keeps its key, but not its channels', (t) => {
   const [entry] = origin.append(message(names, 1, { key: 'k', digest: 'd' }), 1, 1, 0)
   orderedLog.advance(entry)
   channels.keep([entry], 0)
-  t.ok(entry.isHolder)
+  t.ok(entry.isDedupRecord)
   t.equal(entry.channel.length, 1)
   t.end()
 })
@@ -69,19 +69,19 @@ t.test('a repeat gets its own id although the clock has jumped between two messa
   const orderedLog = new OrderedLog()
   const origin = orderedLog.add(nodeId(1))
   const channels = new Channels(orderedLog, coreDefaults)
-  const claim = { user: '', key: 'producer', ackedBelow: 0 }
+  const dedupKey = { user: '', key: 'producer', ackedBelow: 0 }
   const [id] = [10, 5000].map((time, number) => {
-    const [entry] = origin.append(message('a', number, { claim, number }), number + 1, time, 0)
+    const [entry] = origin.append(message('a', number, { dedupKey, number }), number + 1, time, 0)
     orderedLog.advance(entry)
     entry.positionSource = orderedLog.positionSourceOf(entry)
     channels.keep([entry], 0)
     return formatId(entry)
   })
-  t.equal(channels.claims.find(message('a', 0, { claim, number: 0 }), 0)?.id, id)
+  t.equal(channels.dedupKeys.find(message('a', 0, { dedupKey, number: 0 }), 0)?.id, id)
   t.end()
 })
 
-t.test('a channel is reserved once, and its first payer pays for as long as it exists', (t) => {
+t.test('a channel is reserved once, and its first principal pays for as long as it exists', (t) => {
   const store = new TestStore({ maxChannels: 1, publishTimeoutMs: 100 })
   const { memory } = store.usage
   store.reserve(['a'], 'ann')
@@ -101,7 +101,7 @@ t.test('an unused channel is kept until its publish times out, and an unused pat
   t.strictSame(store.names, [patternName('*')])
   store.sweep(60_000)
   t.strictSame(store.names, [])
-  t.strictSame([store.usage.holdings.payers, store.usage.upkeep.payers], [[], []])
+  t.strictSame([store.usage.holdings.principals, store.usage.maintenance.principals], [[], []])
   t.end()
 })
 
@@ -110,26 +110,26 @@ t.test('the limits on upkeep apply to patterns and leases, but not to channels o
   const presence = (kind: PresenceKind, count: number) => times(count, (i) => joinPresenceName(`${i}`, 'ann', '', kind))
   const patterns = (count: number) => times(count, (i) => patternName(`${i}:*`))
   const leases = leaseTenantOf('main')
-  t.equal(store.reserve(patterns(upkeepLimits.count + 1), 'ann'), 'user_quota')
-  t.equal(store.reserve(presence('lease', upkeepLimits.count + 1), 'ann', leases), 'user_quota')
-  t.equal(store.reserve(times(upkeepLimits.withStates + 1, String), 'ann'), 'channels')
-  t.equal(store.reserve(patterns(upkeepLimits.count + 1)), 'channels')
+  t.equal(store.reserve(patterns(maintenanceLimits.count + 1), 'ann'), 'user_quota')
+  t.equal(store.reserve(presence('lease', maintenanceLimits.count + 1), 'ann', leases), 'user_quota')
+  t.equal(store.reserve(times(maintenanceLimits.withStates + 1, String), 'ann'), 'channels')
+  t.equal(store.reserve(patterns(maintenanceLimits.count + 1)), 'channels')
   t.end()
 })
 
 t.test('only patterns and leases count as upkeep, and only patterns can be taken back', (t) => {
   const store = new TestStore()
-  const { upkeep, holdings } = store.usage
+  const { maintenance, holdings } = store.usage
   store.reserve(['a'], 'ann')
   store.reserve([joinPresenceName('room', 'ann', '', 'lease')], 'ann', leaseTenantOf('main'))
   store.reserve(['a*', 'b*', 'c*'].map(patternName), 'ann')
-  t.strictSame([upkeep.get('ann')?.size, holdings.get('ann')?.size], [4, 3])
+  t.strictSame([maintenance.get('ann')?.size, holdings.get('ann')?.size], [4, 3])
   t.end()
 })
 
 t.test('new patterns must not overlap too many earlier ones, wherever they sort among them', (t) => {
   const store = new TestStore()
-  const overlapping = times(upkeepLimits.overlappingPatterns, (i) => patternName(`a*${i}`))
+  const overlapping = times(maintenanceLimits.overlappingPatterns, (i) => patternName(`a*${i}`))
   t.equal(store.reserve([...overlapping, patternName('z*')], 'ann'), undefined)
   t.equal(store.reserve([patternName('ab*')], 'ann'), 'user_quota')
   t.end()
@@ -249,7 +249,7 @@ t.test('a late run takes its place among newer messages, and keeps its own publi
 t.test('a run that arrives after its retention time is evicted immediately, and only once', (t) => {
   const store = new TestStore({ retentionCount: 2 })
   store.nowMs = 5000
-  store.add(blockOn(['a', 'a', 'a']), { bornMs: 0 })
+  store.add(blockOn(['a', 'a', 'a']), { acceptedAtMs: 0 })
   t.strictSame([store.timesIn('a'), store.floorOf('a'), store.channels.count], [[], 3, 0])
   t.end()
 })
@@ -285,7 +285,7 @@ t.test('an exception during an eviction is reported, frees the message, and give
     orderedLog.records.onFailure = (each) => failures.push(each)
     store.wait('elsewhere')
     store.add(message('a', 1, evictedUpTo === 0 ? { key: 'k' } : {}))
-    store.add(message('b', 2), { bornMs: 500 })
+    store.add(message('b', 2), { acceptedAtMs: 500 })
     origin.evictedUpTo = evictedUpTo
     channels.floorListener = {
       raised: () => {
@@ -296,7 +296,7 @@ t.test('an exception during an eviction is reported, frees the message, and give
     t.strictSame(failures, [error])
     t.equal(origin.evictedUpTo, Math.max(1, evictedUpTo))
     t.equal(channels.takeDirty()[0]?.name, 'elsewhere')
-    t.strictSame([channels.count, orderedLog.records.count, usage.budgets.keys.holders], [1, 1, 0])
+    t.strictSame([channels.count, orderedLog.records.count, usage.budgets.keys.dedupRecords], [1, 1, 0])
     t.equal(usage.eviction.channels.amount, costs.account + costs.channel + 1, 'only the other channel is charged')
   }
   t.end()
@@ -357,7 +357,7 @@ t.test('a discarded log loses its records and keys over several steps, and leave
     t.equal(orderedLog.records.count, 7)
     if (isBounded) for (let i = 0; i < 4; i++) store.sweep()
     else channels.removeForgotten(false)
-    t.strictSame([orderedLog.records.count, channels.count, usage.budgets.keys.holders], [0, 0, 0])
+    t.strictSame([orderedLog.records.count, channels.count, usage.budgets.keys.dedupRecords], [0, 0, 0])
     t.strictSame([channels.forgetting.size, store.floorOf('a')], [0, undefined])
     for (let i = 0; i < 2; i++) store.sweep()
     t.strictSame(store.names, [])

@@ -21,9 +21,9 @@ for (const limit of [{ retentionBytes: 50_000 }, { maxMemory: 100_000 }])
     node.publish(message('chat', 2, { ...eve, tenant: 'other' }))
     flood(node, 'typing')
     t.strictSame(node.poll({ cursor }, ['chat']).texts, [1])
-    t.equal(node.poll({ cursor }, ['chat']).answer?.gap, undefined)
+    t.equal(node.poll({ cursor }, ['chat']).delivery?.gap, undefined)
     t.strictSame(node.poll({ cursor }, ['chat'], { tenant: 'other' }).texts, [2])
-    t.equal(node.poll({ cursor }, ['typing']).answer?.gap?.reason, 'evicted')
+    t.equal(node.poll({ cursor }, ['typing']).delivery?.gap?.reason, 'evicted')
     node.pass(1000)
     flood(node, 'typing')
     node.pass(2_000_000)
@@ -62,7 +62,7 @@ test('a message that makes its publisher the largest at a full node is still del
   times(20, chat)
   t.equal(node.poll({ cursor }, ['file']).texts.length, 1)
   times(100, chat)
-  t.equal(node.poll({ cursor }, ['file']).answer?.gap?.reason, 'evicted', 'later it is the first to go')
+  t.equal(node.poll({ cursor }, ['file']).delivery?.gap?.reason, 'evicted', 'later it is the first to go')
   t.end()
 })
 
@@ -72,11 +72,11 @@ test('a reader without a cursor is told of a hole among the messages that it get
   node.publish([message('state', 'old', bob), message('state', 'new', eve)])
   flood(node, 'typing')
   t.strictSame(node.poll({ last: 3 }, ['chat']).texts, [1, 3])
-  t.equal(node.poll({ last: 3 }, ['chat']).answer?.gap?.reason, 'evicted')
-  t.equal(node.poll({ recentMs: 1000 }, ['chat']).answer?.gap?.reason, 'evicted')
-  t.equal(node.poll({ last: 1 }, ['state']).answer?.gap?.reason, 'evicted')
-  t.equal(node.poll({ last: 1 }, ['chat']).answer?.gap, undefined)
-  t.equal(node.poll({ last: 100 }, ['typing']).answer?.gap, undefined, 'a lost beginning is no hole')
+  t.equal(node.poll({ last: 3 }, ['chat']).delivery?.gap?.reason, 'evicted')
+  t.equal(node.poll({ recentMs: 1000 }, ['chat']).delivery?.gap?.reason, 'evicted')
+  t.equal(node.poll({ last: 1 }, ['state']).delivery?.gap?.reason, 'evicted')
+  t.equal(node.poll({ last: 1 }, ['chat']).delivery?.gap, undefined)
+  t.equal(node.poll({ last: 100 }, ['typing']).delivery?.gap, undefined, 'a lost beginning is no hole')
   t.end()
 })
 
@@ -144,9 +144,9 @@ for (const limit of [{ maxMemory: 1_000_000 }, { maxChannels: 500 }])
       const outcomes = times(700, (i) => {
         node.pass(10)
         node.effects = []
-        return node.publish(message(`job:${i}`, i, eve), { payer: 'eve' })?.ok
+        return node.publish(message(`job:${i}`, i, eve), { principal: 'eve' })?.ok
       })
-      const gapOf = (channel: string, more = {}) => node.poll({ cursor }, [channel], { ...now, ...more }).answer?.gap
+      const gapOf = (channel: string, more = {}) => node.poll({ cursor }, [channel], { ...now, ...more }).delivery?.gap
       t.strictSame(new Set(outcomes), new Set([true]))
       t.strictSame(node.poll('earliest', ['job:510']).texts, [510])
       t.strictSame(node.poll('earliest', ['chat']).texts, retentionMs > 7000 ? [1] : [])
@@ -156,7 +156,7 @@ for (const limit of [{ maxMemory: 1_000_000 }, { maxChannels: 500 }])
       t.equal(gapOf('quiet'), undefined, 'other names get no false gap')
       t.equal(gapOf('job:0', { tenant: 'other' }), undefined, 'nor do other tenants')
       const first = node.poll({ cursor }, ['chat', 'job:0', 'job:699'], { limit: 1 })
-      t.equal(node.poll(first, ['chat', 'job:0', 'job:699'], now).answer?.gap, undefined, 'the gap is reported once')
+      t.equal(node.poll(first, ['chat', 'job:0', 'job:699'], now).delivery?.gap, undefined, 'the gap is reported once')
       t.strictSame(node.engine.audit(), [])
       t.end()
     })
@@ -222,7 +222,7 @@ test('at a node that subscribers have half filled, channels from elsewhere leave
 /** Gives a publisher this many channels. The messages of dead channels are evicted immediately. */
 const fill = (store: TestStore, publisher: string, count: number, state: 'live' | 'dead'): void => {
   const names = times(count, (i) => `${publisher}:${state}:${i}`)
-  store.add(blockOn(names, { publisher }), { bornMs: state === 'dead' ? -5000 : 0 })
+  store.add(blockOn(names, { publisher }), { acceptedAtMs: state === 'dead' ? -5000 : 0 })
   store.beginStep()
 }
 

@@ -8,21 +8,21 @@ import { entry, message, SingleNode } from '../../support/single-node.js'
 const accountOf = ({ usage }: Channels) => [...usage.budgets.keys.accounts.values()][0] ?? missing()
 
 const damages: Record<string, (store: Channels) => unknown> = {
-  'I11: the budgets are off': ({ usage }) => usage.budgets.keys.holders++,
+  'I11: the budgets are off': ({ usage }) => usage.budgets.keys.dedupRecords++,
   'I11: 1 holders have no account': ({ usage }) => usage.budgets.keys.accounts.clear(),
-  'I11: the holders of "" are miscounted': (store) => accountOf(store).claims.clear(),
-  'I11: k has wrong holders': (store) => accountOf(store).claims.set('k', 1),
+  'I11: the holders of "" are miscounted': (store) => accountOf(store).dedupKeys.clear(),
+  'I11: k has wrong holders': (store) => accountOf(store).dedupKeys.set('k', 1),
   'I12: memory of ann is off by -1': ({ usage }) => usage.memory.add('main', -1, 'ann'),
   'I12: channels of ann is off by -1': ({ usage }) => usage.channels.add('main', -1, 'ann'),
   'I12: subscribers of bo is off by 1': ({ usage }) => usage.subscribers.add('main', 1, 'bo'),
   'I12: subscriptions of ann is off by 1': ({ usage }) => usage.subscriptions.add('main', 1, 'ann'),
 }
 
-test('the audit names each kind of damage to holders and payers', (t) => {
+test('the audit names each kind of damage to holders and principals', (t) => {
   for (const [finding, damage] of Object.entries(damages)) {
     const node = new SingleNode()
-    node.publish(message('a', 1, { key: 'k' }), { payer: 'ann' })
-    node.poll('now', ['a', 'b'], { subscriber: { payer: 'ann' } })
+    node.publish(message('a', 1, { key: 'k' }), { principal: 'ann' })
+    node.poll('now', ['a', 'b'], { subscriber: { principal: 'ann' } })
     damage(node.engine.channels[0] ?? missing())
     t.strictSame(node.engine.audit(), [finding])
   }
@@ -51,9 +51,9 @@ const storeDamages: readonly (readonly [RegExp, (store: Channels) => unknown])[]
   [/I9: the sums are off/, (store) => entryOf(store, 1).slab.sizes.fill(1)],
   [/I9: a has a foreign record at 0/, (store) => Object.assign(entryOf(store, 1), { kept: false })],
   [/I9: a is not in order at 1/, swapTimes],
-  [/I11: k has wrong holders/, (store) => accountOf(store).claims.set('k', [])],
-  [/I11: k has wrong holders/, (store) => accountOf(store).claims.set('k', Array(2).fill(entryOf(store, 1).cell))],
-  [/I11: other has wrong holders/, (store) => accountOf(store).claims.set('other', entryOf(store, 1).cell)],
+  [/I11: k has wrong holders/, (store) => accountOf(store).dedupKeys.set('k', [])],
+  [/I11: k has wrong holders/, (store) => accountOf(store).dedupKeys.set('k', Array(2).fill(entryOf(store, 1).cell))],
+  [/I11: other has wrong holders/, (store) => accountOf(store).dedupKeys.set('other', entryOf(store, 1).cell)],
 ]
 
 test('the audit names each kind of damage to logs and rings', (t) => {

@@ -3,7 +3,7 @@ import { patternName } from '../../../src/core/channels/names.js'
 import { parseCursor } from '../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
-import type { Answer, From } from '../../../src/core/step.js'
+import type { Delivery, From } from '../../../src/core/step.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 
@@ -51,21 +51,21 @@ export class LastValueCluster {
     this.net.pass(10)
   }
 
-  page(name: string, from: From, limit = 1000): Answer {
+  page(name: string, from: From, limit = 1000): Delivery {
     const node = this.node(name)
     const subscriber = node.poll(from, [patternName('v:*')], { limit })
     if (node.refusals.has(subscriber)) throw new Error(node.refusals.get(subscriber))
-    return node.answers.get(subscriber) ?? this.page(name, from, limit)
+    return node.deliveries.get(subscriber) ?? this.page(name, from, limit)
   }
 
   /** Returns the values up to the present, with `gap` in its place. */
   read(name: string, start: From = { last: 1 }, limit = 1): string {
     const all: unknown[] = []
     for (let from = start; ; ) {
-      const answer = this.page(name, from, limit)
-      all.push(...(answer.gap ? ['gap'] : []), ...textsOf(answer))
-      if (!answer.more) return all.join(' ')
-      from = { cursor: answer.cursor }
+      const delivery = this.page(name, from, limit)
+      all.push(...(delivery.gap ? ['gap'] : []), ...textsOf(delivery))
+      if (!delivery.more) return all.join(' ')
+      from = { cursor: delivery.cursor }
     }
   }
 }
@@ -87,10 +87,10 @@ export const rollValues = (count: number, rounds: number, restMs: number, option
     for (const [name = '', via = ''] of ['ab', 'bc', 'ca']) cluster.restart(name, via)
     cluster.net.pass(restMs)
     for (let isBehind = true; isBehind; ) {
-      const answer = cluster.page('a', { cursor })
-      repeated += answer.messages.length
-      cursor = answer.cursor
-      isBehind = answer.more === true
+      const delivery = cluster.page('a', { cursor })
+      repeated += delivery.messages.length
+      cursor = delivery.cursor
+      isBehind = delivery.more === true
     }
     const id = cluster.page('a', { last: 1 }, 1).messages[0]?.id ?? ''
     for (const part of [cursor, ...id.split('..')])

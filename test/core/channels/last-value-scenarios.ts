@@ -138,9 +138,9 @@ const wander = (cluster: LastValueCluster, names: string): string => {
   const all: unknown[] = []
   let from: From = { last: 1 }
   for (const name of names.slice(0, -1)) {
-    const answer = cluster.page(name, from, 1)
-    all.push(...(answer.gap ? ['gap'] : []), ...textsOf(answer))
-    from = { cursor: answer.cursor }
+    const delivery = cluster.page(name, from, 1)
+    all.push(...(delivery.gap ? ['gap'] : []), ...textsOf(delivery))
+    from = { cursor: delivery.cursor }
   }
   return [...all, cluster.read(names.slice(-1), from)].join(' ')
 }

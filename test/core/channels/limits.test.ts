@@ -17,9 +17,9 @@ test('retentionCount evicts the oldest messages, and subscribers that missed the
   for (let i = 1; i <= 5; i++) node.publish(message('a', i))
   const asked = node.poll({ cursor: start }, ['a'], { waitMs: 0 })
   t.strictSame(asked.texts, [3, 4, 5])
-  t.equal(asked.answer?.gap?.reason, 'evicted')
-  t.equal(asked.answer?.gap?.oldest, asked.answer?.messages[0]?.id)
-  t.equal(node.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).answer?.gap, undefined)
+  t.equal(asked.delivery?.gap?.reason, 'evicted')
+  t.equal(asked.delivery?.gap?.oldest, asked.delivery?.messages[0]?.id)
+  t.equal(node.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).delivery?.gap, undefined)
   t.equal(node.gauge('retained_messages'), 3)
   t.end()
 })
@@ -32,11 +32,11 @@ test('retentionMs evicts old messages', (t) => {
   t.equal(node.gauge('retained_messages'), 0)
   t.equal(node.gauge('retained_bytes'), 0)
   const asked = node.poll({ cursor: start }, ['a'])
-  t.equal(asked.answer?.gap?.reason, 'evicted', 'told at once, also with nothing to read')
-  t.equal(asked.answer?.gap?.oldest, undefined)
+  t.equal(asked.delivery?.gap?.reason, 'evicted', 'told at once, also with nothing to read')
+  t.equal(asked.delivery?.gap?.oldest, undefined)
   node.pass(10_000)
   t.equal(node.gauge('channels'), 0, 'and the channel with it')
-  t.equal(node.poll({ cursor: start }, ['a'], { waitMs: 0 }).answer?.gap?.reason, 'evicted', 'which is still told')
+  t.equal(node.poll({ cursor: start }, ['a'], { waitMs: 0 }).delivery?.gap?.reason, 'evicted', 'which is still told')
   t.end()
 })
 
@@ -93,7 +93,7 @@ test('a subscriber that returns to an idle channel and opens new ones hears of a
     const polls = [node.poll('now', names), node.poll('now', names, { isStream: true })]
     for (const name of names) node.publish(message(name, name))
     t.strictSame(polls[0]?.texts, [names[0]])
-    const pushed = node.effects.flatMap((effect) => (effect.type === 'push' ? textsOf(effect.answer) : []))
+    const pushed = node.effects.flatMap((effect) => (effect.type === 'push' ? textsOf(effect.delivery) : []))
     t.strictSame(pushed, names)
   }
   t.end()
@@ -145,7 +145,7 @@ test('maxMemory: one tenant, and one user, leave memory to others', (t) => {
   node.pass(2_000_000)
   const poll = (user: string): string | undefined => {
     const terms = { tenant: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1000 } as const
-    const [effect] = node.step({ type: 'poll', subscriber: { payer: user }, ...terms })
+    const [effect] = node.step({ type: 'poll', subscriber: { principal: user }, ...terms })
     return effect?.type === 'refuse' ? effect.limit : undefined
   }
   while (poll('greedy') === undefined);
@@ -226,7 +226,7 @@ test('a cursor with too many unknown origins gets one gap, and then continues', 
   const news = [5, 6].map((number) => nodeId(number))
   const cursor = formatCursor({ time: 5, origins: news, seqs: [1, 1], marks: [] })
   const asked = node.poll({ cursor }, ['a'], { waitMs: 0 })
-  t.equal(asked.answer?.gap?.reason, 'unknown_cursor')
+  t.equal(asked.delivery?.gap?.reason, 'unknown_cursor')
   t.strictSame(asked.texts, [1])
   t.equal(node.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 }).refusal, undefined)
   t.end()
@@ -243,7 +243,7 @@ test('a cursor of a younger cluster hears of its gap, even if its subscriber con
     here.publish(message('a', i))
     const asked = here.poll({ cursor }, ['a'], { waitMs: 0 })
     t.strictSame(asked.texts, [i])
-    if (asked.answer?.gap) gaps.push(asked.answer.gap.reason)
+    if (asked.delivery?.gap) gaps.push(asked.delivery.gap.reason)
     cursor = asked.cursor
   }
   t.strictSame(gaps, ['unknown_cursor'], 'once')
@@ -252,12 +252,12 @@ test('a cursor of a younger cluster hears of its gap, even if its subscriber con
 
 test('answerBytes: an answer ends before it grows too large, but one message always fits', (t) => {
   const size = message('a', 1).tail.length
-  const node = new SingleNode({ answerBytes: 2 * size })
+  const node = new SingleNode({ deliveryBytes: 2 * size })
   node.publish([1, 2, 3, 4, 5].map((text) => message('a', text)))
   const first = node.poll('earliest', ['a'], { waitMs: 0 })
   t.strictSame(first.texts, [1, 2])
   t.strictSame(node.poll({ cursor: first.cursor }, ['a'], { waitMs: 0 }).texts, [3, 4])
-  const small = new SingleNode({ answerBytes: 1 })
+  const small = new SingleNode({ deliveryBytes: 1 })
   small.publish([message('a', 1), message('a', 2)])
   const one = small.poll('earliest', ['a'], { waitMs: 0 })
   t.strictSame(one.texts, [1])
@@ -268,8 +268,8 @@ test('answerBytes: an answer ends before it grows too large, but one message alw
 test('answerBytes: the next answer continues where the last one ended, on any number of channels', (t) => {
   const all = Array.from({ length: 24 }, (_, i) => i + 1)
   for (const names of [['a'], ['a', 'b'], ['c', 'a', 'b']])
-    for (let answerBytes = 1; answerBytes < 8 * message('a', 1).tail.length; answerBytes += 7) {
-      const node = new SingleNode({ answerBytes })
+    for (let deliveryBytes = 1; deliveryBytes < 8 * message('a', 1).tail.length; deliveryBytes += 7) {
+      const node = new SingleNode({ deliveryBytes })
       // Runs of each, so that one channel's list is cut before the other's begins.
       node.publish(all.map((text) => message(names[Math.floor(text / 5) % names.length] ?? '', text)))
       const read: unknown[] = []
@@ -279,7 +279,7 @@ test('answerBytes: the next answer continues where the last one ended, on any nu
         read.push(...texts)
         from = { cursor: cursor ?? '' }
       }
-      if (read.join() !== all.join()) t.fail(`with ${answerBytes} bytes on ${names}: ${read}`)
+      if (read.join() !== all.join()) t.fail(`with ${deliveryBytes} bytes on ${names}: ${read}`)
     }
   t.end()
 })
@@ -324,7 +324,7 @@ test('a node that joins or stops accepts no publish', (t) => {
   joining.pass(3000)
   t.ok(joining.engine.ready, 'nobody is there to join')
   const asked = [1, 2, 3, 4].map(() => joining.poll('now', ['a']))
-  const answered = () => asked.filter(({ answer }) => answer?.messages.length === 0).length
+  const answered = () => asked.filter(({ delivery }) => delivery?.messages.length === 0).length
   joining.step({ type: 'drain', share: 1 / 2 })
   t.equal(answered(), 2)
   t.equal(joining.engine.waiting, 2)

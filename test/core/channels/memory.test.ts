@@ -1,6 +1,6 @@
 // What the memory gauge counts, that all of it comes back, and what is taken back from the largest holder.
 import { test } from 'tap'
-import { upkeepLimits } from '../../../src/core/channels/channels.js'
+import { maintenanceLimits } from '../../../src/core/channels/channels.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { SharedLimit } from '../../../src/core/channels/quota.js'
 import { costs } from '../../../src/core/channels/usage.js'
@@ -54,11 +54,14 @@ test('nothing is left of a user whose messages, polls and patterns have ended', 
   const node = new SingleNode({ retentionMs: 1000 })
   const { usage, orderedLog } = node.engine.channels[0] ?? missing()
   const keyed = message('a1', 1, { key: 'k', publisher: 'ann' })
-  node.publish([keyed, keyed, message('a2', 2)], { payer: 'ann' })
-  for (const payer of ['bo', 'cy', undefined])
-    node.poll('now', [patternName('a*'), 'b'], { subscriber: { payer }, waitMs: 1000 })
+  node.publish([keyed, keyed, message('a2', 2)], { principal: 'ann' })
+  for (const principal of ['bo', 'cy', undefined])
+    node.poll('now', [patternName('a*'), 'b'], { subscriber: { principal }, waitMs: 1000 })
   node.pass(70_000)
-  t.strictSame([...usage.holdings.payers, ...usage.upkeep.payers, ...usage.channels.holdings.payers], [])
+  t.strictSame(
+    [...usage.holdings.principals, ...usage.maintenance.principals, ...usage.channels.holdings.principals],
+    [],
+  )
   t.equal(orderedLog.records.count, 0)
   t.equal(node.gauge('memory_bytes'), 0)
   t.end()
@@ -92,11 +95,11 @@ test('polls of ever new channels take no more memory, even between two sweeps', 
 
 test('a channel that a subscriber keeps open stays charged to the user who created it', (t) => {
   const node = new SingleNode({ retentionMs: 1000 })
-  node.publish(message('a', 1), { payer: 'ann' })
+  node.publish(message('a', 1), { principal: 'ann' })
   node.poll('now', ['a'], { isStream: true })
   node.pass(15_000)
   t.equal(node.gauge('channels'), 0)
-  node.publish(message('a', 2), { payer: 'bo' })
+  node.publish(message('a', 2), { principal: 'bo' })
   t.strictSame(node.engine.audit(), [])
   t.end()
 })
@@ -121,7 +124,7 @@ test('a closed tenant leaves all its capacity to the next one', (t) => {
 for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { maxMemory: 2 ** 17 }])
   test(`the oldest poll of the largest holder gives way at ${Object.keys(limit)}`, (t) => {
     const node = new SingleNode(limit)
-    const open = (payer: string, i: number) => node.poll('now', [`${payer}${i}`], { subscriber: { payer } })
+    const open = (principal: string, i: number) => node.poll('now', [`${principal}${i}`], { subscriber: { principal } })
     const eve = range(40)
       .map((i) => open('eve', i))
       .filter(({ refusal }) => !refusal)
@@ -139,8 +142,8 @@ for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { maxMemo
 
 test('idle patterns of the largest holder give way, and those with subscribers stay', (t) => {
   const node = new SingleNode({ maxMemory: 2 ** 17 })
-  const open = (payer: string, i: number) =>
-    node.poll('now', [patternName(`${payer}${i}:*`)], { subscriber: { payer }, waitMs: 0 })
+  const open = (principal: string, i: number) =>
+    node.poll('now', [patternName(`${principal}${i}:*`)], { subscriber: { principal }, waitMs: 0 })
   for (const i of range(100)) open('eve', i)
   const shared = node.poll('now', [patternName('eve0:*')])
   t.strictSame(
@@ -155,17 +158,17 @@ test('idle patterns of the largest holder give way, and those with subscribers s
 
 test('ordinary channels do not count towards the limit on patterns, and a trusted client has no such limit', (t) => {
   const node = new SingleNode()
-  const { withStates, overlappingPatterns } = upkeepLimits
+  const { withStates, overlappingPatterns } = maintenanceLimits
   t.equal(
     node.publish(
       range(withStates + 1).map((i) => message(`c${i}`, i)),
-      { payer: 'ann' },
+      { principal: 'ann' },
     )?.ok,
     true,
   )
   const patterns = [...range(overlappingPatterns + 1).map((i) => `a*${i}`), 'z*'].map(patternName)
-  t.equal(node.poll('now', [patternName('b*')], { subscriber: { payer: 'ann' } }).refusal, undefined)
-  t.equal(node.poll('now', patterns, { subscriber: { payer: 'ann' } }).refusal, 'too_many_requests')
+  t.equal(node.poll('now', [patternName('b*')], { subscriber: { principal: 'ann' } }).refusal, undefined)
+  t.equal(node.poll('now', patterns, { subscriber: { principal: 'ann' } }).refusal, 'too_many_requests')
   t.equal(node.poll('now', patterns).refusal, undefined)
   t.end()
 })

@@ -60,11 +60,11 @@ test('a pattern goes a minute after its last subscriber', (t) => {
 })
 
 test('the names of several channels count towards the size of an answer', (t) => {
-  const node = new SingleNode({ answerBytes: 1000 })
+  const node = new SingleNode({ deliveryBytes: 1000 })
   const names = ['a', 'b'.repeat(250), 'c'.repeat(200)]
   node.publish([1, 2, 3].map((n) => message(joinNames(names), n)))
   for (const channels of [['a'], names])
-    t.match(node.poll('earliest', channels).answer, { messages: { length: 2 }, more: true })
+    t.match(node.poll('earliest', channels).delivery, { messages: { length: 2 }, more: true })
   t.end()
 })
 

@@ -3,13 +3,13 @@ import { Headroom, Quota } from '../../../src/core/channels/quota.js'
 
 /** Returns a function that takes up to `count` units of a limit for a user, and returns how many it got. */
 const createTaker = (max: number, maxTenantShare: number) => {
-  const quota = new Quota<{ tenant: string; payer: string }>(max, { maxTenantShare })
-  return (payer: string, count: number, tenant = 'main', canBeTakenBack = true): number => {
+  const quota = new Quota<{ tenant: string; principal: string }>(max, { maxTenantShare })
+  return (principal: string, count: number, tenant = 'main', canBeTakenBack = true): number => {
     let taken = 0
-    for (; taken < count && quota.admits(tenant, 1, payer); taken++) {
-      quota.add(tenant, 1, payer)
-      if (canBeTakenBack) quota.holdings.hold(payer, { tenant, payer })
-      for (const item of quota.takeBack()) quota.add(item.tenant, -1, item.payer)
+    for (; taken < count && quota.admits(tenant, 1, principal); taken++) {
+      quota.add(tenant, 1, principal)
+      if (canBeTakenBack) quota.holdings.hold(principal, { tenant, principal })
+      for (const item of quota.takeBack()) quota.add(item.tenant, -1, item.principal)
     }
     return taken
   }

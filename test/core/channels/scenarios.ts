@@ -7,9 +7,9 @@ import type { Scenario } from '../mesh/scenarios.js'
 export const readAll = (node: SingleNode, start: From, channels: readonly string[], limit = 100): string => {
   const all: unknown[] = []
   for (let from = start; ; ) {
-    const { answer, texts, cursor, refusal } = node.poll(from, channels, { waitMs: 0, limit })
-    all.push(...(answer?.gap ? ['gap'] : []), ...texts, ...(refusal ? [refusal] : []))
-    if (!answer?.more) return all.join(' ')
+    const { delivery, texts, cursor, refusal } = node.poll(from, channels, { waitMs: 0, limit })
+    all.push(...(delivery?.gap ? ['gap'] : []), ...texts, ...(refusal ? [refusal] : []))
+    if (!delivery?.more) return all.join(' ')
     from = { cursor }
   }
 }
@@ -30,7 +30,7 @@ export const batchOverrunsRing: Scenario = () => {
   const node = new SingleNode({ retentionCount: 2 })
   const waiting = node.poll('now', ['a'])
   node.publish([1, 2, 3].map((n) => message('a', n)))
-  return expect([waiting.answer?.gap && 'gap', ...waiting.texts].join(' '), 'gap 2 3')
+  return expect([waiting.delivery?.gap && 'gap', ...waiting.texts].join(' '), 'gap 2 3')
 }
 
 export const beginningIsGone: Scenario = () => {
@@ -68,6 +68,6 @@ export const searchStops: Scenario = () => {
   node.publish(message('a0', 0))
   const from = tipOf(node)
   node.publish([1, 2, 3].map((n) => message('other', n)).concat(message('a1', 4)))
-  const { answer, cursor } = node.poll(from, [patternName('a*')])
-  return answer ? expect(readAll(node, { cursor }, [patternName('a*')]), '4') : 'it waits, and passes a message'
+  const { delivery, cursor } = node.poll(from, [patternName('a*')])
+  return delivery ? expect(readAll(node, { cursor }, [patternName('a*')]), '4') : 'it waits, and passes a message'
 }

@@ -42,8 +42,11 @@ export class TestStore {
   }
 
   /** Stores a block without committing it. */
-  append(block: Block, { origin = this.origin, time = this.orderedLog.lastTime + 1, bornMs = this.nowMs } = {}): Run {
-    return origin.append(block, origin.received + 1, time, bornMs, this.channels)
+  append(
+    block: Block,
+    { origin = this.origin, time = this.orderedLog.lastTime + 1, acceptedAtMs = this.nowMs } = {},
+  ): Run {
+    return origin.append(block, origin.received + 1, time, acceptedAtMs, this.channels)
   }
 
   /** Stores and commits a block. */
@@ -55,9 +58,9 @@ export class TestStore {
   }
 
   /** Returns the name of the limit that refuses these channels, if any does. */
-  reserve(names: readonly string[], payer?: string, tenant = 'main'): string | undefined {
+  reserve(names: readonly string[], principal?: string, tenant = 'main'): string | undefined {
     const items = names.map((channel) => ({ channel }))
-    return this.channels.reserve(tenant, items, payer, this.nowMs)?.limit
+    return this.channels.reserve(tenant, items, principal, this.nowMs)?.limit
   }
 
   /** Opens a pattern, and finds all its channels. */

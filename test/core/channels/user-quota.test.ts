@@ -1,10 +1,10 @@
-// What one payer can cost: the work of a single step, and the memory that its requests leave behind.
+// What one principal can cost: the work of a single step, and the memory that its requests leave behind.
 import { test } from 'tap'
-import { upkeepLimits } from '../../../src/core/channels/channels.js'
+import { maintenanceLimits } from '../../../src/core/channels/channels.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
-import { subscriptionsPerPayer } from '../../../src/core/channels/usage.js'
+import { subscriptionsPerPrincipal } from '../../../src/core/channels/usage.js'
 import { coreDefaults } from '../../../src/core/options.js'
-import type { Answer, From, Poll, Subscriber } from '../../../src/core/step.js'
+import type { Delivery, From, Poll, Subscriber } from '../../../src/core/step.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
 import { leaveOf, stateOf } from '../presence/scenarios.js'
 
@@ -12,10 +12,10 @@ const { stepWorkMax, lastChannelsMax } = coreDefaults
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 
-const answersOf = (node: SingleNode, subscriber: Subscriber): readonly Answer[] =>
+const answersOf = (node: SingleNode, subscriber: Subscriber): readonly Delivery[] =>
   node.effects.flatMap((effect) =>
     (effect.type === 'answer' || effect.type === 'push') && effect.subscribers.includes(subscriber)
-      ? effect.answer
+      ? effect.delivery
       : [],
   )
 
@@ -23,18 +23,22 @@ const answersOf = (node: SingleNode, subscriber: Subscriber): readonly Answer[] 
 const readAll = (node: SingleNode, start: From, channels: readonly string[]): unknown[] => {
   const texts: unknown[] = []
   for (let from = start; ; ) {
-    const { answer } = node.poll(from, channels, { waitMs: 0 })
+    const { delivery } = node.poll(from, channels, { waitMs: 0 })
     node.effects = []
-    texts.push(...(answer ? textsOf(answer) : ['refused']))
-    if (!answer?.more) return texts
-    from = { cursor: answer.cursor }
+    texts.push(...(delivery ? textsOf(delivery) : ['refused']))
+    if (!delivery?.more) return texts
+    from = { cursor: delivery.cursor }
   }
 }
 
-const join = (node: SingleNode, payer: string | undefined, rooms: readonly string[], more: Partial<Poll> = {}) => {
+const join = (node: SingleNode, principal: string | undefined, rooms: readonly string[], more: Partial<Poll> = {}) => {
   const channels = rooms.map((room) => `presence:${room}`)
-  const memberships = channels.map((channel) => ({ channel, id: payer ?? 'backend', entry: `{"id":"${payer}"}` }))
-  return node.poll('now', channels, { subscriber: { payer }, memberships, waitMs: 0, ...more })
+  const memberships = channels.map((channel) => ({
+    channel,
+    id: principal ?? 'backend',
+    entry: `{"id":"${principal}"}`,
+  }))
+  return node.poll('now', channels, { subscriber: { principal }, memberships, waitMs: 0, ...more })
 }
 
 test('expired signals are passed in slices, and the message behind them arrives', (t) => {
@@ -109,9 +113,10 @@ for (const isStream of [false, true]) {
     t.end()
   })
 
-  test(`the ${kind} of one payer get a slice of a fan-out, and those of others are not deferred`, (t) => {
+  test(`the ${kind} of one principal get a slice of a fan-out, and those of others are not deferred`, (t) => {
     const node = new SingleNode()
-    const open = (payer: string): Subscriber => node.poll('now', ['a'], { ...more, subscriber: { payer } }).subscriber
+    const open = (principal: string): Subscriber =>
+      node.poll('now', ['a'], { ...more, subscriber: { principal } }).subscriber
     const [many, others] = [range(1000).map(() => open('eve')), range(1000).map((i) => open(`user ${i}`))]
     const countServed = (all: readonly Subscriber[]): number => all.filter((each) => answersOf(node, each)[0]).length
     node.publish(message('a', 1))
@@ -142,57 +147,59 @@ test('a message on many long names is matched with patterns only once', (t) => {
   t.end()
 })
 
-test('the patterns of one payer are limited, and keep out nobody else', (t) => {
+test('the patterns of one principal are limited, and keep out nobody else', (t) => {
   const node = new SingleNode()
-  const ask = (payer: string | undefined, pattern: string): string | undefined =>
-    node.poll('now', [patternName(pattern)], { subscriber: { payer }, waitMs: 0 }).refusal
+  const ask = (principal: string | undefined, pattern: string): string | undefined =>
+    node.poll('now', [patternName(pattern)], { subscriber: { principal }, waitMs: 0 }).refusal
   const countTaken = (patterns: readonly string[]): number => patterns.filter((each) => !ask('eve', each)).length
-  t.equal(countTaken(range(100).map((i) => `${'team:7:'.slice(0, i % 8)}*${i}`)), upkeepLimits.overlappingPatterns)
+  t.equal(countTaken(range(100).map((i) => `${'team:7:'.slice(0, i % 8)}*${i}`)), maintenanceLimits.overlappingPatterns)
   t.equal(ask('eve', 'team:7:*'), 'too_many_requests')
   t.equal(ask('bo', 'team:7:*'), undefined)
   t.equal(ask(undefined, '*:x'), undefined)
   node.pass(61_000)
-  t.equal(countTaken(range(1100).map((i) => `eve:${i}:*`)), upkeepLimits.count)
+  t.equal(countTaken(range(1100).map((i) => `eve:${i}:*`)), maintenanceLimits.count)
   t.end()
 })
 
-test('the rooms of one payer are limited until their leases end, and a refusal concerns nobody else', (t) => {
+test('the rooms of one principal are limited until their leases end, and a refusal concerns nobody else', (t) => {
   const node = new SingleNode({ bootstrapMs: 0 })
-  const rooms = range(upkeepLimits.count).map(String)
+  const rooms = range(maintenanceLimits.count).map(String)
   t.equal(join(node, 'eve', rooms).refusal, undefined)
   t.equal(join(node, 'eve', ['more']).refusal, 'too_many_requests')
   t.equal(join(node, 'eve', ['7']).refusal, undefined, 'a renewal is free')
   t.equal(join(node, 'bo', ['more']).refusal, undefined)
   node.pass(2000)
-  t.match(node.poll({ last: 1 }, ['presence:more']).answer?.messages, [{ tail: /"count":1,.*"bo"/ }])
+  t.match(node.poll({ last: 1 }, ['presence:more']).delivery?.messages, [{ tail: /"count":1,.*"bo"/ }])
   node.pass(122_000)
   t.equal(join(node, 'eve', ['more']).refusal, undefined)
   t.end()
 })
 
-test('a payer with all its rooms can still leave them, but its leaves and states have a limit, too', (t) => {
+test('a principal with all its rooms can still leave them, but its leaves and states have a limit, too', (t) => {
   const node = new SingleNode({ bootstrapMs: 0 })
-  const rooms = range(upkeepLimits.count).map(String)
+  const rooms = range(maintenanceLimits.count).map(String)
   join(node, 'eve', rooms)
   const leaves = (batch: number) => rooms.map((room) => leaveOf('eve', `s${batch}`, `presence:${room}`))
-  for (const batch of range(3)) t.equal(node.publish(leaves(batch), { payer: 'eve' })?.ok, true)
-  t.match(node.publish(stateOf('eve', {}), { payer: 'eve' }), { code: 'too_many_requests' })
-  t.equal(node.publish(stateOf('bo', {}), { payer: 'bo' })?.ok, true)
+  for (const batch of range(3)) t.equal(node.publish(leaves(batch), { principal: 'eve' })?.ok, true)
+  t.match(node.publish(stateOf('eve', {}), { principal: 'eve' }), { code: 'too_many_requests' })
+  t.equal(node.publish(stateOf('bo', {}), { principal: 'bo' })?.ok, true)
   t.end()
 })
 
-const takers: { readonly [what: string]: (node: SingleNode, payer: string, name: string) => boolean } = {
-  channels: (node, payer, name) => node.publish(message(name, 1), { payer })?.ok === true,
-  rooms: (node, payer, name) => !join(node, payer, [name]).refusal,
-  states: (node, payer, name) => node.publish(stateOf(payer, { name }, `presence:${name}`), { payer })?.ok === true,
-  patterns: (node, payer, name) => !node.poll('now', [patternName(`${name}:*`)], { subscriber: { payer } }).refusal,
-  polls: (node, payer, name) => !node.poll('now', [name], { subscriber: { payer } }).refusal,
+const takers: { readonly [what: string]: (node: SingleNode, principal: string, name: string) => boolean } = {
+  channels: (node, principal, name) => node.publish(message(name, 1), { principal })?.ok === true,
+  rooms: (node, principal, name) => !join(node, principal, [name]).refusal,
+  states: (node, principal, name) =>
+    node.publish(stateOf(principal, { name }, `presence:${name}`), { principal })?.ok === true,
+  patterns: (node, principal, name) =>
+    !node.poll('now', [patternName(`${name}:*`)], { subscriber: { principal } }).refusal,
+  polls: (node, principal, name) => !node.poll('now', [name], { subscriber: { principal } }).refusal,
 }
 
 for (const [what, take] of Object.entries(takers))
-  test(`${what} of one payer leave memory for the others, also under many names, and all of it comes back`, (t) => {
+  test(`${what} of one principal leave memory for the others, also under many names, and all of it comes back`, (t) => {
     const node = new SingleNode({ maxMemory: 2 ** 21, retentionMs: 1000 })
-    // Each further node or worker knows the same user as a payer of its own.
+    // Each further node or worker knows the same user as a principal of its own.
     for (const process of range(10))
       for (let i = 0; take(node, `eve ${process}`, `${process}.${i}`); i++) node.effects = []
     for (const [other, takeOther] of Object.entries(takers)) t.ok(takeOther(node, `user of ${other}`, other), other)
@@ -201,22 +208,23 @@ for (const [what, take] of Object.entries(takers))
     t.end()
   })
 
-test('one payer leaves channels for the others', (t) => {
+test('one principal leaves channels for the others', (t) => {
   const node = new SingleNode({ maxChannels: 100 })
   let count = 0
-  for (; node.publish(message(`c${count}`, 1), { payer: 'eve' })?.ok; count++) node.effects = []
+  for (; node.publish(message(`c${count}`, 1), { principal: 'eve' })?.ok; count++) node.effects = []
   t.match(node.effects.at(-1), { outcome: { code: 'too_many_requests', limit: 'user_quota' } })
-  t.equal(node.publish(message('mine', 1), { payer: 'bo' })?.ok, true)
+  t.equal(node.publish(message('mine', 1), { principal: 'bo' })?.ok, true)
   t.end()
 })
 
-test('a payer gains no memory by further tenants, or by patterns that match many channels', (t) => {
+test('a principal gains no memory by further tenants, or by patterns that match many channels', (t) => {
   const node = new SingleNode({ maxMemory: 2 ** 24 })
   for (const tenant of ['main', 'a', 'b', 'c'])
-    for (let i = 0; node.publish(message(`c${i}`, 1, { tenant }), { payer: 'eve' })?.ok; i++) node.effects = []
-  for (const i of range(64)) node.poll('now', [patternName(`*${'*'.repeat(i)}`)], { subscriber: { payer: 'eve 2' } })
-  t.equal(node.poll('now', ['mine'], { subscriber: { payer: 'bo' } }).refusal, undefined)
-  t.equal(node.publish(message('mine', 1), { payer: 'bo' })?.ok, true)
+    for (let i = 0; node.publish(message(`c${i}`, 1, { tenant }), { principal: 'eve' })?.ok; i++) node.effects = []
+  for (const i of range(64))
+    node.poll('now', [patternName(`*${'*'.repeat(i)}`)], { subscriber: { principal: 'eve 2' } })
+  t.equal(node.poll('now', ['mine'], { subscriber: { principal: 'bo' } }).refusal, undefined)
+  t.equal(node.publish(message('mine', 1), { principal: 'bo' })?.ok, true)
   t.end()
 })
 
@@ -224,18 +232,19 @@ test('a wide pattern fits beside any number of narrow ones', (t) => {
   const node = new SingleNode()
   const patterns = [...range(100).map((i) => `doc:${i}:*`), 'doc:*:title', '*']
   const refusals = patterns.map(
-    (each) => node.poll('now', [patternName(each)], { subscriber: { payer: 'bo' } }).refusal,
+    (each) => node.poll('now', [patternName(each)], { subscriber: { principal: 'bo' } }).refusal,
   )
   t.strictSame(refusals.filter(Boolean), [])
   t.end()
 })
 
-test('the subscriptions of one payer are limited', (t) => {
+test('the subscriptions of one principal are limited', (t) => {
   const node = new SingleNode()
   const channels = range(1000).map(String)
-  const ask = (payer: string): string | undefined => node.poll('now', channels, { subscriber: { payer } }).refusal
+  const ask = (principal: string): string | undefined =>
+    node.poll('now', channels, { subscriber: { principal } }).refusal
   t.strictSame(
-    range(subscriptionsPerPayer / 1000).filter(() => ask('eve')),
+    range(subscriptionsPerPrincipal / 1000).filter(() => ask('eve')),
     [],
   )
   t.equal(ask('eve'), 'too_many_requests')
@@ -247,12 +256,12 @@ test('ordinary users are refused only when the memory is full, as if there were 
   const node = new SingleNode({ maxMemory: 2 ** 25 })
   let refusal: string | undefined
   for (let user = 0; !refusal; user++, node.effects = []) {
-    const payer = `user ${user}`
+    const principal = `user ${user}`
     for (const i of range(20))
-      refusal ??= node.poll('now', [`${user}:${i}`], { subscriber: { payer }, isStream: true }).refusal
+      refusal ??= node.poll('now', [`${user}:${i}`], { subscriber: { principal }, isStream: true }).refusal
     refusal ??= join(
       node,
-      payer,
+      principal,
       range(5).map((i) => `${user}:${i}`),
     ).refusal
   }

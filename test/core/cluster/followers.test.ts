@@ -124,9 +124,9 @@ test('commits are collected into frames of limited size, each of which says wher
 test('followers get no keys and no producers', (t) => {
   const { node, commits } = startFollowed()
   node.publish(message('a', 1, { key: 'k' }))
-  node.publish(message('a', 2, { claim: { user: '', key: 'producer' }, number: 1 }))
+  node.publish(message('a', 2, { dedupKey: { user: '', key: 'producer' }, number: 1 }))
   t.strictSame(
-    commits().flatMap((frame) => recordsOf(frame).map(({ claim, number }) => claim ?? number)),
+    commits().flatMap((frame) => recordsOf(frame).map(({ dedupKey, number }) => dedupKey ?? number)),
     [undefined, undefined],
   )
   t.end()

@@ -61,7 +61,7 @@ const start = (purpose: 'join' | 'sync' = 'join') => {
   /** Returns the lowest sequence number from which a subscriber of this channel continues without a gap. */
   const completeFrom = (channel: string): number =>
     [0, 1, 2, 3, 4, 5, 6].findIndex(
-      (seq) => !node.poll({ cursor: formatPosition(positionAt(seq)) }, [channel], { waitMs: 0 }).answer?.gap,
+      (seq) => !node.poll({ cursor: formatPosition(positionAt(seq)) }, [channel], { waitMs: 0 }).delivery?.gap,
     )
   /** Returns how far this node would tell a further receiver that records may be missing. */
   const lostUpTo = (): number => staging.lostUpTo(orderedLog.add(origin))

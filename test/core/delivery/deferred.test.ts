@@ -19,9 +19,9 @@ for (const [retentionCount, gap] of [
     for (let n = 0; n < 60; n++) node.publish(message('a', n, { ttlMs: 10 }))
     node.publish(message('a', 'last'))
     node.ms += 20
-    const { texts, answer } = node.poll({ cursor }, ['a'], tryton)
+    const { texts, delivery } = node.poll({ cursor }, ['a'], tryton)
     t.strictSame(texts, ['last'])
-    t.equal(answer?.gap?.reason, gap)
+    t.equal(delivery?.gap?.reason, gap)
     t.end()
   })
 
@@ -30,11 +30,11 @@ test('a waiting Tryton client receives a gap with its next message, or when its 
     const node = new SingleNode({ retentionBytes: 5000 })
     const poll = node.poll('now', ['a'], { ...tryton, waitMs: 1000 })
     node.publish(message('a', 'x'.repeat(10_000)))
-    t.equal(poll.answer, undefined)
+    t.equal(poll.delivery, undefined)
     for (const text of texts) node.publish(message('a', text))
     node.pass(2000)
     t.strictSame(poll.texts, texts)
-    t.equal(poll.answer?.gap?.reason, 'evicted')
+    t.equal(poll.delivery?.gap?.reason, 'evicted')
   }
   t.end()
 })
@@ -44,9 +44,9 @@ test('a deferred poll that was ahead of its node gets nothing twice', (t) => {
   node.publish(message('a', 1))
   const { time, origins } = parseCursor(tipOf(node), 1) ?? missing()
   const cursor = formatPosition({ time, origins, seqs: [2] })
-  const polls = [1, 2].map(() => node.poll({ cursor }, ['a'], { subscriber: { payer: 'ann' } }))
+  const polls = [1, 2].map(() => node.poll({ cursor }, ['a'], { subscriber: { principal: 'ann' } }))
   node.publish([2, 3].map((n) => message('a', n)))
-  t.equal(polls.filter(({ answer }) => answer).length, 1)
+  t.equal(polls.filter(({ delivery }) => delivery).length, 1)
   node.resume()
   for (const { texts } of polls) t.strictSame(texts, [3])
   t.end()
@@ -59,7 +59,7 @@ test('a stream that adds or replaces a channel gets the messages of its new chan
     node.poll('now', channels, { subscriber, isStream: true })
     for (const channel of ['a', 'b']) node.publish(message(channel, 1))
     t.strictSame(
-      node.effects.flatMap((each) => (each.type === 'push' ? each.answer.messages[0]?.channel : [])),
+      node.effects.flatMap((each) => (each.type === 'push' ? each.delivery.messages[0]?.channel : [])),
       channels,
     )
   }

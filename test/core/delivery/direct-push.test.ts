@@ -4,17 +4,17 @@ import { test } from 'tap'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { directMax } from '../../../src/core/delivery/direct-push.js'
 import { formatPosition } from '../../../src/core/log/cursor.js'
-import type { Answer, Subscriber } from '../../../src/core/step.js'
+import type { Delivery, Subscriber } from '../../../src/core/step.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
 import { LastValueCluster } from '../channels/last-value-cluster.js'
 
 const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i)
 
-const follow = (node: SingleNode, channels: readonly string[], payer?: string): Subscriber =>
-  node.poll('now', channels, { isStream: true, subscriber: { payer } }).subscriber
+const follow = (node: SingleNode, channels: readonly string[], principal?: string): Subscriber =>
+  node.poll('now', channels, { isStream: true, subscriber: { principal } }).subscriber
 
-const answersFor = ({ effects }: SingleNode, subscriber: Subscriber): Answer[] =>
-  effects.flatMap((effect) => ('answer' in effect && effect.subscribers.includes(subscriber) ? effect.answer : []))
+const answersFor = ({ effects }: SingleNode, subscriber: Subscriber): Delivery[] =>
+  effects.flatMap((effect) => ('delivery' in effect && effect.subscribers.includes(subscriber) ? effect.delivery : []))
 
 const countDeferred = ({ effects }: SingleNode): number =>
   effects.flatMap((effect) => (effect.type === 'deferred' ? effect.subscribers : [])).length
@@ -65,7 +65,7 @@ test('a stream that is still reading old messages is not pushed a new one', (t) 
 })
 
 test('large messages are pushed in several batches', (t) => {
-  const node = new SingleNode({ answerBytes: 300 })
+  const node = new SingleNode({ deliveryBytes: 300 })
   const subscriber = follow(node, ['a'])
   node.publish(upTo(2).map(() => message('a', 'x'.repeat(200))))
   t.equal(answersFor(node, subscriber).length, 2)
@@ -79,7 +79,7 @@ test('a Tryton client receives its saved gap with the next message', (t) => {
   node.pass(1500)
   const waiting = node.poll({ cursor }, ['a'], { lenientMs: 1000 })
   node.publish(message('a', 2))
-  t.equal(waiting.answer?.gap?.reason, 'evicted')
+  t.equal(waiting.delivery?.gap?.reason, 'evicted')
   t.end()
 })
 
@@ -98,7 +98,7 @@ test('the copy of a last value is not pushed to a subscriber that has the origin
   const old = cluster.restart('a', 'b')
   const waiting = cluster.node('b').poll('now', ['v:1'], { waitMs: 600_000 })
   cluster.forget('b', old)
-  t.equal(cluster.node('b').answers.get(waiting), undefined)
+  t.equal(cluster.node('b').deliveries.get(waiting), undefined)
   t.end()
 })
 
@@ -118,7 +118,7 @@ test('a subscriber gets the same answers as one that has too many channels for t
   const batches = fc.array(fc.array(published, { minLength: 1, maxLength: 12 }), { minLength: 1, maxLength: 3 })
   const property = fc.property(wanted, batches, ({ channels, kind, limit }, all) => {
     const [direct, general] = [[], upTo(directMax.channels).map(String)].map((unused) => {
-      const node = new SingleNode({ retentionCount: 3, streamBatchMax: 2, answerBytes: 300, channelRetention })
+      const node = new SingleNode({ retentionCount: 3, streamBatchMax: 2, deliveryBytes: 300, channelRetention })
       const { subscriber } = node.poll('now', [...channels, ...unused], { ...kind, limit })
       for (const batch of all)
         node.publish(batch.map((each) => message(each.channel, 'x'.repeat(each.size), each.more)))

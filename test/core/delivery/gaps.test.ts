@@ -35,11 +35,11 @@ for (const [selection, channels] of Object.entries(selections))
         const node = prepare({ channelRetention })
         const first = node.poll({ last: 3 }, channels, { limit: 1 })
         const second = node.poll({ cursor: first.cursor }, channels, { limit: 1 })
-        t.equal(second.answer?.gap, undefined, 'a loss from before the start is no gap')
+        t.equal(second.delivery?.gap, undefined, 'a loss from before the start is no gap')
         evict(node)
         const third = node.poll({ cursor: second.cursor }, channels, { limit: 1 })
-        t.equal(third.answer?.gap?.reason, 'evicted', `an eviction by ${cause} between two pages is a gap`)
-        t.equal(node.poll({ cursor: third.cursor }, channels).answer?.gap, undefined, 'the gap is reported once')
+        t.equal(third.delivery?.gap?.reason, 'evicted', `an eviction by ${cause} between two pages is a gap`)
+        t.equal(node.poll({ cursor: third.cursor }, channels).delivery?.gap, undefined, 'the gap is reported once')
       }
       t.end()
     })
@@ -51,7 +51,7 @@ test('a merged floor is excused only while it cannot hide an eviction', (t) => {
     for (const origin of node.engine.channels[0]?.orderedLog.origins ?? []) origin.evictedUpTo = floor
     const { cursor } = node.poll({ last: 3 }, ['sensor', 'a'], { limit: 1 })
     node.pass(passedMs)
-    return node.poll({ cursor }, ['sensor', 'a']).answer?.gap?.reason
+    return node.poll({ cursor }, ['sensor', 'a']).delivery?.gap?.reason
   }
   t.equal(gapWith(2, 0), undefined, 'the only message below the floor is still there')
   t.equal(gapWith(2, 10_000), 'evicted', 'that message and the floor of its channel have gone')
@@ -66,7 +66,7 @@ test('the loss of a forgotten origin is reported on the first page only', (t) =>
   for (const { orderedLog } of node.engine.channels) orderedLog.raiseHorizon(orderedLog.lastTime + 1)
   for (const reason of ['evicted', undefined, undefined]) {
     const page = node.poll({ cursor }, ['a'], { limit: 1 })
-    t.equal(page.answer?.gap?.reason, reason)
+    t.equal(page.delivery?.gap?.reason, reason)
     cursor = page.cursor
   }
   t.end()
@@ -77,9 +77,9 @@ test('a pattern with too many channels to hash gets a gap', (t) => {
   const channels = selections['a pattern']
   const { cursor } = node.poll({ last: 3 }, channels, { limit: 1 })
   node.publish(Array.from({ length: hashedChannelsMax - 2 }, (_, i) => message(`c:${i}`, 0)))
-  t.equal(node.poll({ cursor }, channels).answer?.gap, undefined)
+  t.equal(node.poll({ cursor }, channels).delivery?.gap, undefined)
   node.publish(message('c:more', 0))
-  t.equal(node.poll({ cursor }, channels).answer?.gap?.reason, 'evicted')
+  t.equal(node.poll({ cursor }, channels).delivery?.gap?.reason, 'evicted')
   t.end()
 })
 
@@ -103,7 +103,7 @@ test('the first gap comes exactly when an unread message is evicted after the st
       }
       page = node.poll({ cursor: page.cursor }, channels, { limit: 1, waitMs: 0 })
       const hasLost = findLost().some((i) => i > read && !excused.includes(i))
-      if (hasLost || page.answer?.gap) return hasLost && page.answer?.gap !== undefined
+      if (hasLost || page.delivery?.gap) return hasLost && page.delivery?.gap !== undefined
       read = (page.texts[0] as number | undefined) ?? read
     }
     return true

@@ -107,13 +107,13 @@ test('an intact record is adopted although a later one has lost its payload', (t
 
 test('adopted records stay within the limit on idempotency keys', (t) => {
   const bare = new BareStore({ keysMax: 3 })
-  const isHolder = Array.from({ length: 10 }, (_, n) => {
+  const isDedupRecord = Array.from({ length: 10 }, (_, n) => {
     const run = bare.append([message('a', n, { key: `key${n}` })])
     bare.log.commit(run)
     bare.store.adopt(run)
     return run[0]
-  }).map((entry) => entry.isHolder)
-  t.equal(isHolder.filter(Boolean).length, 3)
+  }).map((entry) => entry.isDedupRecord)
+  t.equal(isDedupRecord.filter(Boolean).length, 3)
   t.end()
 })
 

@@ -14,7 +14,7 @@ test('repeated polls count gaps and look for recent messages each time', (t) => 
   node.ms += 2000
   t.strictSame(node.poll(recent, channels).texts, [])
   for (let asked = 1; asked <= 3; asked++) {
-    t.equal(node.poll(old, channels).answer?.gap?.reason, 'evicted')
+    t.equal(node.poll(old, channels).delivery?.gap?.reason, 'evicted')
     t.equal(node.engine.status(node.now).counters.gaps, asked)
   }
   t.end()
@@ -45,9 +45,9 @@ test('equal polls and differently written ones get the same answer', (t) => {
           const { limit } = move
           const shared = [node.poll(from, channels, { limit }), node.poll(from, channels, { limit })]
           const own = node.poll({ ...from }, [...channels], { limit })
-          const said = new Set([...shared, own].map(({ answer }) => JSON.stringify(answer)))
+          const said = new Set([...shared, own].map(({ delivery }) => JSON.stringify(delivery)))
           if (said.size !== 1) return false
-          if (own.answer) froms[move.ask] = { cursor: own.cursor }
+          if (own.delivery) froms[move.ask] = { cursor: own.cursor }
         }
       }
       return node.engine.audit().length === 0

@@ -83,10 +83,10 @@ test('subscribers get each message once and in order, or a gap, like the model',
         const asked = node.poll({ cursor: subscriber.cursor }, channels, { limit, waitMs: 0 })
         const expected = twin.read(subscriber.at, channels, limit)
         if (JSON.stringify(asked.texts) !== JSON.stringify(expected.texts)) return false
-        if ((asked.answer?.more ?? false) !== expected.more) return false
+        if ((asked.delivery?.more ?? false) !== expected.more) return false
         // A gap is told as soon as anything is missing, also of what comes later in the order. It is told once.
         const isNew = expected.lost.some((i) => i > subscriber.told)
-        if ((asked.answer?.gap !== undefined) !== isNew) return false
+        if ((asked.delivery?.gap !== undefined) !== isNew) return false
         subscriber.told = expected.more ? Math.max(-1, ...expected.lost) : -1
         subscriber.cursor = asked.cursor
         subscriber.at = expected.next
@@ -104,7 +104,7 @@ test('a subscriber is answered by the next message on any of its channels, and o
   const asked = node.poll('now', ['a', 'b'])
   const other = node.poll('now', ['c'])
   node.publish(message('x', 0))
-  t.equal(asked.answer, undefined)
+  t.equal(asked.delivery, undefined)
   node.publish([message('b', 1), message('a', 2), message('c', 3)])
   t.strictSame(asked.texts, [1, 2])
   t.strictSame(other.texts, [3])
@@ -138,10 +138,10 @@ test('an abandoned poll is dropped, and an expired one returns a new cursor', (t
   node.step({ type: 'cancel', subscriber: gone.subscriber })
   node.publish(message('b', 1))
   node.pass(499)
-  t.equal(patient.answer, undefined)
+  t.equal(patient.delivery, undefined)
   node.pass(40)
-  t.strictSame(patient.answer?.messages, [])
-  t.equal(gone.answer, undefined)
+  t.strictSame(patient.delivery?.messages, [])
+  t.equal(gone.delivery, undefined)
   t.strictSame(
     node.poll({ cursor: patient.cursor }, ['b'], { waitMs: 0 }).texts,
     [],
@@ -177,11 +177,11 @@ test('a cursor of another cluster gets one gap, and then continues', (t) => {
   const { cursor } = stranger.poll('earliest', ['a'], { waitMs: 0 })
   elsewhere.publish(message('a', 2))
   const asked = elsewhere.poll({ cursor }, ['a'], { waitMs: 0 })
-  t.equal(asked.answer?.gap?.reason, 'unknown_cursor')
+  t.equal(asked.delivery?.gap?.reason, 'unknown_cursor')
   t.strictSame(asked.texts, [2])
   elsewhere.publish(message('a', 3))
   const next = elsewhere.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 })
-  t.equal(next.answer?.gap, undefined)
+  t.equal(next.delivery?.gap, undefined)
   t.strictSame(next.texts, [3])
   t.strictSame(
     stranger.poll({ cursor: next.cursor }, ['a'], { waitMs: 0 }).texts,

@@ -18,10 +18,10 @@ const pattern = [patternName('c:*')]
 const readAll = (bare: BareStore, start: From, channels: readonly string[]) => {
   const all = { texts: [] as unknown[], pages: 0, work: 0 }
   for (let from: From | undefined = start; from; all.pages++) {
-    const answer = bare.read(from, channels)
-    all.texts.push(...answer.messages.map(({ tail }) => JSON.parse(`{${tail}`).text))
+    const delivery = bare.read(from, channels)
+    all.texts.push(...delivery.messages.map(({ tail }) => JSON.parse(`{${tail}`).text))
     all.work = Math.max(all.work, bare.results.work)
-    from = answer.more && answer
+    from = delivery.more && delivery
   }
   return all
 }

@@ -289,7 +289,7 @@ test('a poll that is cancelled while its tenant opens gets no answer', (t) => {
   for (const each of [queued, subscriber]) node.hear({ type: 'cancel', subscriber: each })
   t.match(statusOf(node).gauges, { subscribers: 0, publishing: 0 })
   site.pass(100)
-  t.equal(node.answers.get(queued), undefined)
+  t.equal(node.deliveries.get(queued), undefined)
   t.end()
 })
 
@@ -360,12 +360,12 @@ test('a subscriber that is refused, or that polls again, gets no old messages fo
   const { node, store, subscriber } = begin({ retentionBytes: 1, subscribersMax: 1 })
   store(1)
   node.listen()
-  node.answers.clear()
+  node.deliveries.clear()
   const refused = node.poll('earliest', ['a'])
   for (const from of ['earliest', 'now'] as const) node.poll(from, ['a'], { subscriber, isStream: true })
   node.listen()
   t.equal(node.refusals.get(refused)?.code, 'overloaded')
-  t.equal(node.answers.size, 0)
+  t.equal(node.deliveries.size, 0)
   t.end()
 })
 
@@ -386,7 +386,7 @@ test('a message that is deleted between two deliveries is a gap for a waiting su
   for (const n of [1, 2, 3]) store(n)
   stream.remove(2)
   node.listen()
-  t.equal(node.answers.get(poll)?.gap?.reason, 'evicted')
+  t.equal(node.deliveries.get(poll)?.gap?.reason, 'evicted')
   t.end()
 })
 

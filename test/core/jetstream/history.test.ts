@@ -7,7 +7,7 @@ import { parseCursor, withReported } from '../../../src/core/log/cursor.js'
 import { missing } from '../../../src/core/log/missing.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
-import type { Answer, From } from '../../../src/core/step.js'
+import type { Delivery, From } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
 import { type MessageFields, message, SingleNode, textsOf } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
@@ -86,7 +86,7 @@ test('waiting subscribers that a burst overtakes continue from the stream, and s
   const { node, send } = begin({ retentionCount: 2 })
   const polls = range(50).map(() => node.poll('now', ['a'], { waitMs: 60_000 }))
   send(range(10).map((n) => message('a', n)))
-  for (const poll of polls) t.match(node.answers.get(poll), { messages: { length: 10 }, gap: undefined })
+  for (const poll of polls) t.match(node.deliveries.get(poll), { messages: { length: 10 }, gap: undefined })
   t.equal(fetchesOf(node), 1)
   t.end()
 })
@@ -100,9 +100,9 @@ test('a stream that is deferred keeps its subscription while it reads old messag
   while (fetchesOf(node) === 0) node.listen(1)
   t.match(node.refusals.get(node.poll('now', ['a'], terms)), { code: 'overloaded' }, 'nobody can take its place')
   node.listen()
-  const answer = node.answers.get(stream)
-  t.strictSame(answer && textsOf(answer), range(10))
-  node.poll({ cursor: answer?.cursor ?? '' }, ['a'], { ...terms, subscriber: stream })
+  const delivery = node.deliveries.get(stream)
+  t.strictSame(delivery && textsOf(delivery), range(10))
+  node.poll({ cursor: delivery?.cursor ?? '' }, ['a'], { ...terms, subscriber: stream })
   t.equal(stream.subscription, subscription)
   t.equal(node.refusals.get(stream), undefined)
   t.end()
@@ -128,7 +128,7 @@ test('a long read is answered in slices, each of which any node can continue', (
     const [texts, cursors] = [[] as unknown[], new Set<string>()]
     for (let next: From | undefined = from; next; ) {
       site.pass(100)
-      const page: Answer | undefined = nodes[cursors.size % 2]?.ask(next, [channel])
+      const page: Delivery | undefined = nodes[cursors.size % 2]?.ask(next, [channel])
       if (!page || page.gap || cursors.has(page.cursor)) throw new Error('the read does not advance')
       cursors.add(page.cursor)
       texts.push(...textsOf(page))
@@ -198,12 +198,12 @@ test('a later watcher reads only the current list of a room', (t) => {
 test('a repeated publish is left out, however far back the first one is, and on whichever channel', (t) => {
   const { site, node, send } = begin()
   const behind = site.start('behind')
-  const claim = { user: '', key: 'producer' }
-  send(message('a', 'first', { claim, number: 1 }))
+  const dedupKey = { user: '', key: 'producer' }
+  send(message('a', 'first', { dedupKey, number: 1 }))
   send(message('b', 'keyed', { key: 'k' }))
   const cursor = node.ask('now', ['a'])?.cursor ?? ''
   for (const n of range(1200)) send(message('c', n))
-  behind.publish(message('a', 'first', { claim, number: 1 }))
+  behind.publish(message('a', 'first', { dedupKey, number: 1 }))
   behind.publish(message('a', 'conflict', { key: 'k' }))
   send(message('a', 'end'))
   t.strictSame(readAll(node, { cursor }, ['a']), ['end'])
@@ -215,13 +215,13 @@ test('one user gets one page at a time, and its reads count among its subscriber
   const { site, node, send } = begin()
   for (const n of range(40)) send(message(`own:${n}`, n))
   send(message('a', 1))
-  const read = (payer: string, channel: string) => node.poll('earliest', [channel], { subscriber: { payer } })
+  const read = (principal: string, channel: string) => node.poll('earliest', [channel], { subscriber: { principal } })
   const flood = range(40).map((n) => read('eve', `own:${n}`))
   const other = read('ann', 'a')
   t.equal(fetchesOf(node), 2)
   t.equal(node.engine.waiting, 41)
   node.listen(2)
-  t.equal(node.answers.get(other)?.messages.length, 1)
+  t.equal(node.deliveries.get(other)?.messages.length, 1)
   node.line.events.length = 0
   site.ms += historyLimits.waitMs
   node.hear({ type: 'tick' })
@@ -239,11 +239,11 @@ test('a forged cursor of last cannot keep a node reading', (t) => {
   const { node, send } = begin()
   for (const n of range(9)) send(message('a', n))
   const cursor = node.ask('earliest', ['a'], { limit: 1 })?.cursor ?? ''
-  for (const place of [1, 1500, 5000, 2 ** 50]) {
-    const forged = withReported(cursor, { time: 3, origins: parseCursor(cursor, 1)?.origins ?? [], seqs: [place] })
+  for (const offset of [1, 1500, 5000, 2 ** 50]) {
+    const forged = withReported(cursor, { time: 3, origins: parseCursor(cursor, 1)?.origins ?? [], seqs: [offset] })
     const poll = node.poll({ cursor: forged }, ['a'])
     node.listen(20)
-    t.ok(node.answers.has(poll) || node.refusals.has(poll))
+    t.ok(node.deliveries.has(poll) || node.refusals.has(poll))
   }
   t.end()
 })
@@ -259,7 +259,7 @@ test('costly patterns get a part of a page in each step', (t) => {
   )
   node.listen()
   compare(t, fetchesOf(node), '>=', 4)
-  t.match([...node.answers.values()].at(-1), { messages: [{ channel: '0:found' }] })
+  t.match([...node.deliveries.values()].at(-1), { messages: [{ channel: '0:found' }] })
   t.end()
 })
 
@@ -276,8 +276,8 @@ test('a read ends when its last subscriber has left', (t) => {
   const [left = {}, staying = {}] = range(2).map(() => node.poll('earliest', ['a']))
   node.hear({ type: 'cancel', subscriber: left })
   node.listen()
-  t.equal(node.answers.get(left), undefined)
-  t.equal(node.answers.get(staying)?.messages.length, 12)
+  t.equal(node.deliveries.get(left), undefined)
+  t.equal(node.deliveries.get(staying)?.messages.length, 12)
   node.hear({ type: 'cancel', subscriber: node.poll('earliest', ['a']) })
   node.listen()
   t.equal(fetchesOf(node), 4)
@@ -310,11 +310,11 @@ test('reads that NATS does not answer make space for the next, and their late pa
   t.equal(node.refusals.size, 0)
   const next = node.poll('earliest', ['a'])
   site.pass(100)
-  t.equal(node.answers.get(next)?.messages.length, 3)
+  t.equal(node.deliveries.get(next)?.messages.length, 3)
   node.line.events.push(...late)
   node.listen()
   t.strictSame(
-    polls.filter((poll) => node.answers.has(poll)),
+    polls.filter((poll) => node.deliveries.has(poll)),
     [],
   )
   t.end()
@@ -371,9 +371,9 @@ test('a poll that finds nothing in the stream waits for the rest of its time', (
   const poll = node.poll({ cursor }, ['a'], { waitMs: 2000 })
   node.listen()
   site.pass(700)
-  t.equal(node.answers.get(poll), undefined)
+  t.equal(node.deliveries.get(poll), undefined)
   site.pass(900)
-  t.strictSame(node.answers.get(poll)?.messages, [])
+  t.strictSame(node.deliveries.get(poll)?.messages, [])
   t.equal(fetchesOf(node), 1)
   t.end()
 })
@@ -459,7 +459,7 @@ test('a full answer still takes a state that replaces one of its own', (t) => {
 })
 
 test('states that have been replaced take no capacity in an answer', (t) => {
-  const { node, send } = begin({ retentionBytes: 1, answerBytes: 2500, channelRetention: ['state=newest'] })
+  const { node, send } = begin({ retentionBytes: 1, deliveryBytes: 2500, channelRetention: ['state=newest'] })
   for (const text of ['x', 'y', 'z']) send(message('state', text.repeat(1000)))
   send(message('a', 'after'))
   t.strictSame(textsOf(node.ask('earliest', ['state', 'a']) ?? missing()), ['z'.repeat(1000), 'after'])
@@ -514,9 +514,9 @@ test('a message that arrives while a read finds nothing is not missed, and does 
     site.pass(100)
     const poll = node.poll(from, ['a'], { waitMs: 60_000 })
     node.listen()
-    t.equal(node.answers.get(poll), undefined)
+    t.equal(node.deliveries.get(poll), undefined)
     send(message('a', 'new'))
-    t.match(node.answers.get(poll), { messages: { length: 1 } })
+    t.match(node.deliveries.get(poll), { messages: { length: 1 } })
   }
   t.end()
 })
@@ -551,7 +551,7 @@ test("a read fetches other channels only for a key, and not for a producer's num
     t.strictSame(readAll(node, 'earliest', ['a']), [...range(5), 'late'])
     return fetchesOf(node)
   }
-  t.equal(fetchesFor({ claim: { user: '', key: 'producer' }, number: 1 }), fetchesFor({}))
+  t.equal(fetchesFor({ dedupKey: { user: '', key: 'producer' }, number: 1 }), fetchesFor({}))
   compare(t, fetchesFor({ key: 'k' }), '>', fetchesFor({}))
   t.end()
 })

@@ -14,15 +14,15 @@ test('a message published on one node is read on every other, in one order', (t)
   one.listen()
   t.match(one.outcomes.get(publisher), { ok: true, replicas: 2, duplicates: [false] })
   site.pass(100)
-  const answer = two.answers.get(waiting)
-  t.strictSame(answer && textsOf(answer), [1])
+  const delivery = two.deliveries.get(waiting)
+  t.strictSame(delivery && textsOf(delivery), [1])
   two.publish([message('a', 2), message('b', 3), message('a', 4)])
   two.listen()
   one.listen()
   t.strictSame(one.texts(['a', 'b']), [1, 2, 3, 4])
   const outcome = one.outcomes.get(publisher)
   const id = outcome?.ok ? outcome.ids[0] : ''
-  t.equal(answer?.cursor, id)
+  t.equal(delivery?.cursor, id)
   const next = one.ask({ cursor: id ?? '' }, ['a'], { limit: 1 })
   t.strictSame(next && textsOf(next), [2])
   t.strictSame(
@@ -75,7 +75,7 @@ test('a heartbeat of a stream names a place in its own tenant', (t) => {
 
 test('a client that leaves before the stream is open does not cancel its publish', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const client = node.poll('now', ['a'], { waitMs: 1000 })
   node.hear({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minReplicas: 1 })
   node.hear({ type: 'cancel', subscriber: client })
@@ -88,7 +88,7 @@ test('a client that leaves before the stream is open does not cancel its publish
 /** A node whose first publish and poll wait for the stream of a new tenant. */
 const waitForStream = () => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const publisher = node.publish(message('a', 1))
   const subscriber = node.poll('earliest', ['a'], { waitMs: 60_000 })
   const failToOpen = (): void => {
@@ -104,7 +104,7 @@ test('requests for a new stream outlast its first failure', (t) => {
   failToOpen()
   site.pass(500)
   t.match(node.outcomes.get(publisher), { ok: true })
-  t.equal(node.answers.get(subscriber)?.messages.length, 1)
+  t.equal(node.deliveries.get(subscriber)?.messages.length, 1)
   t.end()
 })
 
@@ -146,7 +146,7 @@ test('a reading from a replica that lacks the last message skips nothing', (t) =
   while (two.line.events[0]?.type !== 'reading') two.listen(1)
   two.line.events[0] = { ...two.line.events[0], pending: 0 }
   two.listen()
-  t.match(two.answers.get(subscriber), { messages: [{ channel: 'a' }], gap: undefined })
+  t.match(two.deliveries.get(subscriber), { messages: [{ channel: 'a' }], gap: undefined })
   t.equal(two.engine.status(two.now).counters.stream_holes, 0)
   t.end()
 })

@@ -7,10 +7,14 @@ const retentionMs = 15_000
 
 const keyed = (text: unknown, key = 'k'): NewMessage => message('a', text, { key, digest: String(text) })
 
-const publish = (site: SimulatedCluster, seat: SimulatedNode, messages: NewMessage | readonly NewMessage[]) => {
-  const publisher = seat.publish(messages)
+const publish = (
+  site: SimulatedCluster,
+  simulatedNode: SimulatedNode,
+  messages: NewMessage | readonly NewMessage[],
+) => {
+  const publisher = simulatedNode.publish(messages)
   site.pass(200)
-  return seat.outcomes.get(publisher)
+  return simulatedNode.outcomes.get(publisher)
 }
 
 const isNew = { ok: true, duplicates: [false] }
@@ -53,7 +57,7 @@ test('a node with a wrong wall clock keeps messages and keys as long as the othe
     t.match(publish(site, wrong, keyed(1)), isDuplicate, 'read as it came')
     const late = site.start('late', { retentionMs }, aheadMs)
     t.match(publish(site, late, keyed(1)), isDuplicate, 'read at the start')
-    for (const seat of [right, wrong, late]) t.strictSame(seat.texts(), [1])
+    for (const simulatedNode of [right, wrong, late]) t.strictSame(simulatedNode.texts(), [1])
     site.pass(retentionMs)
     t.match(publish(site, late, keyed(1)), isNew, 'the key is free again')
     t.match(publish(site, wrong, keyed(1)), isDuplicate)

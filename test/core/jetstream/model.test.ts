@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import type { Owned } from '../../../src/core/log/record.js'
-import type { Answer } from '../../../src/core/step.js'
+import type { Delivery } from '../../../src/core/step.js'
 import { asRead } from '../../support/pieces.js'
 import { message, textsOf } from '../../support/single-node.js'
 import type { FakeStream } from './fake-log.js'
@@ -27,8 +27,8 @@ class Truth {
   store(stream: FakeStream, seq: number, seen: number, messages: readonly Owned[]): void {
     const keys = this.#keys.get(stream) ?? new Map<string, number>()
     this.#keys.set(stream, keys)
-    for (const { channel, tail, claim } of messages) {
-      const key = claim?.key
+    for (const { channel, tail, dedupKey } of messages) {
+      const key = dedupKey?.key
       const text = Number(/\d+/.exec(tail)?.[0])
       if (key !== undefined && (keys.get(key) ?? 0) > seen) this.repeats.add(text)
       else this.all.push({ stream, channel, text })
@@ -50,15 +50,15 @@ class Follower {
     readonly channels: readonly string[],
   ) {}
 
-  take(answer: Answer): void {
-    this.cursor = answer.cursor
-    if (answer.gap) this.#isFree = true
+  take(delivery: Delivery): void {
+    this.cursor = delivery.cursor
+    if (delivery.gap) this.#isFree = true
     // The next messages belong to another stream, or to one whose end this node has not noticed.
-    if (answer.gap?.reason === 'unknown_cursor') this.#at = 0
-    const texts = textsOf(answer)
+    if (delivery.gap?.reason === 'unknown_cursor') this.#at = 0
+    const texts = textsOf(delivery)
     for (const text of texts) this.#take(Number(text))
     // A gap covers everything that the answer covers, which may be more than its messages.
-    const isLast = answer.messages.at(-1)?.id === answer.cursor
+    const isLast = delivery.messages.at(-1)?.id === delivery.cursor
     if (isLast && texts.some((text) => !this.truth.repeats.has(Number(text)))) this.#isFree = false
   }
 
@@ -152,12 +152,12 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
 class Play {
   readonly site = new SimulatedCluster()
   readonly truth = new Truth()
-  readonly seats: SimulatedNode[] = []
+  readonly simulatedNodes: SimulatedNode[] = []
   readonly followers: Follower[]
   readonly #options: { readonly retentionCount: number }
   /** For each publisher, its texts and the expected results. */
   readonly #published: {
-    readonly seat: SimulatedNode
+    readonly simulatedNode: SimulatedNode
     readonly publisher: object
     readonly messages: readonly Owned[]
   }[] = []
@@ -167,21 +167,21 @@ class Play {
   constructor(retentionCount: number, hasStream: boolean) {
     if (hasStream) this.site.log.stream('main')
     this.#options = { retentionCount }
-    for (let i = 0; i < nodes; i++) this.seats.push(this.#seat(i))
+    for (let i = 0; i < nodes; i++) this.simulatedNodes.push(this.#simulatedNode(i))
     this.site.pass(100)
     const wishes = [['a'], ['a', 'b'], ['c'], ['a', 'b', 'c']]
     this.followers = wishes.map((channels) => new Follower(this.truth, channels))
     for (const follower of this.followers) {
-      const answer = this.seats[0]?.ask('earliest', follower.channels)
-      if (answer) follower.take(answer)
+      const delivery = this.simulatedNodes[0]?.ask('earliest', follower.channels)
+      if (delivery) follower.take(delivery)
     }
     this.#watch()
   }
 
-  #seat(index: number): SimulatedNode {
-    const seat = this.site.seat(`node-${index}-${this.#text}`, this.#options)
-    seat.poll('now', ['a'])
-    return seat
+  #simulatedNode(index: number): SimulatedNode {
+    const simulatedNode = this.site.simulatedNode(`node-${index}-${this.#text}`, this.#options)
+    simulatedNode.poll('now', ['a'])
+    return simulatedNode
   }
 
   /** Records each stored message, whichever stream stores it. */
@@ -200,35 +200,37 @@ class Play {
   make(move: Move): void {
     const { site } = this
     const { log } = site
-    const seat = 'node' in move ? this.seats[move.node] : undefined
+    const simulatedNode = 'node' in move ? this.simulatedNodes[move.node] : undefined
     switch (move.type) {
       case 'publish':
-        if (seat) this.#publish(seat, move)
+        if (simulatedNode) this.#publish(simulatedNode, move)
         break
       case 'read':
-        if (seat) this.#read(seat, this.followers[move.who], move.limit)
+        if (simulatedNode) this.#read(simulatedNode, this.followers[move.who], move.limit)
         break
       case 'listen':
-        seat?.listen(move.count)
+        simulatedNode?.listen(move.count)
         break
       case 'pass':
         site.pass(move.ms)
         break
       case 'lose':
-        seat?.line.events.splice(0, 1)
+        simulatedNode?.line.events.splice(0, 1)
         break
       case 'break':
-        for (const [tenant, { epoch }] of seat?.line.readings ?? [])
-          seat?.hear({ type: 'log', event: { type: 'broken', tenant, epoch, reason: 'it broke' } })
+        for (const [tenant, { epoch }] of simulatedNode?.line.readings ?? [])
+          simulatedNode?.hear({ type: 'log', event: { type: 'broken', tenant, epoch, reason: 'it broke' } })
         break
       case 'cut':
-        if (seat?.line.connected) seat.cut()
-        else seat?.mend()
+        if (simulatedNode?.line.connected) simulatedNode.cut()
+        else simulatedNode?.mend()
         break
       case 'restart':
-        if (!seat) break
-        site.seats.splice(site.seats.indexOf(seat), 1)
-        this.seats[this.seats.indexOf(seat)] = this.#seat(this.seats.indexOf(seat))
+        if (!simulatedNode) break
+        site.simulatedNodes.splice(site.simulatedNodes.indexOf(simulatedNode), 1)
+        this.simulatedNodes[this.simulatedNodes.indexOf(simulatedNode)] = this.#simulatedNode(
+          this.simulatedNodes.indexOf(simulatedNode),
+        )
         break
       case 'purge':
         log.stream('main').purge(Math.floor((log.stream('main').last * move.share) / 100))
@@ -241,7 +243,7 @@ class Play {
       case 'replace':
         log.drop(
           'main',
-          site.seats.map(({ line }) => line),
+          site.simulatedNodes.map(({ line }) => line),
         )
         this.#watch()
         this.truth.isForgetful = true
@@ -251,38 +253,38 @@ class Play {
     }
   }
 
-  #publish(seat: SimulatedNode, { channels, key, originStatus }: Extract<Move, { type: 'publish' }>): void {
-    seat.fates.splice(0)
-    if (originStatus < 2) seat.fates.push(originStatus === 0 ? 'lost' : 'unanswered')
+  #publish(simulatedNode: SimulatedNode, { channels, key, originStatus }: Extract<Move, { type: 'publish' }>): void {
+    simulatedNode.fates.splice(0)
+    if (originStatus < 2) simulatedNode.fates.push(originStatus === 0 ? 'lost' : 'unanswered')
     const keyed = key < 4 ? { key: `k${key}`, digest: `d${key}` } : {}
     const messages = channels.map((name, i) => message(name, spelled(++this.#text), i === 0 ? keyed : {}))
-    this.#published.push({ seat, publisher: seat.publish(asRead(messages)), messages })
+    this.#published.push({ simulatedNode, publisher: simulatedNode.publish(asRead(messages)), messages })
   }
 
-  #read(seat: SimulatedNode, follower: Follower | undefined, limit: number): void {
+  #read(simulatedNode: SimulatedNode, follower: Follower | undefined, limit: number): void {
     if (!follower) return
-    const answer = seat.ask({ cursor: follower.cursor }, follower.channels, { limit })
-    if (answer) follower.take(answer)
+    const delivery = simulatedNode.ask({ cursor: follower.cursor }, follower.channels, { limit })
+    if (delivery) follower.take(delivery)
   }
 
   /** Repairs all faults and lets every subscriber read to the end. */
   end(): string | undefined {
-    for (const seat of this.seats) if (!seat.line.connected) seat.mend()
+    for (const simulatedNode of this.simulatedNodes) if (!simulatedNode.line.connected) simulatedNode.mend()
     this.site.pass(20_000)
     for (const follower of this.followers) {
       const before = this.truth.all.length
-      for (let i = 0; i < before + 5; i++) this.#read(this.seats[i % nodes] as SimulatedNode, follower, 7)
+      for (let i = 0; i < before + 5; i++) this.#read(this.simulatedNodes[i % nodes] as SimulatedNode, follower, 7)
       follower.end()
       if (follower.wrong) return follower.wrong
     }
-    return this.#outcomes() ?? this.seats.flatMap(({ engine }) => engine.audit())[0]
+    return this.#outcomes() ?? this.simulatedNodes.flatMap(({ engine }) => engine.audit())[0]
   }
 
   #outcomes(): string | undefined {
     const texts = new Set(this.truth.all.map(({ text }) => text))
-    for (const { seat, publisher, messages } of this.#published) {
-      const outcome = seat.outcomes.get(publisher)
-      const isAlive = this.seats.includes(seat)
+    for (const { simulatedNode, publisher, messages } of this.#published) {
+      const outcome = simulatedNode.outcomes.get(publisher)
+      const isAlive = this.simulatedNodes.includes(simulatedNode)
       if (!outcome && isAlive) return `no outcome of ${messages[0]?.tail}`
       const stored = messages.map(({ tail }) => texts.has(Number(/\d+/.exec(tail)?.[0])))
       if (outcome?.ok === false && !outcome.unknown && stored.includes(true)) return `${messages[0]?.tail} was refused`
@@ -291,9 +293,10 @@ class Play {
     }
     if (this.truth.isForgetful) return undefined
     const novice = new Follower(this.truth, ['a', 'b', 'c'])
-    const first = this.seats[0]?.ask('earliest', novice.channels)
+    const first = this.simulatedNodes[0]?.ask('earliest', novice.channels)
     if (first) novice.take(first)
-    for (let i = 0; i < this.truth.all.length; i++) this.#read(this.seats[i % nodes] as SimulatedNode, novice, 100)
+    for (let i = 0; i < this.truth.all.length; i++)
+      this.#read(this.simulatedNodes[i % nodes] as SimulatedNode, novice, 100)
     novice.end()
     return novice.wrong
   }

@@ -3,7 +3,7 @@ import { JetStreamLog } from '../../../src/core/jetstream/jetstream-log.js'
 import type { Now } from '../../../src/core/log/lamport-order.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
-import type { Answer, Effect, From, Input, Outcome, Poll, Publish, Subscriber } from '../../../src/core/step.js'
+import type { Delivery, Effect, From, Input, Outcome, Poll, Publish, Subscriber } from '../../../src/core/step.js'
 import { textsOf } from '../../support/single-node.js'
 import { FakeLog, Line } from './fake-log.js'
 
@@ -14,9 +14,9 @@ export class SimulatedNode {
   readonly line = new Line()
   readonly engine: Engine
   readonly outcomes = new Map<object, Outcome>()
-  readonly answers = new Map<object, Answer>()
+  readonly deliveries = new Map<object, Delivery>()
   readonly refusals = new Map<object, { readonly code: string; readonly reason: string }>()
-  readonly told = new Map<object, Answer[]>()
+  readonly told = new Map<object, Delivery[]>()
   readonly stays = new Map<object, string>()
   readonly reports: string[] = []
   /** Whether the node's next publishes get lost. */
@@ -64,11 +64,11 @@ export class SimulatedNode {
         this.site.log.ask(this.line, effect.request, effect.request.type === 'store' ? this.fates.shift() : 'done')
         break
       case 'answer':
-        for (const subscriber of effect.subscribers) this.answers.set(subscriber, effect.answer)
+        for (const subscriber of effect.subscribers) this.deliveries.set(subscriber, effect.delivery)
         break
       case 'push':
         for (const subscriber of effect.subscribers)
-          this.told.set(subscriber, [...(this.told.get(subscriber) ?? []), effect.answer])
+          this.told.set(subscriber, [...(this.told.get(subscriber) ?? []), effect.delivery])
         break
       case 'subscribed':
         this.stays.set(effect.subscriber, effect.cursor)
@@ -116,15 +116,15 @@ export class SimulatedNode {
   }
 
   /** A poll that is answered at once, after the node has heard all events. */
-  ask(from: From, channels: readonly string[], more: Partial<Poll> = {}): Answer | undefined {
+  ask(from: From, channels: readonly string[], more: Partial<Poll> = {}): Delivery | undefined {
     const subscriber = this.poll(from, channels, more)
     this.listen()
-    return this.answers.get(subscriber)
+    return this.deliveries.get(subscriber)
   }
 
   /** Reads answer after answer up to the present. */
-  pages(from: From, channels: readonly string[], more: Partial<Poll> = {}): Answer[] {
-    const pages: Answer[] = []
+  pages(from: From, channels: readonly string[], more: Partial<Poll> = {}): Delivery[] {
+    const pages: Delivery[] = []
     for (let next: From | undefined = from; next; ) {
       const page = this.ask(next, channels, more)
       if (!page) throw new Error('a poll has got no answer')
@@ -141,8 +141,8 @@ export class SimulatedNode {
   }
 
   texts(channels: readonly string[] = ['a']): unknown[] {
-    const answer = this.ask('earliest', channels)
-    return answer ? textsOf(answer) : ['no answer']
+    const delivery = this.ask('earliest', channels)
+    return delivery ? textsOf(delivery) : ['no answer']
   }
 
   cut(reason = 'the line is cut'): void {
@@ -164,12 +164,12 @@ export class SimulatedCluster {
   /** The time that each page of old messages takes. */
   pageMs = 0
   readonly log = new FakeLog(() => this.now.wall)
-  readonly seats: SimulatedNode[] = []
+  readonly simulatedNodes: SimulatedNode[] = []
   #prng = 1
 
   constructor() {
     this.log.onAnnouncement = (announcement) => {
-      for (const { line } of this.seats) if (line.connected) line.events.push({ type: 'heard', announcement })
+      for (const { line } of this.simulatedNodes) if (line.connected) line.events.push({ type: 'heard', announcement })
     }
   }
 
@@ -182,23 +182,23 @@ export class SimulatedCluster {
     return this.#prng / 2147483647
   }
 
-  seat(name: string, options: Partial<CoreOptions> = {}, clockAheadMs = 0): SimulatedNode {
-    const seat = new SimulatedNode(this, name, options, clockAheadMs)
-    this.seats.push(seat)
-    return seat
+  simulatedNode(name: string, options: Partial<CoreOptions> = {}, clockAheadMs = 0): SimulatedNode {
+    const simulatedNode = new SimulatedNode(this, name, options, clockAheadMs)
+    this.simulatedNodes.push(simulatedNode)
+    return simulatedNode
   }
 
   /** A node that has heard all events of the log. */
   start(name: string, options: Partial<CoreOptions> = {}, clockAheadMs = 0): SimulatedNode {
-    const seat = this.seat(name, options, clockAheadMs)
-    seat.poll('now', ['a'])
-    seat.listen()
-    return seat
+    const simulatedNode = this.simulatedNode(name, options, clockAheadMs)
+    simulatedNode.poll('now', ['a'])
+    simulatedNode.listen()
+    return simulatedNode
   }
 
   /** The node stops without a word. */
-  kill(seat: SimulatedNode): void {
-    this.seats.splice(this.seats.indexOf(seat), 1)
+  kill(simulatedNode: SimulatedNode): void {
+    this.simulatedNodes.splice(this.simulatedNodes.indexOf(simulatedNode), 1)
   }
 
   /** Lets time pass while all nodes hear their events. */
@@ -206,9 +206,9 @@ export class SimulatedCluster {
     const end = this.ms + ms
     while (this.ms < end) {
       this.ms = Math.min(end, this.ms + stepMs)
-      for (const seat of this.seats) {
-        seat.hear({ type: 'tick' })
-        seat.listen()
+      for (const simulatedNode of this.simulatedNodes) {
+        simulatedNode.hear({ type: 'tick' })
+        simulatedNode.listen()
       }
     }
   }

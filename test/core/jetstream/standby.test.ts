@@ -13,7 +13,7 @@ const forever = { waitMs: 1e9, isStream: true } as const
 const busySite = (tenants = ['main'], bytes = tenantLimits.standbyBytes) => {
   const site = new SimulatedCluster()
   site.log.messageBytes = bytes / tenants.length
-  const one = site.seat('one')
+  const one = site.simulatedNode('one')
   const subscribers = tenants.map((tenant) => {
     one.publish(message('a', 1, { tenant, key: 'k' }))
     return one.poll('now', ['a'], { ...forever, tenant })
@@ -25,16 +25,16 @@ const busySite = (tenants = ['main'], bytes = tenantLimits.standbyBytes) => {
 /** Lets time pass, during which the node gets no message of its streams. */
 const passWithoutMessages = (site: SimulatedCluster, node: SimulatedNode, ms: number): void => {
   for (const endMs = site.ms + ms; site.ms < endMs; site.ms += 100)
-    for (const seat of site.seats) {
-      seat.hear({ type: 'tick' })
-      if (seat === node) while (node.line.events.length > 0) node.listen(1)
-      else seat.listen()
+    for (const simulatedNode of site.simulatedNodes) {
+      simulatedNode.hear({ type: 'tick' })
+      if (simulatedNode === node) while (node.line.events.length > 0) node.listen(1)
+      else simulatedNode.listen()
     }
 }
 
 test('a starting node refuses clients until it has loaded the tenants of the others', (t) => {
   const { site } = busySite()
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   t.equal(two.engine.ready, false, 'it has not heard the others yet')
   const early = two.publish(message('a', 2))
   passWithoutMessages(site, two, 1500)
@@ -49,7 +49,7 @@ test('a starting node refuses clients until it has loaded the tenants of the oth
 
 test('a running node stands by without refusing its own clients, for as long as the other node has clients', (t) => {
   const { site, one, subscribers } = busySite(['main'], 0)
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   site.pass(1000)
   site.log.messageBytes = tenantLimits.standbyBytes
   while (two.tenants.length === 0 && site.ms < 60_000) passWithoutMessages(site, two, 100)
@@ -69,7 +69,7 @@ test('the sizes of all tenants of a node decide whether others stand by', (t) =>
   const opened = [tenantLimits.standbyBytes - 2, tenantLimits.standbyBytes].map((bytes) => {
     const { site, one } = busySite(['first', 'second'], bytes)
     one.poll('now', ['a'], { ...forever, tenant: 'without-stream' })
-    const two = site.seat('two')
+    const two = site.simulatedNode('two')
     site.pass(1000)
     return two.tenants
   })
@@ -80,7 +80,7 @@ test('the sizes of all tenants of a node decide whether others stand by', (t) =>
 test('standing by leaves capacity for the tenants of own clients', (t) => {
   t.intercept(tenantLimits, 'standbyOpen', { value: 1 })
   const { site } = busySite(['first', 'second'])
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   site.pass(1000)
   t.strictSame(two.tenants, ['first'])
   t.end()
@@ -88,13 +88,13 @@ test('standing by leaves capacity for the tenants of own clients', (t) => {
 
 test('nodes stop standing by when a proxy routes clients by tenant', (t) => {
   const { site, one } = busySite()
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   site.pass(1000)
   two.poll('now', ['a'], { ...forever, tenant: 'other' })
   for (const node of [one, two]) node.hear({ type: 'info', info: { ...noInfo, subscribers: 1 } })
   site.pass(tenantLimits.idleMs + 5000, 1000)
   t.strictSame(two.tenants, ['other'])
-  const three = site.seat('three')
+  const three = site.simulatedNode('three')
   site.pass(1000)
   t.strictSame(three.tenants, [], 'a node with routed clients asks nobody')
   three.publish(message('a', 1, { tenant: 'third' }))
@@ -106,7 +106,7 @@ test('nodes stop standing by when a proxy routes clients by tenant', (t) => {
 test('a stream that no node can read does not keep a node from starting', (t) => {
   const { site } = busySite(['main', 'broken'])
   site.log.leaderless.add('broken')
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   site.pass(outageMs - 5000)
   t.equal(two.engine.ready, false, 'the other node still serves the tenant')
   site.pass(10_000, 500)
@@ -116,7 +116,7 @@ test('a stream that no node can read does not keep a node from starting', (t) =>
 
 test('a starting node that loses the others is not ready before it has loaded their tenants', (t) => {
   const { site, one } = busySite()
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   passWithoutMessages(site, two, 300)
   site.kill(one)
   two.poll('now', ['a'], { tenant: 'other' })
@@ -127,7 +127,7 @@ test('a starting node that loses the others is not ready before it has loaded th
 
 test('a node is not ready while its only tenant takes long to load', (t) => {
   const { site } = busySite(['main'], 0)
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   site.pass(1000)
   const subscriber = two.poll('earliest', ['a'])
   passWithoutMessages(site, two, slowLoadMs)
@@ -135,14 +135,14 @@ test('a node is not ready while its only tenant takes long to load', (t) => {
   passWithoutMessages(site, two, 200)
   t.match(two.engine.status(two.now), { ready: false, unready: /main: .* being loaded/ })
   site.pass(100)
-  t.equal(two.answers.get(subscriber)?.messages.length, 1)
+  t.equal(two.deliveries.get(subscriber)?.messages.length, 1)
   t.end()
 })
 
 test('a node stays ready while it loads a tenant only for another node', (t) => {
   const site = new SimulatedCluster()
   site.log.messageBytes = tenantLimits.standbyBytes
-  const [one, two] = [site.seat('one'), site.seat('two')]
+  const [one, two] = [site.simulatedNode('one'), site.simulatedNode('two')]
   site.pass(tenantLimits.greetingMs + 500)
   one.publish(message('a', 1))
   one.poll('now', ['a'], forever)
@@ -154,7 +154,7 @@ test('a node stays ready while it loads a tenant only for another node', (t) => 
 
 test('a node that cannot reach NATS does not finish its start, and stands by for nobody', (t) => {
   const { site } = busySite()
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   two.cut()
   const announcements: Announcement[] = []
   site.log.onAnnouncement = (announcement) => announcements.push(announcement)
@@ -166,7 +166,7 @@ test('a node that cannot reach NATS does not finish its start, and stands by for
 
 test('a node announces as used only the tenants of its own clients', (t) => {
   const { site } = busySite(['main', 'other'])
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   site.pass(2000)
   two.poll('now', ['a'])
   let used: unknown[] = []

@@ -8,15 +8,15 @@ import { sizeOf } from '../../../src/core/log/block.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { noInfo } from '../../../src/core/status.js'
-import type { Answer, Poll, Subscriber } from '../../../src/core/step.js'
+import type { Delivery, Poll, Subscriber } from '../../../src/core/step.js'
 import { message, messageText, textsOf } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
 const room = 'presence:room'
 const forever = { waitMs: 1e9, isStream: true } as const
 
-const publish = (node: SimulatedNode, tenant: string, payer?: string) => {
-  const publisher = node.publish(message('a', 1, { tenant }), { payer })
+const publish = (node: SimulatedNode, tenant: string, principal?: string) => {
+  const publisher = node.publish(message('a', 1, { tenant }), { principal })
   node.listen()
   return node.outcomes.get(publisher)
 }
@@ -24,18 +24,18 @@ const publish = (node: SimulatedNode, tenant: string, payer?: string) => {
 const join = (node: SimulatedNode, id: string, more: Partial<Poll> = {}): Subscriber =>
   node.poll('now', [room], { ...forever, memberships: [{ channel: room, id, entry: `{"id":"${id}"}` }], ...more })
 
-const countsIn = (answers: readonly (Answer | undefined)[] = []): number[] =>
-  answers.flatMap((answer) => answer?.messages.map((list) => JSON.parse(messageText(list)).count) ?? [])
+const countsIn = (deliveries: readonly (Delivery | undefined)[] = []): number[] =>
+  deliveries.flatMap((delivery) => delivery?.messages.map((list) => JSON.parse(messageText(list)).count) ?? [])
 
 const gaugesOf = (node: SimulatedNode) => node.engine.status(node.now).gauges
 
 test('a node reads only the tenants of its clients, however many there are', (t) => {
   const site = new SimulatedCluster()
-  const [one, two] = [site.seat('one'), site.seat('two')]
+  const [one, two] = [site.simulatedNode('one'), site.simulatedNode('two')]
   for (let i = 0; i < 100; i++) t.equal(publish(one, `tenant-${i}`)?.ok, true)
   site.pass(1000)
   t.strictSame(two.tenants, [])
-  t.strictSame(site.seat('three').tenants, [])
+  t.strictSame(site.simulatedNode('three').tenants, [])
   t.strictSame(two.ask('earliest', ['a'], { tenant: 'tenant-99' })?.messages.length, 1)
   t.strictSame(two.tenants, ['tenant-99'])
   t.end()
@@ -43,16 +43,16 @@ test('a node reads only the tenants of its clients, however many there are', (t)
 
 test('an idle tenant is closed, and has its messages, keys and producers when it is opened again', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
-  const claim = { user: '', key: 'producer', ackedBelow: 1 }
-  const messages = [message('a', 1, { key: 'k' }), message('a', 2, { claim, number: 1 })]
+  const node = site.simulatedNode('one')
+  const dedupKey = { user: '', key: 'producer', ackedBelow: 1 }
+  const messages = [message('a', 1, { key: 'k' }), message('a', 2, { dedupKey, number: 1 })]
   const first = node.publish(messages)
   node.poll('now', ['a'], { ...forever, tenant: 'followed' })
   site.pass(tenantLimits.idleMs + 1000, 500)
   t.strictSame(node.tenants, ['followed'])
   t.strictSame([...node.line.readings.keys()], [])
   t.match(gaugesOf(node), { keys: 0, producers: 0, channels: 0, retained_bytes: 0 })
-  const [again, next] = [node.publish(messages), node.publish(message('a', 3, { claim, number: 2 }))]
+  const [again, next] = [node.publish(messages), node.publish(message('a', 3, { dedupKey, number: 2 }))]
   site.pass(500)
   t.strictSame(node.outcomes.get(again), { ...node.outcomes.get(first), duplicates: [true, true] })
   t.match(node.outcomes.get(next), { ok: true, duplicates: [false] })
@@ -78,28 +78,28 @@ test('a subscriber creates no stream, and misses nothing of the one that a publi
   )
   site.pass(200)
   t.strictSame(
-    [two.answers.get(poll), ...(two.told.get(stream) ?? [])].map((each) => each && textsOf(each)),
+    [two.deliveries.get(poll), ...(two.told.get(stream) ?? [])].map((each) => each && textsOf(each)),
     [[1], [1]],
   )
-  t.equal(two.answers.get(current), undefined, 'a subscriber that has the first message does not get it again')
-  t.match(site.seat('four').ask({ cursor }, ['a']), { messages: { length: 1 }, gap: undefined })
+  t.equal(two.deliveries.get(current), undefined, 'a subscriber that has the first message does not get it again')
+  t.match(site.simulatedNode('four').ask({ cursor }, ['a']), { messages: { length: 1 }, gap: undefined })
   t.end()
 })
 
 test('a user creates and opens a limited number of tenants, and only it is refused', (t) => {
-  const { createdPerPayer, openPerPayer, creationMs } = tenantLimits
+  const { createdPerPrincipal, openPerPrincipal, creationMs } = tenantLimits
   const site = new SimulatedCluster()
-  const node = site.seat('one')
-  for (let i = 0; i < createdPerPayer; i++) t.equal(publish(node, `own-${i}`, 'eve')?.ok, true)
+  const node = site.simulatedNode('one')
+  for (let i = 0; i < createdPerPrincipal; i++) t.equal(publish(node, `own-${i}`, 'eve')?.ok, true)
   t.match(publish(node, 'more', 'eve'), { code: 'too_many_requests', reason: /creates at most/ })
-  const member = join(node, 'eve', { tenant: 'more', subscriber: { payer: 'eve' } })
+  const member = join(node, 'eve', { tenant: 'more', subscriber: { principal: 'eve' } })
   site.pass(2000)
   t.match(node.refusals.get(member), { code: 'too_many_requests' })
-  t.equal(site.log.streams.size, createdPerPayer)
+  t.equal(site.log.streams.size, createdPerPrincipal)
   t.match([publish(node, 'more', 'ann'), publish(node, 'more', 'eve')], [{ ok: true }, { ok: true }])
-  const read = (tenant: string, payer: string) =>
-    node.refusals.get(node.poll('now', ['a'], { tenant, subscriber: { payer } }))
-  for (let i = 0; i < openPerPayer; i++) t.equal(read(`read-${i}`, 'bob'), undefined)
+  const read = (tenant: string, principal: string) =>
+    node.refusals.get(node.poll('now', ['a'], { tenant, subscriber: { principal } }))
+  for (let i = 0; i < openPerPrincipal; i++) t.equal(read(`read-${i}`, 'bob'), undefined)
   t.match(read('further', 'bob'), { code: 'too_many_requests', reason: /opens at most/ })
   t.equal(read('further', 'ann'), undefined)
   site.pass(creationMs + 1, creationMs / 4)
@@ -108,7 +108,7 @@ test('a user creates and opens a limited number of tenants, and only it is refus
 })
 
 test('a node refuses further tenants when it has too many open', (t) => {
-  const node = new SimulatedCluster().seat('one')
+  const node = new SimulatedCluster().simulatedNode('one')
   for (let i = 0; i <= tenantLimits.open; i++) node.poll('now', ['a'], { tenant: `tenant-${i}` })
   t.match([...node.refusals.values()], { length: 1, 0: { code: 'overloaded', limit: 'tenants' } })
   t.end()
@@ -118,7 +118,7 @@ test('each tenant has one announcer, among the nodes that have it open', (t) => 
   const site = new SimulatedCluster()
   const nodes = ['oldest', 'two', 'three'].map((name) => {
     site.pass(10)
-    return site.seat(name)
+    return site.simulatedNode(name)
   })
   const [oldest, two, three] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   join(oldest, 'ann', { tenant: 'other' })
@@ -137,14 +137,14 @@ test('each tenant has one announcer, among the nodes that have it open', (t) => 
 
 test('a tenant that is opened shows no member whose lease has ended meanwhile', (t) => {
   const site = new SimulatedCluster()
-  const [one, two] = [site.seat('one'), site.seat('two')]
+  const [one, two] = [site.simulatedNode('one'), site.simulatedNode('two')]
   join(one, 'ann')
   site.pass(2000)
   site.kill(one)
   site.pass(90_000, 500)
   const watcher = two.poll({ last: 1 }, [room])
   site.pass(2000)
-  t.strictSame(countsIn([two.answers.get(watcher)]), [0])
+  t.strictSame(countsIn([two.deliveries.get(watcher)]), [0])
   t.strictSame(two.tenants, ['main', 'main (presence)'], 'the leases have no leases of their own')
   t.end()
 })
@@ -152,7 +152,7 @@ test('a tenant that is opened shows no member whose lease has ended meanwhile', 
 test('of nodes that load the leases together, only the oldest publishes lists', (t) => {
   for (let phaseMs = 0; phaseMs < 1000; phaseMs += 125) {
     const site = new SimulatedCluster()
-    const nodes = [site.seat('one'), site.seat('two'), site.seat('three')]
+    const nodes = [site.simulatedNode('one'), site.simulatedNode('two'), site.simulatedNode('three')]
     site.pass(2000 + phaseMs, 25)
     const deliver = site.log.onAnnouncement
     const delayed: Announcement[] = []
@@ -171,29 +171,29 @@ test('of nodes that load the leases together, only the oldest publishes lists', 
 
 test('beside another node, a tenant that is opened shows no member whose lease has ended', (t) => {
   const site = new SimulatedCluster()
-  const [one, two] = [site.seat('one'), site.seat('two'), site.seat('three')]
+  const [one, two] = [site.simulatedNode('one'), site.simulatedNode('two'), site.simulatedNode('three')]
   join(one, 'ann')
   site.pass(3000)
   site.kill(one)
   site.pass(90_000, 500)
   const watcher = two.poll({ last: 1 }, [room])
   site.pass(2000)
-  t.strictSame(countsIn([two.answers.get(watcher)]), [0])
+  t.strictSame(countsIn([two.deliveries.get(watcher)]), [0])
   t.end()
 })
 
 test('a node that has just started shows no member whose lease has ended before', (t) => {
   const counts = [61_000, 65_000, 75_000, 110_000, 200_000].flatMap((downMs) => {
     const site = new SimulatedCluster()
-    const one = site.seat('one')
+    const one = site.simulatedNode('one')
     join(one, 'ann')
     site.pass(2000)
     site.kill(one)
     site.pass(downMs, 500)
-    const two = site.seat('two')
+    const two = site.simulatedNode('two')
     const watcher = two.poll({ last: 1 }, [room])
     site.pass(2000)
-    return countsIn([two.answers.get(watcher)])
+    return countsIn([two.deliveries.get(watcher)])
   })
   t.strictSame(counts, [0, 0, 0, 0, 0])
   t.end()
@@ -203,7 +203,7 @@ test('a node that opens a tenant just after an election waits for the leases tha
   for (const isNew of [false, true])
     for (let leaderlessMs = 12_000; leaderlessMs < 16_000; leaderlessMs += 700) {
       const site = new SimulatedCluster()
-      const [idle, node] = [site.seat('idle'), site.seat('one')]
+      const [idle, node] = [site.simulatedNode('idle'), site.simulatedNode('one')]
       const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
       site.pass(15_000, 250)
       node.hear({ type: 'cancel', subscriber: member })
@@ -212,11 +212,11 @@ test('a node that opens a tenant just after an election waits for the leases tha
       join(node, 'ann')
       site.pass(leaderlessMs)
       site.log.leaderless.clear()
-      const opener = isNew ? site.seat('new') : idle
+      const opener = isNew ? site.simulatedNode('new') : idle
       site.pass(100)
       const late = opener.poll({ last: 1 }, [room])
       site.pass(20_000)
-      const counts = countsIn([...(node.told.get(watcher) ?? []), opener.answers.get(late)])
+      const counts = countsIn([...(node.told.get(watcher) ?? []), opener.deliveries.get(late)])
       t.strictSame(counts, [1, 1], `${isNew ? 'a new' : 'an idle'} node after ${leaderlessMs} ms`)
     }
   t.end()
@@ -226,7 +226,7 @@ test('a node that only announces closes the tenant', (t) => {
   const site = new SimulatedCluster()
   const one = site.start('one')
   site.pass(10)
-  const two = site.seat('two')
+  const two = site.simulatedNode('two')
   const member = join(two, 'ann')
   site.pass(2 * tenantLimits.idleMs, 250)
   t.strictSame(one.tenants, [])
@@ -237,7 +237,7 @@ test('a node that only announces closes the tenant', (t) => {
 test('a member is refused if the leases get no stream, and others are served', (t) => {
   const site = new SimulatedCluster()
   site.log.refusals.create.set(leaseTenantOf('main'), 'insufficient storage')
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const [member, other] = [join(node, 'ann'), node.poll('now', ['a'], forever)]
   site.pass(1000)
   t.match(node.refusals.get(member), { code: 'not_ready', reason: /insufficient storage/ })
@@ -253,7 +253,7 @@ test('a member is refused if the leases get no stream, and others are served', (
 
 test('a member whose lease cannot be renewed is refused before it leaves', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
   site.pass(2000)
   site.log.refusals.store.set(leaseTenantOf('main'), 'the stream is sealed')
@@ -266,7 +266,7 @@ test('a member whose lease cannot be renewed is refused before it leaves', (t) =
 
 test('nobody leaves while the leases have no leader', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
   site.pass(15_000, 250)
   node.hear({ type: 'cancel', subscriber: member })
@@ -282,7 +282,7 @@ test('nobody leaves while the leases have no leader', (t) => {
 
 test('a close during an election removes the member long before its lease would end', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const [member, watcher] = [join(node, 'ann'), node.poll('now', [room], forever)]
   site.pass(2000)
   site.log.leaderless.add(leaseTenantOf('main'))
@@ -296,7 +296,7 @@ test('a close during an election removes the member long before its lease would 
 
 test('a node serves subscribers during an election, and refuses them when the stream stays away', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   for (const tenant of ['main', 'other']) publish(node, tenant)
   const stream = node.poll('now', ['a'], forever)
   site.pass(1000)
@@ -322,7 +322,7 @@ test('a node serves subscribers during an election, and refuses them when the st
 
 test('after an outage, a node is ready only when it takes publishes again', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   publish(node, 'main')
   site.pass(1000)
   node.cut()
@@ -409,7 +409,7 @@ test('a node is not ready after a slow reconnection, until it has read what was 
 
 test('subscribers that a proxy routes by tenant are not evened out', (t) => {
   const site = new SimulatedCluster()
-  const [one, two] = [site.seat('one'), site.seat('two')]
+  const [one, two] = [site.simulatedNode('one'), site.simulatedNode('two')]
   const weights = (): unknown[] => {
     site.pass(100)
     for (const node of [one, two])
@@ -428,7 +428,7 @@ test('subscribers that a proxy routes by tenant are not evened out', (t) => {
 
 test('subscribers are refused when their stream fails after that of the leases', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const [member, other] = [join(node, 'ann'), node.poll('now', ['a'], forever)]
   site.pass(2000)
   site.log.leaderless.add(leaseTenantOf('main'))
@@ -442,7 +442,7 @@ test('subscribers are refused when their stream fails after that of the leases',
 test('a member whose lease cannot be stored is refused before a short presence timeout removes it', (t) => {
   const site = new SimulatedCluster()
   const presenceTimeoutMs = 12_000
-  const node = site.seat('one', { presenceTimeoutMs })
+  const node = site.simulatedNode('one', { presenceTimeoutMs })
   const member = join(node, 'ann')
   site.pass(1000)
   site.log.refusals.store.set(leaseTenantOf('main'), 'the disk is full')
@@ -453,7 +453,10 @@ test('a member whose lease cannot be stored is refused before a short presence t
 
 for (const isFull of [false, true])
   test(`a publish looks at no other tenant, ${isFull ? 'also if the memory is full' : 'if there is capacity'}`, (t) => {
-    const node = new SimulatedCluster().seat('one', isFull ? { retentionBytes: 100 * sizeOf(message('a', 1)) } : {})
+    const node = new SimulatedCluster().simulatedNode(
+      'one',
+      isFull ? { retentionBytes: 100 * sizeOf(message('a', 1)) } : {},
+    )
     node.poll('now', ['a'], { tenant: 'idle' })
     for (let i = 0; i < 200; i++) publish(node, 'main')
     // Every loop over the open tenants begins with this call.
@@ -466,7 +469,7 @@ for (const isFull of [false, true])
   })
 
 test('when the memory is full, the largest tenants lose messages in turn', (t) => {
-  const node = new SimulatedCluster().seat('one', { retentionBytes: 240 * sizeOf(message('a', 1)) })
+  const node = new SimulatedCluster().simulatedNode('one', { retentionBytes: 240 * sizeOf(message('a', 1)) })
   const fill = (count: number, ...tenants: string[]): void => {
     for (let i = 0; i < count; i++) for (const tenant of tenants) publish(node, tenant)
   }
@@ -481,7 +484,7 @@ test('when the memory is full, the largest tenants lose messages in turn', (t) =
 })
 
 test('the limit on unconfirmed messages applies to all tenants together', (t) => {
-  const node = new SimulatedCluster().seat('one')
+  const node = new SimulatedCluster().simulatedNode('one')
   publish(node, 'open')
   for (const tenant of ['open', 'next']) node.publish(message('a', 1, { tenant }))
   t.equal(gaugesOf(node).unacknowledged_bytes, 2 * sizeOf(message('a', 1)))
@@ -491,25 +494,25 @@ test('the limit on unconfirmed messages applies to all tenants together', (t) =>
 })
 
 test('trusted clients create and open any number of tenants', (t) => {
-  const node = new SimulatedCluster().seat('one')
-  for (let i = 0; i <= tenantLimits.createdPerPayer; i++) t.equal(publish(node, `own-${i}`)?.ok, true)
-  for (let i = 0; i <= tenantLimits.openPerPayer; i++) node.poll('now', ['a'], { tenant: `read-${i}` })
+  const node = new SimulatedCluster().simulatedNode('one')
+  for (let i = 0; i <= tenantLimits.createdPerPrincipal; i++) t.equal(publish(node, `own-${i}`)?.ok, true)
+  for (let i = 0; i <= tenantLimits.openPerPrincipal; i++) node.poll('now', ['a'], { tenant: `read-${i}` })
   t.equal(node.refusals.size, 0)
   t.end()
 })
 
 test('a user at its limit may still join rooms in the tenants that it has created', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
-  for (let i = 0; i < tenantLimits.createdPerPayer; i++) publish(node, `own-${i}`, 'eve')
-  const member = join(node, 'eve', { tenant: 'own-0', subscriber: { payer: 'eve' } })
+  const node = site.simulatedNode('one')
+  for (let i = 0; i < tenantLimits.createdPerPrincipal; i++) publish(node, `own-${i}`, 'eve')
+  const member = join(node, 'eve', { tenant: 'own-0', subscriber: { principal: 'eve' } })
   site.pass(2000, 250)
   t.strictSame(countsIn(node.told.get(member)), [1])
   t.end()
 })
 
 test('no leases are opened for a tenant that cannot be opened', (t) => {
-  const node = new SimulatedCluster().seat('one')
+  const node = new SimulatedCluster().simulatedNode('one')
   node.cut()
   t.match(node.refusals.get(join(node, 'ann')), { code: 'not_ready', reason: /NATS is unreachable: the line is cut/ })
   t.strictSame(node.tenants, [])
@@ -518,7 +521,7 @@ test('no leases are opened for a tenant that cannot be opened', (t) => {
 
 test('a pattern, too, gets no member whose lease has ended while the tenant was closed', (t) => {
   const site = new SimulatedCluster()
-  const [one, two] = [site.seat('one'), site.seat('two')]
+  const [one, two] = [site.simulatedNode('one'), site.simulatedNode('two')]
   join(one, 'ann')
   site.pass(2000)
   site.kill(one)
@@ -526,15 +529,15 @@ test('a pattern, too, gets no member whose lease has ended while the tenant was 
   const watcher = two.poll({ last: 1 }, [patternName('*')])
   const other = two.poll('now', ['a'])
   site.pass(300)
-  t.strictSame([two.answers.has(other), two.answers.has(watcher)], [true, false], 'other channels do not wait')
+  t.strictSame([two.deliveries.has(other), two.deliveries.has(watcher)], [true, false], 'other channels do not wait')
   site.pass(2000)
-  t.strictSame(countsIn([two.answers.get(watcher)]), [0])
+  t.strictSame(countsIn([two.deliveries.get(watcher)]), [0])
   t.end()
 })
 
 test('a node announces a new stream, and answers a new node, without waiting for its next announcement', (t) => {
   const site = new SimulatedCluster()
-  const one = site.seat('one')
+  const one = site.simulatedNode('one')
   site.pass(1100)
   const deliver = site.log.onAnnouncement
   let count = 0
@@ -549,14 +552,14 @@ test('a node announces a new stream, and answers a new node, without waiting for
     if (one.engine.wakeAt <= site.ms) one.hear({ type: 'tick' })
     return count
   }
-  const causes = [() => site.seat('two'), () => publish(one, 'main'), () => publish(one, 'main')]
-  t.strictSame([...causes, () => site.seats[1]?.mend()].map(countAfter), [1, 1, 0, 0])
+  const causes = [() => site.simulatedNode('two'), () => publish(one, 'main'), () => publish(one, 'main')]
+  t.strictSame([...causes, () => site.simulatedNodes[1]?.mend()].map(countAfter), [1, 1, 0, 0])
   t.end()
 })
 
 test('a node remembers at most 4,096 others, and still hears those that it knows', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const announcements: Announcement[] = []
   site.log.onAnnouncement = (announcement) => announcements.push(announcement)
   site.pass(2000)
@@ -575,7 +578,7 @@ test('a node remembers at most 4,096 others, and still hears those that it knows
 
 test('a tenant stays open while one of its publishes has no outcome', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one', { publishTimeoutMs: 2 * tenantLimits.idleMs })
+  const node = site.simulatedNode('one', { publishTimeoutMs: 2 * tenantLimits.idleMs })
   publish(node, 'main')
   site.log.refusals.store.set('main', 'no capacity')
   const publisher = node.publish(message('a', 2))
@@ -597,19 +600,19 @@ test('a node asks for a tick when a poll ends, in whichever tenant it waits', (t
 
 test('a subscriber that polls twice while its tenant opens gets only the answer to its second poll', (t) => {
   const site = new SimulatedCluster()
-  publish(site.seat('other'), 'main')
-  const node = site.seat('one')
+  publish(site.simulatedNode('other'), 'main')
+  const node = site.simulatedNode('one')
   const subscriber = node.poll('earliest', ['a'])
   node.poll('now', ['a'], { subscriber, waitMs: 60_000 })
   site.pass(1000)
-  t.equal(node.answers.get(subscriber), undefined)
+  t.equal(node.deliveries.get(subscriber), undefined)
   t.equal(gaugesOf(node)['subscribers'], 1)
   t.end()
 })
 
 test('a waiting subscriber that joins a room counts once while the leases are opened', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   publish(node, 'main')
   join(node, 'ann', { subscriber: node.poll('now', ['a'], forever) })
   t.equal(gaugesOf(node)['subscribers'], 1)
@@ -618,7 +621,7 @@ test('a waiting subscriber that joins a room counts once while the leases are op
 
 test('the status of the log has a reason only while the node is not ready', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   t.match(node.engine.status(node.now).log, { reason: /asking the other nodes/ })
   site.pass(1000)
   t.equal('reason' in node.engine.status(node.now).log, false)
@@ -627,7 +630,7 @@ test('the status of the log has a reason only while the node is not ready', (t) 
 
 test('a node is ready immediately after a brief reconnection', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   publish(node, 'main')
   site.pass(1000, 250)
   node.cut()
@@ -650,7 +653,7 @@ test('a node does not look for a stream that another node has not found either',
 test('a dead node with subscribers is no sign that a proxy routes clients by tenant', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = ['one', 'two'].map((tenant) => {
-    const node = site.seat(tenant)
+    const node = site.simulatedNode(tenant)
     node.poll('now', ['a'], { ...forever, tenant })
     node.hear({ type: 'info', info: { ...noInfo, subscribers: 1, weight: 1 } })
     return node
@@ -666,7 +669,7 @@ test('a dead node with subscribers is no sign that a proxy routes clients by ten
 
 test('a node is not ready if its only tenant fails, even if it can still read the leases', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   join(node, 'ann')
   site.pass(2000, 250)
   site.log.leaderless.add('main')

@@ -16,7 +16,7 @@ import {
 } from '../../../src/core/log/block.js'
 import { missing } from '../../../src/core/log/missing.js'
 import { type NewMessage, Piece } from '../../../src/core/log/record.js'
-import type { Answer, From } from '../../../src/core/step.js'
+import type { Delivery, From } from '../../../src/core/step.js'
 import { toPlain } from '../../backend/wire/messages.js'
 import { compare } from '../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -58,11 +58,11 @@ const scripts = fc.record({
 type Script = typeof scripts extends fc.Arbitrary<infer Value> ? Value : never
 
 const readAll = (node: SimulatedNode, names: readonly string[]) => {
-  const pages: Answer[] = []
+  const pages: Delivery[] = []
   for (let from: From | undefined = 'earliest'; from; ) {
-    const answer: Answer = node.answers.get(node.poll(from, names, { limit: 90 })) ?? missing()
-    pages.push(answer)
-    from = answer.more && { cursor: answer.cursor }
+    const delivery: Delivery = node.deliveries.get(node.poll(from, names, { limit: 90 })) ?? missing()
+    pages.push(delivery)
+    from = delivery.more && { cursor: delivery.cursor }
   }
   return pages
 }
@@ -77,10 +77,10 @@ const play = ({ requests, odd, retentionCount }: Script, frameBytes: number) => 
   const sent = [0, 0]
   const asked = requests.map(({ at, count, repeats, pauseMs }, i) => {
     const first = Math.max(0, (sent[i % 2] ?? missing()) - (repeats ?? 0))
-    const claim = { user: '', key: `producer ${i % 2}`, ackedBelow: 0 }
+    const dedupKey = { user: '', key: `producer ${i % 2}`, ackedBelow: 0 }
     const messages = range(count).map((offset) => {
       const number = first + offset
-      const more = { ...odd[number >> 1], ...(repeats !== null && { claim, number }) }
+      const more = { ...odd[number >> 1], ...(repeats !== null && { dedupKey, number }) }
       return message(`c${number % channels.length}`, number, more)
     })
     if (repeats !== null) sent[i % 2] = first + count
@@ -112,23 +112,23 @@ test('a cluster gives the same outcomes, ids, messages and gaps whatever the siz
 
 test('only messages that differ in nothing but channel and payload are joined', (t) => {
   const counts = (messages: readonly NewMessage[], bytesMax = 2 ** 19) => joinMessages(messages, bytesMax).map(countOf)
-  const claim = { user: '', key: 'p' }
+  const dedupKey = { user: '', key: 'p' }
   for (const odd of [
     ...oddities.filter(({ channel }) => !channel),
     { lastValue: { untilMs: 1 } },
-    { claim, number: 1 },
+    { dedupKey, number: 1 },
   ])
     t.strictSame(counts([...batch(2), message('a', 1, odd), ...batch(3)]), [2, 1, 3], Object.keys(odd).join())
-  t.strictSame(counts([0, 1, 3, 4].map((number) => message('a', 1, { claim, number }))), [2, 2])
-  t.strictSame(counts(batch(2, { claim: { ...claim, digest: 1 } })), [1, 1])
+  t.strictSame(counts([0, 1, 3, 4].map((number) => message('a', 1, { dedupKey, number }))), [2, 2])
+  t.strictSame(counts(batch(2, { dedupKey: { ...dedupKey, digest: 1 } })), [1, 1])
   t.strictSame(counts(batch(2, { tail: 'x'.repeat(joinedBytesMax) })), [2])
   t.strictSame(counts(batch(5), 2 * sizeOf(message('c0', 0))), [2, 2, 1])
   t.end()
 })
 
 test('a block that overlaps what a node holds gives exactly the missing records', (t) => {
-  const claim = { user: '', key: 'p' }
-  const records = batch(4).map((each, i) => ({ ...each, claim, number: i, seq: 5 + i, time: 90 + i }))
+  const dedupKey = { user: '', key: 'p' }
+  const records = batch(4).map((each, i) => ({ ...each, dedupKey, number: i, seq: 5 + i, time: 90 + i }))
   const blocks = joinMessages(records, 2 ** 19).map((block) => ({ ...block, seq: 5, time: 90, batchRemaining: 3 }))
   t.strictSame(toPlain(splitAll(blocks)), [{ ...records[0], batchRemaining: 3 }, ...records.slice(1)])
   t.equal(blocksAfter(blocks, 4), blocks)
@@ -197,9 +197,9 @@ test('a full node evicts no more of a run than it must, and shares the loss betw
   publish('cat', 200)
   t.equal(node.gauge('retained_messages'), 1000)
   for (const name of ['ann', 'bob']) {
-    const { answer, texts } = node.poll('earliest', [name], { limit: 1000 })
+    const { delivery, texts } = node.poll('earliest', [name], { limit: 1000 })
     compare(t, Math.abs(texts.length - 400), '<=', 500 * runShare)
-    t.equal(answer?.gap?.reason, 'evicted')
+    t.equal(delivery?.gap?.reason, 'evicted')
   }
   t.strictSame(node.engine.audit(), [])
   t.end()
@@ -226,8 +226,8 @@ test('a subscriber of many channels gets only its own messages, in pages within 
   t.strictSame(node.poll({ cursor }, channels, { limit: 4 }).texts, range(4))
   t.strictSame(node.poll({ cursor }, channels, { bytes: 3 * message('c0', 0).tail.length }).texts, range(3))
   t.strictSame(node.poll({ cursor }, channels, { bytes: 1 }).texts, range(1))
-  t.equal(node.poll({ cursor }, channels, { limit: 19 }).answer?.more, true)
-  t.ok(node.poll({ cursor }, channels, { showsProvenance: true }).answer?.messages.every((each) => each.provenance))
+  t.equal(node.poll({ cursor }, channels, { limit: 19 }).delivery?.more, true)
+  t.ok(node.poll({ cursor }, channels, { showsProvenance: true }).delivery?.messages.every((each) => each.provenance))
   node.publish(message(joinNames(['other', 'c1']), 'shared'))
   t.equal(node.poll({ cursor }, channels).texts.at(-1), 'shared')
   t.end()

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { type Cursor, formatCursor, type OriginMark, parseCursor } from '../../../src/core/log/cursor.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
-import type { Answer, From } from '../../../src/core/step.js'
+import type { Delivery, From } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/verify/prng.js'
 import { compare } from '../../support/compare.js'
 import { fuzz, must } from '../../support/fuzz.js'
@@ -134,23 +134,23 @@ const cursorFor = (node: SingleNode, prng: Prng): string => {
 }
 
 /** All messages that a subscriber gets from this cursor on. */
-const chain = (node: SingleNode, from: From, prng: Prng): readonly Answer[] => {
-  const answers: Answer[] = []
+const chain = (node: SingleNode, from: From, prng: Prng): readonly Delivery[] => {
+  const deliveries: Delivery[] = []
   const limit = prng.whole(1, 5)
   for (let at = from; ; ) {
     node.effects = []
     const asked = node.poll(at, ['a', 'b'], { waitMs: 0, limit })
-    const { answer } = asked
-    if (!answer) {
-      must(asked.refusal === 'bad_cursor' && answers.length === 0, 'refused', asked.refusal, at)
+    const { delivery } = asked
+    if (!delivery) {
+      must(asked.refusal === 'bad_cursor' && deliveries.length === 0, 'refused', asked.refusal, at)
       return []
     }
-    answers.push(answer)
+    deliveries.push(delivery)
     const isPosition = (text: string): boolean => text.length <= lengthMax && twin(text) !== undefined
-    must(answer.cursor.split('..').every(isPosition), 'no cursor', answer.cursor)
-    if (answer.messages.length === 0 && !answer.gap) return answers
-    must(answers.length < 40, 'it never ends', at)
-    at = { cursor: answer.cursor }
+    must(delivery.cursor.split('..').every(isPosition), 'no cursor', delivery.cursor)
+    if (delivery.messages.length === 0 && !delivery.gap) return deliveries
+    must(deliveries.length < 40, 'it never ends', at)
+    at = { cursor: delivery.cursor }
   }
 }
 
@@ -165,12 +165,12 @@ test('a made-up cursor gets existing messages only, each one once', async (t) =>
   await fuzz(t, { short: 200, long: 4000 }, (prng) => {
     const node = nodeOf(prng)
     const text = prng.chance(0.6) ? forged(cursorFor(node, prng), prng) : cursorFor(node, prng)
-    const all = textsOf(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).answer ?? { messages: [], cursor: '' })
+    const all = textsOf(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).delivery ?? { messages: [], cursor: '' })
     if (prng.chance(0.5)) node.pass(prng.below(20_000))
-    const kept = textsOf(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).answer ?? { messages: [], cursor: '' })
-    const answers = chain(node, { cursor: text }, prng)
-    if (twin(text) === undefined) must(answers.length === 0, 'it should be refused', text)
-    const given = answers.flatMap(textsOf)
+    const kept = textsOf(node.poll('earliest', ['a', 'b'], { waitMs: 0 }).delivery ?? { messages: [], cursor: '' })
+    const deliveries = chain(node, { cursor: text }, prng)
+    if (twin(text) === undefined) must(deliveries.length === 0, 'it should be refused', text)
+    const given = deliveries.flatMap(textsOf)
     served += given.length
     must(new Set(given).size === given.length, 'twice', text, given)
     must(
@@ -182,7 +182,7 @@ test('a made-up cursor gets existing messages only, each one once', async (t) =>
     )
     const ahead = seqOf(node, text) > (node.engine.status(node.now).counters.published ?? 0)
     node.publish(message('a', 'next'))
-    const last = answers.at(-1)?.cursor
+    const last = deliveries.at(-1)?.cursor
     const next = last === undefined ? [] : chain(node, { cursor: last }, prng).flatMap(textsOf)
     // A cursor that claims to have read future messages may miss them.
     if (last !== undefined && !ahead) must(next.join() === 'next', 'the next one is not given', text, next)

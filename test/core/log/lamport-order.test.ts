@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { byPlace, Lamport, ticksPerMs } from '../../../src/core/log/lamport-order.js'
+import { byOrderPosition, Lamport, ticksPerMs } from '../../../src/core/log/lamport-order.js'
 import { makeNodeId, parseNodeId } from '../../../src/core/log/node-id.js'
 import { OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
 import { entry, nodeId } from '../../support/single-node.js'
@@ -73,6 +73,9 @@ test('copies of one value sort in the order of the log', (t) => {
   const origin = new OriginLog(nodeId(2), new RecordStore())
   const lastValue = { untilMs: 1, original: { time: 1, origin: { id: nodeId(1) }, seq: 1 } }
   const [first, second] = [entry(origin, 1, 10, 'a', { lastValue }), entry(origin, 2, 20, 'a', { lastValue })]
-  t.strictSame([byPlace(first, second), byPlace(first, first), byPlace(second, first)], [-1, 0, 1])
+  t.strictSame(
+    [byOrderPosition(first, second), byOrderPosition(first, first), byOrderPosition(second, first)],
+    [-1, 0, 1],
+  )
   t.end()
 })

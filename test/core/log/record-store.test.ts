@@ -133,14 +133,14 @@ test('a slab is filled before the next one opens, and a released cell is used ag
 })
 
 test('a record comes out with the fields that it was stored with, and no others', (t) => {
-  const claim = { user: '', key: 'producer' }
+  const dedupKey = { user: '', key: 'producer' }
   const variants: readonly Partial<StampedBlock>[] = [
     {},
     { head: '{"a":1,"message_id":', tail: '}' },
     { publisher: 'ann', attributes: ',"k":1', ttlMs: 5, lastValue: { untilMs: 9 }, batchRemaining: 2 },
-    { claim, number: 5 },
-    { claim, number: 5, since: 2, preceding: 1 },
-    { claim: { ...claim, digest: 1 } },
+    { dedupKey, number: 5 },
+    { dedupKey, number: 5, since: 2, preceding: 1 },
+    { dedupKey: { ...dedupKey, digest: 1 } },
     { tail: '' },
   ]
   for (const variant of variants) {
@@ -162,8 +162,8 @@ test('a record without a payload takes no region', (t) => {
 
 test('a record whose claim has been released is copied without its deduplication state', (t) => {
   const block = { ...message('a', 1), seq: 1, time: 1 }
-  const [entry] = createLog().append({ ...block, claim: { user: '', key: 'p' }, number: 5, since: 2 }, 1, 1, 0)
-  entry.claim = undefined
+  const [entry] = createLog().append({ ...block, dedupKey: { user: '', key: 'p' }, number: 5, since: 2 }, 1, 1, 0)
+  entry.dedupKey = undefined
   t.strictSame(detachBlock(entry.copy(0)), { ...block, ageMs: 0 })
   t.end()
 })
@@ -187,7 +187,7 @@ test('a run ends at a record whose age or claim has changed', (t) => {
     Object.assign(run[2] ?? missing(), change)
     return run[0].runWhile(Number.POSITIVE_INFINITY).length
   }
-  t.strictSame([{}, { bornMs: -5 }, { claim: { user: '', key: 'p' } }].map(lengthWith), [3, 2, 2])
+  t.strictSame([{}, { acceptedAtMs: -5 }, { dedupKey: { user: '', key: 'p' } }].map(lengthWith), [3, 2, 2])
   t.end()
 })
 

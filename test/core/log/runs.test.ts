@@ -13,14 +13,14 @@ const range = (from: number, end: number): number[] => Array.from({ length: end 
 const batch = (from: number, end: number, more?: MessageFields) => range(from, end).map((n) => message('a', n, more))
 
 const produce = (from: number, end: number) => {
-  const claim = { user: '', key: 'producer', ackedBelow: from }
-  return range(from, end).map((number) => message('a', number, { claim, number }))
+  const dedupKey = { user: '', key: 'producer', ackedBelow: from }
+  return range(from, end).map((number) => message('a', number, { dedupKey, number }))
 }
 
 const codeOf = (outcome: Outcome | undefined) => (outcome?.ok ? 'ok' : outcome?.code)
 const idsOf = (outcome: Outcome | undefined) => (outcome?.ok ? outcome.ids : missing())
 const read = (node: SimulatedNode, from: From = 'earliest', limit = 1000) =>
-  node.answers.get(node.poll(from, ['a'], { limit })) ?? missing()
+  node.deliveries.get(node.poll(from, ['a'], { limit })) ?? missing()
 
 const join = (net: SimulatedNetwork, member: SimulatedNode): SimulatedNode => {
   const joiner = net.add('joiner', { founder: false })
@@ -181,8 +181,8 @@ for (const [where, plantBug] of Object.entries(bugsOnTheWayIn))
     plantBug(t)
     t.equal(codeOf(node.publish(produce(0, 5))), 'internal')
     t.equal(codeOf(node.publish(produce(0, 5))), 'ok')
-    const { answer, texts } = node.poll({ cursor }, ['a'])
-    t.equal(answer?.gap?.reason, 'evicted')
+    const { delivery, texts } = node.poll({ cursor }, ['a'])
+    t.equal(delivery?.gap?.reason, 'evicted')
     t.strictSame(texts, range(0, 5))
     t.strictSame(node.engine.audit(), [])
     t.end()
@@ -206,9 +206,9 @@ test('a run that throws when it is copied gives a gap up to its last record', (t
   const ids = idsOf(a.outcomes.get(a.publish(batch(0, 5))))
   a.publish(batch(5, 8))
   plant(t, Entry.prototype, 'copy')
-  const answer = read(join(net, a), { cursor: ids[3] ?? missing() })
-  t.equal(answer.gap?.reason, 'evicted')
-  t.strictSame(textsOf(answer), range(5, 8))
+  const delivery = read(join(net, a), { cursor: ids[3] ?? missing() })
+  t.equal(delivery.gap?.reason, 'evicted')
+  t.strictSame(textsOf(delivery), range(5, 8))
   t.end()
 })
 

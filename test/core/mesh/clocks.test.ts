@@ -145,7 +145,7 @@ test('a subscriber loses nothing when all nodes restart with clocks that were se
   const old = net.start(['a', 'b'])
   agree(t, net, old, 'ahead')
   const [first] = old as [SimulatedNode]
-  const before = first.answers.get(first.poll('now', ['news']))
+  const before = first.deliveries.get(first.poll('now', ['news']))
   for (const node of old) net.kill(node)
   net.wallMs -= 2 * hour
   const nodes = net.start(['a', 'b'])
@@ -156,11 +156,11 @@ test('a subscriber loses nothing when all nodes restart with clocks that were se
     settled(net, node, node.publish(message('news', seen.length)))
     // Nodes that seem to be younger than the view may be news that is on its way: that is no gap for some seconds.
     net.pass(2000)
-    const answer = nodes[1]?.answers.get(nodes[1].poll({ cursor }, ['news']))
-    if (!answer) break
-    cursor = answer.cursor
-    seen.push(...textsOf(answer))
-    if (answer.gap) gaps.push(answer.gap.reason)
+    const delivery = nodes[1]?.deliveries.get(nodes[1].poll({ cursor }, ['news']))
+    if (!delivery) break
+    cursor = delivery.cursor
+    seen.push(...textsOf(delivery))
+    if (delivery.gap) gaps.push(delivery.gap.reason)
   }
   t.strictSame(seen, [0, 1, 2, 3])
   t.strictSame(gaps, ['unknown_cursor'], 'told once')

@@ -23,10 +23,10 @@ const record = (net: SimulatedNetwork, seq: number, aheadMs = 0): StampedBlock =
   time: (net.now.wall + aheadMs) * ticksPerMs + seq,
 })
 
-const batch = (node: SimulatedNode, records: readonly StampedBlock[], row: readonly number[]): RecordBatch => {
+const batch = (node: SimulatedNode, records: readonly StampedBlock[], ackVector: readonly number[]): RecordBatch => {
   const [ballot, proposer] = node.engine.status(node.net.now).view.id.split('.')
   const id = { ballot: Number(ballot), proposer: (proposer ?? '') as typeof view.proposer }
-  return { type: 'batch', view: id, row, first: records[0]?.seq ?? 1, records }
+  return { type: 'batch', view: id, ackVector, first: records[0]?.seq ?? 1, records }
 }
 
 test('a frame that breaks the rules is taken not at all, and costs the link', (t) => {

@@ -36,9 +36,9 @@ const start = (options: Partial<CoreOptions>) => {
 }
 
 const idsOf = (node: SimulatedNode, channel: string): string[] =>
-  node.answers.get(node.poll('earliest', [channel]))?.messages.map(({ id }) => id) ?? []
+  node.deliveries.get(node.poll('earliest', [channel]))?.messages.map(({ id }) => id) ?? []
 
-const tipOf = (node: SimulatedNode): string => node.answers.get(node.poll('now', ['a']))?.cursor ?? ''
+const tipOf = (node: SimulatedNode): string => node.deliveries.get(node.poll('now', ['a']))?.cursor ?? ''
 
 test('a publish that only a minority has accepted is dropped, and answered when its node returns', (t) => {
   const { nodes, a, b, split, heal, send } = start({ quorum: 2 })

@@ -28,12 +28,12 @@ export const useKeyAgain: Scenario = () => {
 
 /** One request of a producer. Each message has its number as text. */
 export const numbered = (from: number, count: number, ackedBelow: number | undefined = from, key = 'p', user = '') => {
-  const claim = { user, key, ackedBelow }
-  return Array.from({ length: count }, (_, i) => message('a', from + i, { claim, number: from + i }))
+  const dedupKey = { user, key, ackedBelow }
+  return Array.from({ length: count }, (_, i) => message('a', from + i, { dedupKey, number: from + i }))
 }
 
 /** A retry by the key that names this number. */
-export const retried = (number: number) => [message('a', number, { claim: { user: '', key: 'p' }, number })]
+export const retried = (number: number) => [message('a', number, { dedupKey: { user: '', key: 'p' }, number })]
 
 /** Sends the requests to one node in turn, and says if it then has other messages than these. */
 const expectStored = (requests: readonly (readonly Owned[])[], wanted: readonly number[]): string | undefined => {

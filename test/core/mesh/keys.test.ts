@@ -50,13 +50,13 @@ test('nodes with other retention times agree on every message', (t) => {
   const b = net.add('b', { retentionMs: 4 * retentionMs, founder: false })
   net.link(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab' && b.engine.ready)
-  const cursor = { cursor: b.answers.get(b.poll('now', ['a']))?.cursor ?? '' }
+  const cursor = { cursor: b.deliveries.get(b.poll('now', ['a']))?.cursor ?? '' }
   t.match(publish(net, a, keyed(1)), isNew)
   t.match(publish(net, b, keyed('long', 'k2')), isNew)
   net.pass(retentionMs)
   t.match(publish(net, b, keyed(1)), isNew, 'what counts is the time of the node that took it')
   t.match(publish(net, a, keyed('long', 'k2')), isDuplicate)
-  t.equal(b.answers.get(b.poll(cursor, ['a']))?.messages.length, 3)
+  t.equal(b.deliveries.get(b.poll(cursor, ['a']))?.messages.length, 3)
   t.end()
 })
 

@@ -17,8 +17,8 @@ const read = (
   cursor: string,
   channels = ['a'],
 ): { texts: unknown[]; cursor: string; gap: string | undefined } => {
-  const answer = node.answers.get(node.poll({ cursor }, channels))
-  return { texts: answer ? textsOf(answer) : [], cursor: answer?.cursor ?? '', gap: answer?.gap?.reason }
+  const delivery = node.deliveries.get(node.poll({ cursor }, channels))
+  return { texts: delivery ? textsOf(delivery) : [], cursor: delivery?.cursor ?? '', gap: delivery?.gap?.reason }
 }
 
 test('three nodes: published on one, read on another, the same order and ids on all', (t) => {
@@ -29,12 +29,12 @@ test('three nodes: published on one, read on another, the same order and ids on 
   net.pass(20)
   const outcomes = publishers.map((publisher, i) => net.nodes[i % 3]?.outcomes.get(publisher))
   t.ok(outcomes.every((outcome) => outcome?.ok && outcome.replicas === 3))
-  t.ok(b.answers.get(waiting)?.messages.length)
+  t.ok(b.deliveries.get(waiting)?.messages.length)
   t.equal(a.texts().length, 6)
   t.strictSame(b.texts(), a.texts())
   t.strictSame(c.texts(), a.texts())
   const ids = (node: SimulatedNode): string[] =>
-    node.answers.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
+    node.deliveries.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
   t.strictSame(ids(a), ids(b))
   const published = outcomes.map((outcome) => (outcome?.ok ? outcome.ids[0] : ''))
   t.strictSame([...published].sort(), [...ids(c)].sort(), 'a publisher is given the id that subscribers see')
@@ -74,7 +74,7 @@ test('a node that joins late answers every cursor that others gave', (t) => {
     node.publish(message(i % 3 ? 'a' : 'b', i))
     if (i % 10) continue
     net.pass(5)
-    cursors.push(a.answers.get(a.poll('now', ['a']))?.cursor ?? '')
+    cursors.push(a.deliveries.get(a.poll('now', ['a']))?.cursor ?? '')
   }
   net.pass(20)
   const c = net.add('c', { founder: false })
@@ -90,7 +90,7 @@ test('a node that joins late answers every cursor that others gave', (t) => {
 test('a new node knows what was evicted before it joined', (t) => {
   const net = new SimulatedNetwork()
   const [a] = net.start(['a', 'b'], { retentionCount: 5 }) as [SimulatedNode, SimulatedNode]
-  const start = a.answers.get(a.poll('now', ['a']))?.cursor ?? ''
+  const start = a.deliveries.get(a.poll('now', ['a']))?.cursor ?? ''
   for (let i = 0; i < 20; i++) a.publish(message('a', i))
   net.pass(20)
   const c = net.add('c', { founder: false, retentionCount: 5 })
@@ -106,7 +106,7 @@ test('after a split, each side gets the other’s messages once, marked as late'
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 'before'))
   net.pass(10)
-  const { cursor } = read(a, a.answers.get(a.poll('earliest', ['x']))?.cursor ?? '')
+  const { cursor } = read(a, a.deliveries.get(a.poll('earliest', ['x']))?.cursor ?? '')
   net.cut(a, b)
   net.until(() => a.view === 'a' && b.view === 'b')
   a.publish(message('a', 'left'))
@@ -120,7 +120,7 @@ test('after a split, each side gets the other’s messages once, marked as late'
   net.until(() => a.view === 'ab' && b.view === 'ab')
   t.strictSame(a.texts(), ['before', 'left', 'right'])
   t.strictSame(b.texts(), a.texts())
-  const late = b.answers.get(b.poll({ cursor: right.cursor }, ['a']))
+  const late = b.deliveries.get(b.poll({ cursor: right.cursor }, ['a']))
   t.strictSame(late && textsOf(late), ['left'])
   t.equal(late?.messages[0]?.late, true)
   t.strictSame(read(a, late?.cursor ?? '').texts, [])
@@ -197,7 +197,7 @@ for (const limit of ['unacknowledged_bytes', 'publish_queue'])
     net.kill(c)
     net.until(() => a.state === 'frozen' || b.state === 'frozen')
     const frozen = a.state === 'frozen' ? a : b
-    const publish = (payer: string) => frozen.outcomes.get(frozen.publish(message('a', 1), { payer }))
+    const publish = (principal: string) => frozen.outcomes.get(frozen.publish(message('a', 1), { principal }))
     for (let i = 0; i < 1000; i++) publish('eve')
     t.match(publish('eve'), { limit })
     t.equal(publish('bo'), undefined)
@@ -327,7 +327,7 @@ test('dead origins are forgotten when no cursor can need them', (t) => {
   const [a, b] = net.start(['a', 'b'], { retentionMs: 1000, maxObserverLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 1))
   net.pass(10)
-  const { cursor } = read(a, a.answers.get(a.poll('earliest', ['x']))?.cursor ?? '')
+  const { cursor } = read(a, a.deliveries.get(a.poll('earliest', ['x']))?.cursor ?? '')
   net.kill(b)
   net.pass(30_000)
   t.match(read(a, cursor).cursor, b.id, 'not before a later message: observers need it to read the new cursors')
@@ -337,12 +337,12 @@ test('dead origins are forgotten when no cursor can need them', (t) => {
   net.pass(1500)
   a.publish(message('a', 2))
   net.pass(10)
-  const answer = a.answers.get(a.poll('earliest', ['a']))
-  t.notMatch(answer?.cursor, b.id)
+  const delivery = a.deliveries.get(a.poll('earliest', ['a']))
+  t.notMatch(delivery?.cursor, b.id)
   t.match(cursor, b.id)
   t.strictSame(
     read(a, cursor),
-    { texts: [2], cursor: answer?.cursor, gap: undefined },
+    { texts: [2], cursor: delivery?.cursor, gap: undefined },
     'and cursors that name them still work',
   )
   t.strictSame(broken(net), [])
@@ -428,7 +428,7 @@ test('a lagging node reports no gap to a subscriber that comes from a faster one
   net.until(() => c.engine.ready)
   c.publish(message('a', 1))
   net.pass(10)
-  const { cursor } = read(c, c.answers.get(c.poll('earliest', ['a']))?.cursor ?? '')
+  const { cursor } = read(c, c.deliveries.get(c.poll('earliest', ['a']))?.cursor ?? '')
   t.match(read(a, cursor), { gap: undefined, texts: { length: 0 } })
   net.pass(6000)
   t.match(read(a, cursor), { gap: 'unknown_cursor' }, 'but if it stays unknown')

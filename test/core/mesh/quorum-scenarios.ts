@@ -78,7 +78,9 @@ export const separateFoundersMeet: Scenario = () => {
   const waiting = newB.poll({ cursor: tipOf(newB) }, ['quiet'], { waitMs: 60_000 })
   for (const other of [newB, newC]) net.mend(a, other)
   net.until(() => newB.view === 'abc')
-  return newB.answers.get(waiting)?.gap ? undefined : 'late messages may follow, but a waiting subscriber gets no gap'
+  return newB.deliveries.get(waiting)?.gap
+    ? undefined
+    : 'late messages may follow, but a waiting subscriber gets no gap'
 }
 
 /** Two clusters of the same size meet, so that neither steps out to copy the other. */
@@ -175,7 +177,7 @@ export const droppedRecordMeetsOldView: Scenario = () => {
   net.until(() => net.nodes.every((node) => node.view === 'abc'))
   net.pass(1000)
   const ids = net.nodes.map((node) =>
-    node.answers
+    node.deliveries
       .get(node.poll('earliest', ['a']))
       ?.messages.map(({ id }) => id)
       .join(),

@@ -73,11 +73,11 @@ export const memberReturns: Scenario = () => {
 
 /** Reads on from a cursor, and says what came. */
 export const read = (node: SimulatedNode, cursor: string, channels = ['a']) => {
-  const answer = node.answers.get(node.poll({ cursor }, channels))
-  return { texts: answer ? textsOf(answer) : [], cursor: answer?.cursor ?? '', gap: answer?.gap?.reason }
+  const delivery = node.deliveries.get(node.poll({ cursor }, channels))
+  return { texts: delivery ? textsOf(delivery) : [], cursor: delivery?.cursor ?? '', gap: delivery?.gap?.reason }
 }
 
-export const tipOf = (node: SimulatedNode): string => node.answers.get(node.poll('now', ['a']))?.cursor ?? ''
+export const tipOf = (node: SimulatedNode): string => node.deliveries.get(node.poll('now', ['a']))?.cursor ?? ''
 
 const retentionMs = 1000
 
@@ -104,7 +104,7 @@ export const silentNodeReturns: Scenario = () => {
   for (const node of [a, b]) net.mend(node, c)
   net.until(() => net.nodes.every((node) => node.view === 'abc'))
   for (const [i, node] of [a, b].entries()) {
-    if (node.answers.has(waiting[i] ?? {})) return 'a waiting subscriber is answered, and nothing came'
+    if (node.deliveries.has(waiting[i] ?? {})) return 'a waiting subscriber is answered, and nothing came'
     for (const cursor of cursors) {
       const { gap } = read(node, cursor)
       if (gap) return `a gap (${gap}) where nothing is missing`
@@ -208,7 +208,7 @@ const sleepsAfter = (beforeMs: number): string | undefined => {
     net.until(() => a.view === 'ab' && b.view === 'ab')
     net.pass(1000)
   }
-  return b.answers.has(waiting) ? 'a waiting subscriber is given old messages again' : undefined
+  return b.deliveries.has(waiting) ? 'a waiting subscriber is given old messages again' : undefined
 }
 
 /** The second time the old messages are evicted before the machine sleeps. */
@@ -231,9 +231,9 @@ export const subscriberWaitsAhead: Scenario = () => {
   net.until(() => a.view === 'ac' && c.view === 'ac')
   if (tipOf(a).includes(b.id)) return 'the dead node is never forgotten'
   a.publish(message('a', 'new'))
-  net.until(() => c.answers.has(waiting))
-  const answer = c.answers.get(waiting)
-  return answer?.gap ? `a gap (${answer.gap.reason}) where nothing is missing` : undefined
+  net.until(() => c.deliveries.has(waiting))
+  const delivery = c.deliveries.get(waiting)
+  return delivery?.gap ? `a gap (${delivery.gap.reason}) where nothing is missing` : undefined
 }
 
 /** A node dies that never published. All later messages are kept. */
@@ -254,7 +254,7 @@ export const silentNodeDies: Scenario = () => {
 }
 
 /** How many lives of a node publish something. */
-const lifeCount = 130
+const incarnationCount = 130
 /** Cursors have capacity for far fewer. */
 const cursorOriginsMax = 90
 
@@ -285,10 +285,11 @@ export const diesOften: Scenario = () => {
   const net = new SimulatedNetwork()
   let [a, b] = net.start(['a', 'b'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode]
   let cursor = tipOf(a)
-  for (let life = 1; life <= lifeCount; life++) {
+  for (let incarnation = 1; incarnation <= incarnationCount; incarnation++) {
     b = liveOn(net, b, a)
     const { texts, gap, cursor: next } = read(a, cursor)
-    if (texts.length !== 1 || gap) return `life ${life}: the subscriber is given ${texts.length} messages, gap ${gap}`
+    if (texts.length !== 1 || gap)
+      return `life ${incarnation}: the subscriber is given ${texts.length} messages, gap ${gap}`
     cursor = next
   }
   a = liveOn(net, a, b)
@@ -303,7 +304,7 @@ export const diesOften: Scenario = () => {
 export const lateLifeMeetsCursor: Scenario = () => {
   const net = new SimulatedNetwork()
   let [a, b, c] = net.start(['a', 'b', 'c'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  for (let life = 1; life <= lifeCount / 2; life++) {
+  for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) {
     const cursor = tipOf(a)
     if (!say(net, a)) return 'a takes no publishes'
     c = liveOn(net, c, a)
@@ -311,7 +312,8 @@ export const lateLifeMeetsCursor: Scenario = () => {
     net.pass(200)
     b = liveOn(net, b, a)
     const { gap, texts } = read(c, cursor)
-    if (gap || texts.length < 2) return `life ${life}: the subscriber is given ${texts.length} messages, gap ${gap}`
+    if (gap || texts.length < 2)
+      return `life ${incarnation}: the subscriber is given ${texts.length} messages, gap ${gap}`
   }
   return undefined
 }
@@ -329,7 +331,7 @@ export const dieOftenApart: Scenario = () => {
   net.until(() => a.view === 'ab' && c.view === 'cd')
   const before = tipOf(a)
   let [left, right] = [b, d]
-  for (let life = 1; life <= lifeCount / 2; life++) {
+  for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) {
     left = liveOn(net, left, a, [c, right])
     right = liveOn(net, right, c, [a, left])
   }
@@ -343,7 +345,7 @@ export const dieOftenApart: Scenario = () => {
       for (const cursor of [...cursors, tipOf(node)]) {
         const { cursor: next, gap, texts } = read(node, cursor)
         if (next === '' || read(node, next).cursor === '') return `${node.name} refuses a cursor of its own`
-        if (cursors.includes(cursor) && !gap && texts.length < lifeCount / 2)
+        if (cursors.includes(cursor) && !gap && texts.length < incarnationCount / 2)
           return `${node.name} gives ${texts.length} messages and tells no gap${settled ? ', later' : ''}`
       }
     }
@@ -434,7 +436,7 @@ export const firstNodeIsRefused: Scenario = () => {
   c.publish(message('a', 'early'))
   const subscriber = c.poll('now', ['a'], { waitMs: 60_000 })
   refuse()
-  if (c.engine.ready || !c.answers.has(subscriber)) return 'a refused node serves alone'
+  if (c.engine.ready || !c.deliveries.has(subscriber)) return 'a refused node serves alone'
   const a = net.add('a', { founder: false })
   net.link(a, c)
   net.until(() => a.engine.ready && c.engine.ready)
@@ -525,7 +527,7 @@ export const joinWhileForgetting: Scenario = () => {
     return joining.engine.ready
   })
   const listIds = (node: SimulatedNode): readonly string[] =>
-    node.answers.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
+    node.deliveries.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
   net.pass(20)
   const known = new Set(listIds(a))
   const other = listIds(joining)
@@ -553,7 +555,7 @@ export const oddRetention: Scenario = () => {
   const [a] = net.start(['a', 'b'], { retentionMs: 1000.5 }) as [SimulatedNode, SimulatedNode]
   let holdMs: number | undefined
   net.lose = (_, __, sent) => {
-    if (sent.type === 'batch') holdMs ??= sent.records[0]?.claim?.holdMs
+    if (sent.type === 'batch') holdMs ??= sent.records[0]?.dedupKey?.holdMs
     return false
   }
   a.publish(message('a', 1, { key: 'k' }))

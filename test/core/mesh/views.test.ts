@@ -58,7 +58,7 @@ test('a subscriber that starts with the last messages after a split gets no olde
   net.mend(a, b)
   net.until(() => a.view === b.view)
   net.pass(1000)
-  const page = a.answers.get(a.poll({ last: 2 }, ['a'], { limit: 1 }))
+  const page = a.deliveries.get(a.poll({ last: 2 }, ['a'], { limit: 1 }))
   t.strictSame(page && textsOf(page), ['first'])
   t.strictSame(read(a, page?.cursor ?? '').texts, ['second'])
   t.end()

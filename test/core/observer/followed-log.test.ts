@@ -87,7 +87,7 @@ test('a commit wakes the waiting subscribers, and a duplicate only moves their c
   const { node, take, read } = start()
   const poll = node.poll('now', ['a'])
   take(ends(0, 0), a, 1, { tail: '' })
-  t.equal(poll.answer, undefined)
+  t.equal(poll.delivery, undefined)
   take(ends(1, 0), a, 2)
   t.strictSame(poll.texts, [2])
   t.strictSame(read().texts, [2])
@@ -101,7 +101,7 @@ test("a message has its source's id, even at an observer that is further on or k
     const observer = start()
     prepare(observer)
     observer.take(before, a, 5, { channel: 'b' })
-    return observer.node.poll('earliest', ['b']).answer?.messages[0]?.id
+    return observer.node.poll('earliest', ['b']).delivery?.messages[0]?.id
   }
   const cases: Parameters<typeof idAfter>[0][] = [
     () => {},
@@ -117,8 +117,8 @@ test("an observer takes over its source's losses, but only for records that it h
   const { begin, take, read } = start()
   for (const seq of [0, 1]) take(ends(seq, 0), a, seq + 1)
   begin(ends(2, 0), { lost: [5, 0] })
-  t.equal(read(cursorAt(1, ends(1, 0))).answer?.gap?.reason, 'evicted')
-  t.equal(read(cursorAt(2, ends(2, 0))).answer?.gap, undefined)
+  t.equal(read(cursorAt(1, ends(1, 0))).delivery?.gap?.reason, 'evicted')
+  t.equal(read(cursorAt(2, ends(2, 0))).delivery?.gap, undefined)
   t.end()
 })
 
@@ -128,7 +128,7 @@ test("an observer takes over its source's time, horizon and dead ends", (t) => {
   const deadEnds = [{ id: b, seq: 0, after: ends(1) }]
   begin(ends(1, 0), { time: timeAt(9), horizon: timeAt(5), deadEnds })
   t.equal(read().cursor, cursorAt(9, ends(1, 0)))
-  t.ok(read(cursorAt(1, ends(1, 0))).answer?.gap)
+  t.ok(read(cursorAt(1, ends(1, 0))).delivery?.gap)
   t.strictSame(observer.tombstones.deadEnds, deadEnds)
   t.end()
 })
@@ -142,8 +142,8 @@ test('copied records wake the waiting subscribers, and bring their floors', (t) 
   const page = { type: 'page', stream: 1, number: 1, previous: 0, remaining: 0, isComplete: true } as const
   observer.staging.add({ ...page, parts: [part] }, a, false)
   begin(ends(2, 0))
-  t.ok(poll.answer)
-  t.match(read(cursorAt(0, ends(0, 0))), { texts: [2], answer: { gap: { reason: 'evicted' } } })
+  t.ok(poll.delivery)
+  t.match(read(cursorAt(0, ends(0, 0))), { texts: [2], delivery: { gap: { reason: 'evicted' } } })
   t.end()
 })
 

@@ -104,9 +104,9 @@ export const restartBeforeFirstCursorMoves: Scenario = () => {
     cursors.map((cursor) => ({ node, subscriber: node.poll({ cursor }, ['a'], { waitMs: 30_000 }) })),
   )
   net.pass(1500)
-  const answers = polls.map(({ node, subscriber }) => node.answers.get(subscriber))
-  if (!answers.every((answer) => answer?.gap)) return 'a message is missing without a gap'
-  const cursor = answers[0]?.cursor ?? ''
+  const deliveries = polls.map(({ node, subscriber }) => node.deliveries.get(subscriber))
+  if (!deliveries.every((delivery) => delivery?.gap)) return 'a message is missing without a gap'
+  const cursor = deliveries[0]?.cursor ?? ''
   if (read(again, cursor).gap) return 'the gap is reported twice'
   net.kill(again)
   net.pass(10_000)
@@ -129,9 +129,9 @@ export const cursorVisitsOldObserver: Scenario = () => {
   const [again] = net.start(['a']) as Three
   again.publish(message('a', 'new'))
   for (const node of [again, observer, again, again]) {
-    const answer = node.answers.get(node.poll({ cursor }, ['a']))
-    if (answer?.gap) return undefined
-    cursor = answer?.cursor ?? ''
+    const delivery = node.deliveries.get(node.poll({ cursor }, ['a']))
+    if (delivery?.gap) return undefined
+    cursor = delivery?.cursor ?? ''
     net.pass(1000)
   }
   return 'a message is missing without a gap'
@@ -190,8 +190,10 @@ export const memberIsCutOff: Scenario = () => {
   net.until(() => c.engine.ready)
   net.pass(1000)
   if (alone.some((publisher) => c.outcomes.get(publisher)?.ok !== false)) return 'it has acknowledged alone'
-  const after = [a, b, c, observer].map((node) => node.answers.get(node.poll({ cursor }, ['a'])))
-  return after.every((answer) => answer && !answer.gap && answer.messages.length === 0) ? undefined : 'late, or a gap'
+  const after = [a, b, c, observer].map((node) => node.deliveries.get(node.poll({ cursor }, ['a'])))
+  return after.every((delivery) => delivery && !delivery.gap && delivery.messages.length === 0)
+    ? undefined
+    : 'late, or a gap'
 }
 
 /** A member returns with a record that is dropped. Of the others, only one has delivered a later message so far. */
@@ -208,7 +210,7 @@ export const memberReturnsDuringPublish: Scenario = () => {
   for (const other of [a, b]) net.mend(c, other)
   net.until(() => members.every(({ view }) => view === 'abc'))
   net.pass(100)
-  const ids = members.map((node) => node.answers.get(node.poll('earliest', ['a']))?.messages[0]?.id)
+  const ids = members.map((node) => node.deliveries.get(node.poll('earliest', ['a']))?.messages[0]?.id)
   return ids.every((id) => id && id === ids[0]) ? undefined : `one message has the ids ${ids.join(', ')}`
 }
 

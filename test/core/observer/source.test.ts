@@ -154,7 +154,7 @@ test('an observer that has fallen behind wakes its subscribers once for many com
   const pushes: number[] = []
   const step = (input: Input): void => {
     for (const effect of observer.engine.step(input, observer.now))
-      if (effect.type === 'push') pushes.push(effect.answer.messages.length)
+      if (effect.type === 'push') pushes.push(effect.delivery.messages.length)
   }
   step({
     type: 'poll',

@@ -274,7 +274,7 @@ test('a stream that starts without a cursor gets the current list, but no other 
   node.effects = []
   node.poll('now', ['a', room, 'presence:empty'], { isStream: true })
   t.strictSame(
-    node.effects.flatMap((each) => (each.type === 'push' ? each.answer.messages[0]?.channel : [])),
+    node.effects.flatMap((each) => (each.type === 'push' ? each.delivery.messages[0]?.channel : [])),
     [room],
   )
   t.end()

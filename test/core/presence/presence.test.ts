@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { upkeepLimits } from '../../../src/core/channels/channels.js'
+import { maintenanceLimits } from '../../../src/core/channels/channels.js'
 import { listBytesMax } from '../../../src/core/presence/rooms.js'
 import { play } from '../../support/play.js'
 import { SingleNode } from '../../support/single-node.js'
@@ -129,8 +129,8 @@ test('a busy room publishes one list a second', (t) => {
 
 test("a state counts twice towards its user's limit, because the cluster keeps a copy of it", (t) => {
   const node = new SingleNode()
-  const states = Array.from({ length: upkeepLimits.withStates / 2 }, (_, i) => stateOf('ann', {}, `${room}${i}`))
-  t.equal(node.publish(states, { payer: 'ann' })?.ok, true)
-  t.match(node.publish(stateOf('ann', {}), { payer: 'ann' }), { limit: 'user_quota' })
+  const states = Array.from({ length: maintenanceLimits.withStates / 2 }, (_, i) => stateOf('ann', {}, `${room}${i}`))
+  t.equal(node.publish(states, { principal: 'ann' })?.ok, true)
+  t.match(node.publish(stateOf('ann', {}), { principal: 'ann' }), { limit: 'user_quota' })
   t.end()
 })

@@ -17,7 +17,7 @@ export const listOf = (
   node: SingleNode,
   channel = room,
 ): { count: number; members?: { id: string; state?: object }[]; joined?: string[] } | undefined => {
-  const tail = node.poll({ last: 1 }, [channel], { waitMs: 0 }).answer?.messages[0]?.tail
+  const tail = node.poll({ last: 1 }, [channel], { waitMs: 0 }).delivery?.messages[0]?.tail
   return tail === undefined ? undefined : JSON.parse(`{${tail}`)
 }
 
@@ -244,7 +244,7 @@ const clusterWithAnn = () => {
   let hasLeft = false
   const watch = (ms: number): string | undefined => {
     for (const endMs = net.ms + ms; net.ms < endMs; net.pass(50))
-      hasLeft ||= a.answers.get(a.poll('now', [room]))?.messages[0]?.tail.includes('"count":0') === true
+      hasLeft ||= a.deliveries.get(a.poll('now', [room]))?.messages[0]?.tail.includes('"count":0') === true
     return hasLeft ? 'Ann leaves' : undefined
   }
   return { net, a, b, c, subscriber, enterAt, watch }
@@ -272,7 +272,7 @@ export const reloadDuringFailure: Scenario = () => {
 /** The list is published again, because subscribers may have had another one, from the other side of a split. */
 export const viewChanges: Scenario = () => {
   const { net, a, b } = clusterWithAnn()
-  const newest = () => a.answers.get(a.poll('now', [room]))?.messages[0]?.tail
+  const newest = () => a.deliveries.get(a.poll('now', [room]))?.messages[0]?.tail
   net.suspend(b)
   net.pass(8000)
   return newest()?.endsWith('"joined":[],"left":[]}') ? undefined : `the list is not repeated: ${newest()}`
@@ -289,6 +289,6 @@ export const founderRestarts: Scenario = () => {
   const a = net.add('a')
   a.poll('now', [room], { isStream: true, memberships: [membership('bob')] })
   net.pass(1900)
-  const lists = a.answers.get(a.poll({ last: 1 }, [room]))?.messages ?? []
+  const lists = a.deliveries.get(a.poll({ last: 1 }, [room]))?.messages ?? []
   return lists.some(({ tail }) => !tail.includes('ann')) ? 'a list without Ann is published' : undefined
 }

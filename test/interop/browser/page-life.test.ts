@@ -12,7 +12,7 @@ import { launchPlain } from './view.js'
 tap.setTimeout(300_000)
 
 /** Far less than the presence timeout of this test, so the node must have seen the connection close. */
-const patienceMs = 40_000
+const waitLimitMs = 40_000
 
 /** Playwright cannot look into a page that has come back from the cache, so the page reports through its status. */
 const pageFor = (node: string, transport: string): string => `<!doctype html>
@@ -45,16 +45,16 @@ test('a page that is left or frozen is in no room, and misses nothing', async (t
       const room = bus.presence('room')
       const shows = (seen: readonly number[], isRestored: boolean) => {
         const text = JSON.stringify({ seen, isRestored })
-        return until(text, () => JSON.stringify(room.members[0]?.state) === text, patienceMs)
+        return until(text, () => JSON.stringify(room.members[0]?.state) === text, waitLimitMs)
       }
       const leaves = async (why: string): Promise<void> => {
         const sinceMs = performance.now()
-        await until(why, () => room.count === 0, patienceMs)
+        await until(why, () => room.count === 0, waitLimitMs)
         t.comment(`${why}: out of the room after ${Math.round(performance.now() - sinceMs)} ms`)
       }
       const subscribers = async () => (await statusOf(node)).gauges['subscribers']
       // A page that stops between two polls has no connection to close, and stays for the presence timeout.
-      const isWaiting = () => until('the page waits', async () => (await subscribers()) === 3, patienceMs)
+      const isWaiting = () => until('the page waits', async () => (await subscribers()) === 3, waitLimitMs)
 
       const page = await browser.newPage()
       const devTools = await page.context().newCDPSession(page)

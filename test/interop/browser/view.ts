@@ -116,8 +116,8 @@ export class View {
   }
 
   /** The classes of a node's element. */
-  async draws(name: string, standing: string): Promise<void> {
-    await this.page.locator(`#picture g.node.${standing}`, { hasText: name }).waitFor()
+  async draws(name: string, health: string): Promise<void> {
+    await this.page.locator(`#picture g.node.${health}`, { hasText: name }).waitFor()
   }
 
   async follow(name: string): Promise<void> {

@@ -5,7 +5,7 @@ import type { Action, Program } from './programs.js'
 const folder = fromRoot('test/interop/client-programs/programs')
 
 /** No program lives longer than this, even if the test is killed. */
-const lifeSeconds = 300
+const lifetimeSeconds = 300
 
 interface Line {
   readonly message?: { readonly n: number }
@@ -39,7 +39,7 @@ export class ClientProcess {
     build: string,
   ) {
     const command = program.command.map((word) => word.replace('BUILD', build))
-    this.#process = spawn('timeout', [String(lifeSeconds), ...command, action, bus, channel], { cwd: folder })
+    this.#process = spawn('timeout', [String(lifetimeSeconds), ...command, action, bus, channel], { cwd: folder })
     this.#ended = new Promise((resolve) => this.#process.once('exit', resolve))
     this.#process.stdout?.setEncoding('utf8').on('data', (text: string) => this.#read(text))
     this.#process.stderr?.setEncoding('utf8').on('data', (text: string) => {

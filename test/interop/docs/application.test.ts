@@ -13,7 +13,7 @@ import { exampleFiles, exampleProject } from './project.js'
 
 tap.setTimeout(240_000)
 
-const patienceMs = 60_000
+const waitLimitMs = 60_000
 
 test('the tutorial shows the files of the application', (t) => {
   const tutorial = read('docs/tutorial.md')
@@ -60,7 +60,7 @@ const startApplication = async (t: Test) => {
       output += text
     })
   const hasStarted = () => output.includes('The application is at') && output.includes('ready: node-1')
-  await until('the application starts', hasStarted, patienceMs).catch((cause) => {
+  await until('the application starts', hasStarted, waitLimitMs).catch((cause) => {
     throw new Error(output, { cause })
   })
   const killNodeAt = (address: string): void => {
@@ -83,7 +83,7 @@ test('two users get everything once, while tokens expire and a node is killed', 
   const browser = await launch(t)
   const logIn = async (name: string): Promise<View> => {
     const view = await View.open(browser, url, { viewport: { width: 390, height: 800 } })
-    view.page.setDefaultTimeout(patienceMs)
+    view.page.setDefaultTimeout(waitLimitMs)
     await view.page.fill('input', name)
     await view.page.click('button')
     await view.shows('.members', new RegExp(name))

@@ -16,7 +16,7 @@ tap.setTimeout(1_200_000)
 
 /** More than `last` reads of a pattern. */
 const users = Number(process.env['CARILLON_OFFLINE_USERS'] ?? 11_000)
-const patienceMs = 300_000
+const waitLimitMs = 300_000
 
 /** Each backend keeps its store in memory, and prints the changes. */
 const programs = (url: string) => ({
@@ -65,7 +65,7 @@ test('a backend learns of every user who goes offline, also while all nodes are 
     startBackend(t, requirePackage('python3'), join(folder, 'offline.py')),
   ]
   const all = (what: string, holds: (backend: (typeof backends)[number]) => boolean) =>
-    until(what, () => backends.every(holds), patienceMs)
+    until(what, () => backends.every(holds), waitLimitMs)
   await all('a user who left before the backend started', ({ leaves }) => leaves.includes('stale'))
 
   // One poll keeps a thousand users present. The recipe looks only at the names of the rooms.

@@ -6,7 +6,7 @@ import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { Cli } from '../../support/cli.js'
 import { fromRoot } from '../../support/paths.js'
-import { patienceMs } from '../../support/started-node.js'
+import { waitLimitMs } from '../../support/started-node.js'
 import { startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
@@ -43,7 +43,7 @@ const prepare = async (t: Test, options: TestOptions = {}) => {
     t.teardown(() => relay.kill())
     return relay
   }
-  const arrival = (order: number) => until(`order ${order} arrives`, () => received.includes(order), patienceMs)
+  const arrival = (order: number) => until(`order ${order} arrives`, () => received.includes(order), waitLimitMs)
   return { node, db, received, startRelay, arrival }
 }
 
@@ -56,7 +56,7 @@ test('two relays are exact through a rollback, a late commit and a bad row', slo
   startRelay()
   startRelay()
   const sessions = "SELECT FROM pg_stat_activity WHERE backend_type = 'client backend'"
-  await until('both relays run', async () => (await db.query(sessions)).rowCount === 4, patienceMs)
+  await until('both relays run', async () => (await db.query(sessions)).rowCount === 4, waitLimitMs)
   const orders = Array.from({ length: 300 }, (_, i) => i + 1)
   await db.query(orders.map(insert).join(''))
   await arrival(300)
@@ -79,7 +79,8 @@ for (const [when, retentionSeconds, expected] of [
     await arrival(2)
     await first.kill()
     await db.query('ROLLBACK')
-    if (retentionSeconds === 1) await until('expiry', () => node.status().gauges['retained_messages'] === 0, patienceMs)
+    if (retentionSeconds === 1)
+      await until('expiry', () => node.status().gauges['retained_messages'] === 0, waitLimitMs)
     startRelay()
     await arrival(3)
     t.strictSame(received, expected)

@@ -13,7 +13,7 @@ import { type ProxyName, startProxy } from './proxy.js'
 
 const apiKey = 'the-key-of-the-backend'
 const shared = { auth: 'jwt', jwtSecret, apiKey, suspectTimeout: 30 } as const
-const patienceMs = 90_000
+const waitLimitMs = 90_000
 
 export const faults = {
   'is full': { maxStreamingConnections: 2 },
@@ -90,7 +90,7 @@ export const serveBesideUnfitNode = async (t: Test, { proxy, fault, users, round
 
   const errors = (): readonly unknown[] => [...failures, ...scripts.flatMap(({ stderr }) => stderr || [])]
   const isOver = (): boolean => errors().length > 0 || readers.every(({ length }) => length >= count)
-  await until('every client has every message', isOver, patienceMs)
+  await until('every client has every message', isOver, waitLimitMs)
   t.strictSame(errors(), [], 'no subscription has ended, and no publish has failed')
   t.equal(new Set(readers.map(String)).size, 1, 'all clients have the same messages')
   const sorted = readers[0]?.toSorted((a, b) => Number(a) - Number(b))

@@ -34,8 +34,8 @@ test('the code in docs/python.md runs with the installed module', async (t) => {
     const withPorts = code.replace(/http:\/\/127\.0\.0\.1:740(\d)/g, (all, digit) => cluster.urls[digit] ?? all)
     writeFileSync(join(folder, files[i] ?? ''), withPorts)
   }
-  const rights = ['--publish', '*', '--subscribe', '*', '--patterns']
-  const { stdout: token } = await runCommand(['token', '--secret-file', join(folder, 'jwt-secret'), ...rights])
+  const permissions = ['--publish', '*', '--subscribe', '*', '--patterns']
+  const { stdout: token } = await runCommand(['token', '--secret-file', join(folder, 'jwt-secret'), ...permissions])
   const installed = join(folder, 'installed')
   const options = { cwd: folder, env: { PATH: '/usr/bin', HOME: folder, PYTHONPATH: installed, CARILLON_TOKEN: token } }
   const python = (file: string) => run(requirePackage('python3'), [file], options)

@@ -8,7 +8,7 @@ import { signToken } from '../../../src/index.js'
 import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
 import { clientAt, startWays, type Way } from '../../support/kinds-of-nodes.js'
-import { askAnew, patienceMs, StartedNode } from '../../support/started-node.js'
+import { askAnew, StartedNode, waitLimitMs } from '../../support/started-node.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
@@ -27,7 +27,7 @@ const get = async <T>(node: { url: string }, path: string): Promise<T> =>
 const publish = (node: { url: string }, channel: string, message: object) =>
   askAnew(portOf(node), '/main/bus/publish', { channel, message }, admin)
 const untilListed = (node: { url: string }, user: string, holds: (list: ClientList) => boolean) =>
-  until(`the list of ${user}`, async () => holds(await get(node, `/clients?user=${user}`)), patienceMs)
+  until(`the list of ${user}`, async () => holds(await get(node, `/clients?user=${user}`)), waitLimitMs)
 
 /** Opens an event stream that reads nothing after the head of the response. */
 const openStream = async (t: { teardown(end: () => unknown): void }, node: { url: string }, sub: string) => {
@@ -89,7 +89,7 @@ test('a slow reader, and a full node', slow, async (t) => {
         await publish(node, 'news', { text: 'x'.repeat(500_000) })
         return holds(await get(node, '/clients?user=slow'))
       },
-      patienceMs,
+      waitLimitMs,
     )
   await floodUntil(({ clients }) =>
     clients.some(({ behind_bytes: behindBytes, behind: isBehind }) => behindBytes > 0 && isBehind),

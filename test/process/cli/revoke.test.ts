@@ -6,7 +6,7 @@ import { signToken } from '../../../src/index.js'
 import { run } from '../../support/cli.js'
 import { embed } from '../../support/embedded.js'
 import { host } from '../../support/free-port.js'
-import { askAnew, patienceMs, StartedNode } from '../../support/started-node.js'
+import { askAnew, StartedNode, waitLimitMs } from '../../support/started-node.js'
 import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
@@ -14,9 +14,9 @@ tap.setTimeout(400_000)
 const slow = { timeout: 180_000 }
 const jwtSecret = 'k'.repeat(32)
 const access = { auth: 'jwt', jwtSecret, secret } as const
-const rights = { subscribe: '*', publish: '*', tenants: '*' }
+const permissions = { subscribe: '*', publish: '*', tenants: '*' }
 const admin = await signToken({ sub: 'ops', admin: true }, jwtSecret)
-const tokenOf = (sub: string, more = {}): Promise<string> => signToken({ sub, ...rights, ...more }, jwtSecret)
+const tokenOf = (sub: string, more = {}): Promise<string> => signToken({ sub, ...permissions, ...more }, jwtSecret)
 
 type Server = { readonly url: string }
 const portOf = ({ url }: Server): number => Number(new URL(url).port)
@@ -62,10 +62,10 @@ test(
     await Promise.all([...subscriptions, clientOf(t, third, bob).subscribe('a', () => {})].map(({ ready }) => ready))
     const countClients = async (): Promise<number> =>
       JSON.parse((await askAnew(third.port, '/clients', undefined, admin)).text).total
-    await until('all are connected', async () => (await countClients()) === 13, patienceMs)
+    await until('all are connected', async () => (await countClients()) === 13, waitLimitMs)
     const startMs = performance.now()
     const revoked = clientOf(t, observer, admin).revoke('eve')
-    await until('only bob is left', async () => (await countClients()) === 1, patienceMs)
+    await until('only bob is left', async () => (await countClients()) === 1, waitLimitMs)
     t.comment(`gone after ${Math.round(performance.now() - startMs)} ms`)
     t.strictSame(await revoked, { answered: ['node-1', 'node-2', 'observer', 'third', 'third worker 1'], missing: [] })
     for (const { done } of subscriptions) await t.rejects(done, { message: /the token was revoked/ })
@@ -102,7 +102,7 @@ test('a ban refuses new tokens until it is lifted, or ends', slow, async (t) => 
   const node = await startNode(t, access)
   const bus = clientOf(t, node, admin)
   const old = await tokenOf('eve')
-  const ageless = sign({ sub: 'eve', ...rights, exp: 4e9 }, Buffer.from(jwtSecret), {})
+  const ageless = sign({ sub: 'eve', ...permissions, exp: 4e9 }, Buffer.from(jwtSecret), {})
   const { ticket } = JSON.parse((await askAnew(portOf(node), '/main/bus/ticket', {}, old)).text)
   for (let i = 0; i < 4; i++) t.equal(await statusOf(node, old), 200)
   await bus.revoke('eve')
@@ -147,7 +147,7 @@ test('only an admin may revoke, and a bad request changes nothing', slow, async 
 })
 
 test('a program revokes the sessions of its embedded node', slow, async (t) => {
-  const node = await embed(t, { listen: `${host}:0`, authenticate: () => ({ sub: 'eve', ...rights }) })
+  const node = await embed(t, { listen: `${host}:0`, authenticate: () => ({ sub: 'eve', ...permissions }) })
   const { body } = await fetch(`${node.url}/main/bus/events?channel=a`)
   const chunks: Uint8Array[] = []
   // The node breaks the stream off after its last event, which `fetch` reports as an error.

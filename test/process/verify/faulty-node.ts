@@ -9,7 +9,7 @@ import type { Now } from '../../../src/core/log/lamport-order.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
 import type { CoreOptions } from '../../../src/core/options.js'
-import type { Answer, Effect, Input, Outcome } from '../../../src/core/step.js'
+import type { Delivery, Effect, Input, Outcome } from '../../../src/core/step.js'
 import { meshOptionsFor } from '../../../src/node/create-node.js'
 import { NodeRuntime } from '../../../src/node/node.js'
 import { clock, random } from '../../../src/runtime/clock.js'
@@ -37,44 +37,46 @@ abstract class Faulty extends Engine {
   }
 
   protected spoil(effect: Effect): Effect {
-    if ((effect.type !== 'answer' && effect.type !== 'push') || effect.answer.messages.length === 0) return effect
-    return { ...effect, answer: this.answer(effect.answer) }
+    if ((effect.type !== 'answer' && effect.type !== 'push') || effect.delivery.messages.length === 0) return effect
+    return { ...effect, delivery: this.answer(effect.delivery) }
   }
 
-  protected answer(answer: Answer): Answer {
-    return answer
+  protected answer(delivery: Delivery): Delivery {
+    return delivery
   }
 }
 
 /** Leaves a message out of an answer, without a gap. */
 class Skipping extends Faulty {
-  protected override answer(answer: Answer): Answer {
-    return answer.messages.some(isLast) || !this.isDue() ? answer : { ...answer, messages: answer.messages.slice(1) }
+  protected override answer(delivery: Delivery): Delivery {
+    return delivery.messages.some(isLast) || !this.isDue()
+      ? delivery
+      : { ...delivery, messages: delivery.messages.slice(1) }
   }
 }
 
 /** Delivers a message twice. */
 class Doubling extends Faulty {
-  protected override answer(answer: Answer): Answer {
-    return this.isDue() ? { ...answer, messages: [...answer.messages.slice(0, 1), ...answer.messages] } : answer
+  protected override answer(delivery: Delivery): Delivery {
+    return this.isDue() ? { ...delivery, messages: [...delivery.messages.slice(0, 1), ...delivery.messages] } : delivery
   }
 }
 
 /** Swaps two messages. Few answers have two, so it does this more often. */
 class Swapping extends Faulty {
-  protected override answer(answer: Answer): Answer {
-    const [first, second, ...rest] = answer.messages
-    return first && second ? { ...answer, messages: [second, first, ...rest] } : answer
+  protected override answer(delivery: Delivery): Delivery {
+    const [first, second, ...rest] = delivery.messages
+    return first && second ? { ...delivery, messages: [second, first, ...rest] } : delivery
   }
 }
 
 /** Changes the bytes of a message. */
 class Altering extends Faulty {
-  protected override answer(answer: Answer): Answer {
-    const [first, ...rest] = answer.messages
+  protected override answer(delivery: Delivery): Delivery {
+    const [first, ...rest] = delivery.messages
     return first && this.isDue()
-      ? { ...answer, messages: [{ ...first, tail: first.tail.replace('"pad"', '"pat"') }, ...rest] }
-      : answer
+      ? { ...delivery, messages: [{ ...first, tail: first.tail.replace('"pad"', '"pat"') }, ...rest] }
+      : delivery
   }
 }
 

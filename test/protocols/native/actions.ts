@@ -1,5 +1,5 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import type { Answer, Poll } from '../../../src/core/step.js'
+import type { Delivery, Poll } from '../../../src/core/step.js'
 import type { ResultHandler } from '../../../src/http/bus.js'
 import { BusRequest, type PublishCommand } from '../../../src/http/bus-request.js'
 import type { Connection } from '../../../src/http/connections/connection.js'
@@ -16,7 +16,7 @@ class KeptRequest extends BusRequest {
   command: PollCommand | PublishCommand | undefined
   readonly session = {}
 
-  override get payer(): string {
+  override get principal(): string {
     return ''
   }
 
@@ -24,7 +24,7 @@ class KeptRequest extends BusRequest {
     this.command = command
   }
 
-  deliver(_: Answer, format: PollFormat): void {
+  deliver(_: Delivery, format: PollFormat): void {
     this.command = { ...(this.command as Poll), format }
   }
 
@@ -44,7 +44,7 @@ export const commandOf = <Command extends PollCommand | PublishCommand>(
     ;(poll.subscriber as ResultHandler).settle({
       type: 'answer',
       subscribers: [],
-      answer: { messages: [], cursor: '' },
+      delivery: { messages: [], cursor: '' },
     })
   }
   const context = { options, bus: { step }, workQueue: {} } as unknown as RequestContext

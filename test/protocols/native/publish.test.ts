@@ -64,7 +64,7 @@ test('whatever the object, only its id is set', (t) => {
       const shown = filled(accepted, 'the id')
       t.ok(accepted.head === '' || accepted.head.endsWith('"message_id":'))
       t.strictSame(JSON.parse(shown), { ...JSON.parse(sent), message_id: 'the id' })
-      t.equal(accepted.claim !== undefined, ownId !== undefined)
+      t.equal(accepted.dedupKey !== undefined, ownId !== undefined)
     }),
     { numRuns: 200 },
   )
@@ -72,29 +72,29 @@ test('whatever the object, only its id is set', (t) => {
 })
 
 test('the key is the header, the field, or the id that the message brings', (t) => {
-  t.equal(parsed(one('{}')).claim?.key, undefined)
-  t.equal(parsed(one('{}')).claim?.digest, undefined)
-  t.equal(parsed(one('{}'), 'h').claim?.key, 'h')
-  t.equal(parsed(one('{}', ',"key":"k"')).claim?.key, 'k')
-  t.equal(parsed(one('{}', ',"key":"k"'), 'k').claim?.key, 'k')
-  t.equal(parsed(one('{"message_id":"m"}')).claim?.key, 'm')
-  t.equal(parsed(one('{"message_id":"m"}', ',"key":"k"')).claim?.key, 'k')
+  t.equal(parsed(one('{}')).dedupKey?.key, undefined)
+  t.equal(parsed(one('{}')).dedupKey?.digest, undefined)
+  t.equal(parsed(one('{}'), 'h').dedupKey?.key, 'h')
+  t.equal(parsed(one('{}', ',"key":"k"')).dedupKey?.key, 'k')
+  t.equal(parsed(one('{}', ',"key":"k"'), 'k').dedupKey?.key, 'k')
+  t.equal(parsed(one('{"message_id":"m"}')).dedupKey?.key, 'm')
+  t.equal(parsed(one('{"message_id":"m"}', ',"key":"k"')).dedupKey?.key, 'k')
   t.equal(
-    parsed(one('{}'), 'clé').claim?.key,
-    parsed(one('{}', ',"key":"clé"')).claim?.key,
+    parsed(one('{}'), 'clé').dedupKey?.key,
+    parsed(one('{}', ',"key":"clé"')).dedupKey?.key,
     'a header is UTF-8 as a body is',
   )
-  t.equal(parsed(one('{}'), '__proto__').claim?.key, '__proto__')
+  t.equal(parsed(one('{}'), '__proto__').dedupKey?.key, '__proto__')
   t.end()
 })
 
 test('the digest differs for another body or channel only', (t) => {
-  const digest = parsed(one('{"a":1}'), 'k').claim?.digest
+  const digest = parsed(one('{"a":1}'), 'k').dedupKey?.digest
   t.type(digest, 'number')
-  t.equal(parsed(one('{"a":1}'), 'other').claim?.digest, digest)
-  t.equal(parsed('{ "message":{"a":1}, "channel":"\\u0061" }', 'k').claim?.digest, digest)
-  t.not(parsed(one('{"a":2}'), 'k').claim?.digest, digest)
-  t.not(parsed('{"channel":"b","message":{"a":1}}', 'k').claim?.digest, digest)
+  t.equal(parsed(one('{"a":1}'), 'other').dedupKey?.digest, digest)
+  t.equal(parsed('{ "message":{"a":1}, "channel":"\\u0061" }', 'k').dedupKey?.digest, digest)
+  t.not(parsed(one('{"a":2}'), 'k').dedupKey?.digest, digest)
+  t.not(parsed('{"channel":"b","message":{"a":1}}', 'k').dedupKey?.digest, digest)
   t.end()
 })
 
@@ -107,7 +107,7 @@ test('terms of one publish and of many', (t) => {
   const many = read(`{"messages":[${one('{"n":1}', ',"key":"k1"')},${one('{"n":2}')}],"min_replicas":2}`)
   t.match(many, { ack: 'all', minReplicas: 2 })
   t.strictSame(
-    many.messages.map((each) => each.claim?.key),
+    many.messages.map((each) => each.dedupKey?.key),
     ['k1', undefined],
   )
   t.strictSame(
@@ -173,7 +173,7 @@ test('notify makes the message that Tryton shows', (t) => {
     filled(full, 'i'),
     '{"message_id":"i","type":"notification","title":"T \\u00e9\\ud800","body":"B","priority":3}',
   )
-  t.equal(full.claim?.key, 'k')
+  t.equal(full.dedupKey?.key, 'k')
   const least = toNewMessage('{"title":"","user":"7","client":null,"body":null,"priority":null}')
   t.equal(least.channel, 'user:7')
   t.equal(filled(least, 'i'), '{"message_id":"i","type":"notification","title":"","body":null,"priority":1}')

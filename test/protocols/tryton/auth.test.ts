@@ -131,15 +131,15 @@ test('a session reads and does not publish; a server with the token does both', 
   t.equal(codeOf(await server.post('/tryton/bus/notify', '{"title":"t","user":1}', [session()])), 'forbidden')
   t.equal(server.bus.publishes.length, 0)
   t.equal((await server.post('/tryton/bus/publish', message, ['Authorization: Bearer b-token'])).status, 401)
-  const right = ['Authorization: bearer   a-token-without-blanks']
+  const permission = ['Authorization: bearer   a-token-without-blanks']
   const guard = createAuthenticator(
     { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}` },
     { secrets: [], apiKeys: ['other', 'a-token-without-blanks'] },
     () => {},
   )
   const second = await TestServer.set(t, {}, guard)
-  t.equal((await second.post('/tryton/bus/publish', message, right)).status, 200)
-  t.strictSame(await channelsOf(second, right, '{"channels":["user:1","user:2"]}'), ['user:1', 'user:2'])
+  t.equal((await second.post('/tryton/bus/publish', message, permission)).status, 200)
+  t.strictSame(await channelsOf(second, permission, '{"channels":["user:1","user:2"]}'), ['user:1', 'user:2'])
 })
 
 const crowd = async (server: TestServer, size: number, header: string): Promise<readonly RawConnection[]> => {

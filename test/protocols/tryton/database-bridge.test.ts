@@ -50,7 +50,7 @@ test('without the package pg, the error says what to install', async (t) => {
 })
 
 const keysOf = ({ bus }: Scene): readonly unknown[] =>
-  bus.publishes.flatMap(({ messages }) => messages.map(({ claim }) => claim?.key))
+  bus.publishes.flatMap(({ messages }) => messages.map(({ dedupKey }) => dedupKey?.key))
 
 const listening = (all: Scene): Promise<boolean> =>
   until('it listens', () => all.feed.status.state === 'listening' && all.postgres.listeners === 1)
@@ -66,7 +66,7 @@ test('a notification is published byte for byte, with its id as the key', async 
   )
   await until('published', () => bus.publishes.length === 1)
   const [message] = bus.publishes[0]?.messages ?? []
-  t.match(message, { tenant: 'my site', channel: 'user:1', claim: { key: 'm-1' } })
+  t.match(message, { tenant: 'my site', channel: 'user:1', dedupKey: { key: 'm-1' } })
   t.match(message, { head: '{"type":"notification","title":"\\u00e9","message_id":', tail: ',"n":1.0}' })
   t.match(bus.publishes[0], { ack: 'all', minReplicas: 1 })
   t.match(feed.status, { state: 'listening', heard: 1, published: 1, losses: 0 })

@@ -46,7 +46,7 @@ const scene = (options: Partial<PublishQueueOptions> = {}): Scene => {
 }
 
 const batches = ({ bus }: Scene): readonly string[] =>
-  bus.publishes.map(({ messages }) => messages.map(({ claim }) => claim?.key).join(' '))
+  bus.publishes.map(({ messages }) => messages.map(({ dedupKey }) => dedupKey?.key).join(' '))
 
 test('sends one publish at a time, with all messages that arrived meanwhile', (t) => {
   const all = scene({ batch: 3 })
@@ -91,7 +91,7 @@ test('a message that is always refused delays no other', (t) => {
   const judge = ({ messages }: Publish): Outcome => {
     const ids = messages.map(() => 'id')
     const duplicates = messages.map(() => false)
-    return messages.some(({ claim }) => claim?.key === 'bad')
+    return messages.some(({ dedupKey }) => dedupKey?.key === 'bad')
       ? failed('key_conflict')
       : { ok: true, replicas: 1, ids, duplicates }
   }

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { earlyLimits } from '../../../src/core/admission.js'
-import { completeClaims, holdersMax } from '../../../src/core/channels/claims.js'
+import { completeDedupKeys, dedupRecordsMax } from '../../../src/core/channels/dedup-keys.js'
 import { formatId } from '../../../src/core/log/cursor.js'
 import type { Owned } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
@@ -30,7 +30,7 @@ const start = (options: Partial<CoreOptions> = {}, names = ['a']) => {
   return { net, nodes, send, publish, node: nodes[0] }
 }
 
-const keyed = (key: string, user = '') => [message('a', key, { claim: { user, key, digest: 1 } })]
+const keyed = (key: string, user = '') => [message('a', key, { dedupKey: { user, key, digest: 1 } })]
 
 const idsOf = (outcome: Outcome | undefined): readonly string[] => (outcome?.ok ? outcome.ids : [])
 
@@ -100,8 +100,8 @@ test('a request that overtakes the previous one waits for it at any node, for a 
 
 test('a producer that skips numbers keeps a limited number of holders', (t) => {
   const { node, send } = start()
-  for (let i = 0; i < holdersMax + 10; i++) send(numbered(2 * i, 1))
-  t.equal(node.status.gauges['producers'], holdersMax)
+  for (let i = 0; i < dedupRecordsMax + 10; i++) send(numbered(2 * i, 1))
+  t.equal(node.status.gauges['producers'], dedupRecordsMax)
   t.equal(isRepeat(send(retried(0))()), false, 'the lowest numbers are forgotten')
   t.equal(isRepeat(send(retried(0))()), true, 'but not the latest message')
   t.end()
@@ -189,7 +189,7 @@ for (const bytes of [1, 1000, 99_700])
   test(`early requests of ${bytes} bytes leave capacity for those of other publishers`, (t) => {
     const { send, publish } = start({ unacknowledgedBytes: 100_000 / earlyLimits.bytesShare })
     const sendEarly = (publisher: string, text: string) =>
-      send([message('a', text, { publisher, claim: { user: publisher, key: 'p', ackedBelow: 0 }, number: 1 })])
+      send([message('a', text, { publisher, dedupKey: { user: publisher, key: 'p', ackedBelow: 0 }, number: 1 })])
     for (let i = 0; i < earlyLimits.count; i++) sendEarly('eve', 'x'.repeat(bytes))
     const second = sendEarly('bob', 'x'.repeat(1000))
     publish(numbered(0, 1, 0, 'p', 'bob'))
@@ -318,17 +318,17 @@ test('a key that has long expired makes no duplicate at the commit, even if no s
 test('a settled number stays refused after a retry that says nothing about settled numbers', (t) => {
   const store = new TestStore()
   for (const each of [...numbered(0, 1), ...numbered(1, 1), ...retried(2)]) store.add(each)
-  t.match(store.channels.claims.find(retried(0)[0] as Owned, 0), { conflict: { reason: /acked_below/ } })
+  t.match(store.channels.dedupKeys.find(retried(0)[0] as Owned, 0), { conflict: { reason: /acked_below/ } })
   t.end()
 })
 
 test('a request needs one holder, and releases the holders of the requests that it settles', (t) => {
   const store = new TestStore()
-  const holders = [numbered(0, 3), numbered(3, 3, 0), numbered(6, 3)].map((request) => {
+  const dedupRecords = [numbered(0, 3), numbered(3, 3, 0), numbered(6, 3)].map((request) => {
     for (const each of request) store.add(each)
-    return store.usage.budgets.producers.holders
+    return store.usage.budgets.producers.dedupRecords
   })
-  t.strictSame(holders, [1, 2, 1])
+  t.strictSame(dedupRecords, [1, 2, 1])
   t.end()
 })
 
@@ -338,7 +338,7 @@ test('a repeat gets its own id although a message of another node has come betwe
   const id = formatId(store.add(first)[0])
   store.add(message('a', 0), { origin: store.other, time: 1 })
   store.add(second)
-  t.equal(store.channels.claims.find(first, 0)?.id, id)
+  t.equal(store.channels.dedupKeys.find(first, 0)?.id, id)
   t.end()
 })
 
@@ -348,18 +348,18 @@ test('a key expires on time behind more retained messages than one step can pass
   store.add(blockOn(times(100, () => 'a')))
   store.sweep()
   store.add(blockOn(times(25, () => 'a')))
-  store.add(message('a', 0, { claim: { user: '', key: 'k', digest: 1, holdMs: 1000 } }))
+  store.add(message('a', 0, { dedupKey: { user: '', key: 'k', digest: 1, holdMs: 1000 } }))
   for (let i = 0; i < 3; i++) store.sweep(12_000)
-  t.strictSame([budgets.keys.holders, eviction.isBehind], [0, false])
+  t.strictSame([budgets.keys.dedupRecords, eviction.isBehind], [0, false])
   t.end()
 })
 
 test('the messages of one request still share their claim after the node has completed it', (t) => {
-  const complete = completeClaims(7, 1000)
-  const claim = { user: 'ann', key: 'p', digest: undefined, ackedBelow: 3 }
-  const completed = complete(claim)
-  t.strictSame(completed, { ...claim, keyCheckedUpTo: 7, holdMs: 1000 })
-  t.equal(complete(claim), completed)
+  const complete = completeDedupKeys(7, 1000)
+  const dedupKey = { user: 'ann', key: 'p', digest: undefined, ackedBelow: 3 }
+  const completed = complete(dedupKey)
+  t.strictSame(completed, { ...dedupKey, keyCheckedUpTo: 7, holdMs: 1000 })
+  t.equal(complete(dedupKey), completed)
   t.equal(complete(undefined), undefined)
   t.end()
 })

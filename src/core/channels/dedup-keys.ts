@@ -17,9 +17,9 @@ import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { Block, Claim, NewMessage } from '../log/record.js'
+import type { Block, DedupKey, NewMessage } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
-import type { ClaimAccount, ClaimBudget, Holders } from './claim-budget.js'
+import type { DedupAccount, DedupQuota, DedupRecords } from './dedup-quota.js'
 import type { Eviction } from './eviction.js'
 
 /**
@@ -32,7 +32,7 @@ const graceMs = 10_000
  * The maximum number of holders that remember which sequence numbers one producer has used. A producer comes near it
  * only if it skips numbers, or never confirms that it has received its results.
  */
-export const holdersMax = 4096
+export const dedupRecordsMax = 4096
 
 /** The result of finding a duplicate: the message that was stored first. */
 export interface Repeat {
@@ -50,9 +50,9 @@ export interface Repeat {
  */
 const searchedMax = 16
 
-interface ClaimsContext {
+interface DedupContext {
   readonly orderedLog: OrderedLog
-  readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
+  readonly budgets: { readonly keys: DedupQuota; readonly producers: DedupQuota }
   /** How long an idempotency key is remembered if its record gives no time of its own, as on JetStream. */
   readonly holdMs: number
 }
@@ -61,41 +61,41 @@ interface ClaimsContext {
  * Detects duplicate publishes in one message store, by remembering idempotency keys and the sequence numbers of
  * producers.
  */
-export class Claims {
-  readonly #context: ClaimsContext
+export class DedupKeys {
+  readonly #context: DedupContext
   /** For each origin, the sequence number up to which its holders have expired. */
   readonly #expiredUpTo = new WeakMap<OriginLog, number>()
-  /** The last result of `#findAccount`. The messages of a producer's request share one `Claim`, and so one lookup. */
-  #recent: { readonly claim: Claim; readonly account: ClaimAccount } | undefined
-  /** The producer's `Claim` that `hold` saw last. A different object means that a new request begins. */
-  #lastHeld: Claim | undefined
+  /** The last result of `#findAccount`. The messages of a producer's request share one `DedupKey`, and so one lookup. */
+  #recent: { readonly dedupKey: DedupKey; readonly account: DedupAccount } | undefined
+  /** The producer's `DedupKey` that `hold` saw last. A different object means that a new request begins. */
+  #lastHeld: DedupKey | undefined
 
-  constructor(context: ClaimsContext) {
+  constructor(context: DedupContext) {
     this.#context = context
   }
 
   /** True if the producer's message with this sequence number is already stored. */
-  has(tenant: string, claim: Claim, number: number): boolean {
-    return this.#cover(tenant, claim, number) !== undefined
+  has(tenant: string, dedupKey: DedupKey, number: number): boolean {
+    return this.#cover(tenant, dedupKey, number) !== undefined
   }
 
   /**
    * True if neither this message nor a later one of its producer can be a duplicate, so that a whole block needs no
    * further check.
    */
-  areNew({ tenant, claim, number = 0 }: Block | Entry): boolean {
-    if (!claim) return true
-    if (claim.ackedBelow === undefined) return false
-    const cells = listCells(this.#findAccount(tenant, claim).claims.get(claim.key))
+  areNew({ tenant, dedupKey, number = 0 }: Block | Entry): boolean {
+    if (!dedupKey) return true
+    if (dedupKey.ackedBelow === undefined) return false
+    const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
     return this.#search(cells, number) === cells.length
   }
 
   /** Returns the stored message of which a new message is a duplicate, or undefined if it is new. */
   find(message: NewMessage, nowMs: number): Repeat | undefined {
-    const { tenant, claim, number = 0 } = message
-    const holder = claim && this.#cover(tenant, claim, number)
-    if (!claim || !holder || this.#isOver(holder, nowMs)) return undefined
-    return this.#describe(holder, claim, message)
+    const { tenant, dedupKey, number = 0 } = message
+    const dedupRecord = dedupKey && this.#cover(tenant, dedupKey, number)
+    if (!dedupKey || !dedupRecord || this.#isOver(dedupRecord, nowMs)) return undefined
+    return this.#describe(dedupRecord, dedupKey, message)
   }
 
   /**
@@ -103,11 +103,11 @@ export class Claims {
    * is kept to remember its idempotency key or producer number.
    */
   admit(entry: Entry, nowMs: number): Repeat | undefined {
-    const { tenant, claim, number } = entry
-    if (!claim) return undefined
-    const holder = this.#cover(tenant, claim, number)
-    if (holder && holder.time > (claim.keyCheckedUpTo ?? 0) && !this.#isOver(holder, nowMs - graceMs))
-      return this.#describe(holder, claim, entry.borrow())
+    const { tenant, dedupKey, number } = entry
+    if (!dedupKey) return undefined
+    const dedupRecord = this.#cover(tenant, dedupKey, number)
+    if (dedupRecord && dedupRecord.time > (dedupKey.keyCheckedUpTo ?? 0) && !this.#isOver(dedupRecord, nowMs - graceMs))
+      return this.#describe(dedupRecord, dedupKey, entry.borrow())
     this.hold(entry)
     return undefined
   }
@@ -116,11 +116,14 @@ export class Claims {
    * Returns the id of a duplicate's original, with a conflict if the two differ in content. With an idempotency key,
    * their digests are compared. For a producer, the payloads are compared, if the original's payload is still stored.
    */
-  #describe(holder: Entry, claim: Claim, message: NewMessage): Repeat {
+  #describe(dedupRecord: Entry, dedupKey: DedupKey, message: NewMessage): Repeat {
     const { tenant, number = 0 } = message
-    if (claim.digest !== undefined)
-      return { id: formatId(holder), conflict: claim.digest === holder.claim?.digest ? undefined : keyConflict }
-    const cells = listCells(this.#findAccount(tenant, claim).claims.get(claim.key))
+    if (dedupKey.digest !== undefined)
+      return {
+        id: formatId(dedupRecord),
+        conflict: dedupKey.digest === dedupRecord.dedupKey?.digest ? undefined : keyConflict,
+      }
+    const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
     const from = this.#search(cells, number)
     for (const cell of cells.slice(from, from + searchedMax)) {
       const later = this.#entry(cell)
@@ -132,27 +135,27 @@ export class Claims {
     }
     // The original was stored, but its exact id is no longer known. Answer with the id of a later message from the same
     // producer, which is still a valid cursor.
-    const ackedBelow = this.#entryOrNone(cells.at(-1))?.claim?.ackedBelow ?? 0
+    const ackedBelow = this.#entryOrNone(cells.at(-1))?.dedupKey?.ackedBelow ?? 0
     return {
-      id: formatId(holder),
-      conflict: number < Math.max(ackedBelow, holder.claim?.ackedBelow ?? 0) ? ackedNumber : undefined,
+      id: formatId(dedupRecord),
+      conflict: number < Math.max(ackedBelow, dedupRecord.dedupKey?.ackedBelow ?? 0) ? ackedNumber : undefined,
     }
   }
 
   /** Makes a record a holder of its claim, and lets go of the holders that it makes unnecessary. */
   hold(entry: Entry): void {
-    const { tenant, claim } = entry
-    if (!claim) return
-    const account = this.#findAccount(tenant, claim)
-    if (claim.digest !== undefined) {
+    const { tenant, dedupKey } = entry
+    if (!dedupKey) return
+    const account = this.#findAccount(tenant, dedupKey)
+    if (dedupKey.digest !== undefined) {
       // There may be a million keys, so each keeps only the fields that it needs, and shares its account's user.
-      entry.claim = { user: account.user, key: claim.key, digest: claim.digest, holdMs: claim.holdMs }
-      this.#add(account, claim, entry, true)
+      entry.dedupKey = { user: account.user, key: dedupKey.key, digest: dedupKey.digest, holdMs: dedupKey.holdMs }
+      this.#add(account, dedupKey, entry, true)
       return
     }
-    const isNewRequest = this.#lastHeld !== claim
-    this.#lastHeld = claim
-    if (isNewRequest || !this.#extend(account, claim, entry)) this.#add(account, claim, entry, isNewRequest)
+    const isNewRequest = this.#lastHeld !== dedupKey
+    this.#lastHeld = dedupKey
+    if (isNewRequest || !this.#extend(account, dedupKey, entry)) this.#add(account, dedupKey, entry, isNewRequest)
   }
 
   /**
@@ -160,25 +163,25 @@ export class Claims {
    * must already have made a holder.
    */
   holdRun(run: Run): void {
-    const { tenant, claim } = run[0]
-    if (!claim || run.length === 1) return
-    for (const entry of run) entry.claim = undefined
-    lastOf(run).claim = claim
-    this.#extend(this.#findAccount(tenant, claim), claim, lastOf(run), run.length - 1)
+    const { tenant, dedupKey } = run[0]
+    if (!dedupKey || run.length === 1) return
+    for (const entry of run) entry.dedupKey = undefined
+    lastOf(run).dedupKey = dedupKey
+    this.#extend(this.#findAccount(tenant, dedupKey), dedupKey, lastOf(run), run.length - 1)
   }
 
   /** Adds a holder, and charges the account for the change in the number of its holders. */
-  #add(account: ClaimAccount, claim: Claim, entry: Entry, isNewRequest: boolean): void {
-    const cells = listCells(account.claims.get(claim.key))
+  #add(account: DedupAccount, dedupKey: DedupKey, entry: Entry, isNewRequest: boolean): void {
+    const cells = listCells(account.dedupKeys.get(dedupKey.key))
     const before = cells.length
     if (!this.#insert(cells, entry)) return
     if (isNewRequest) {
-      if (claim.ackedBelow) this.#dropAcked(cells, claim.ackedBelow)
+      if (dedupKey.ackedBelow) this.#dropAcked(cells, dedupKey.ackedBelow)
       // This moves the claim to the end of the map, which a full budget evicts last.
-      account.claims.delete(claim.key)
+      account.dedupKeys.delete(dedupKey.key)
     }
-    if (cells.length > holdersMax) this.#drop(cells, cells[0] === entry.cell ? 1 : 0)
-    account.claims.set(claim.key, cells.length === 1 ? (cells[0] as number) : cells)
+    if (cells.length > dedupRecordsMax) this.#drop(cells, cells[0] === entry.cell ? 1 : 0)
+    account.dedupKeys.set(dedupKey.key, cells.length === 1 ? (cells[0] as number) : cells)
     account.budget.add(account, cells.length - before)
   }
 
@@ -192,12 +195,12 @@ export class Claims {
       // the one from which more message ids can be computed, or else the later one.
       if (rival.preceding === entry.preceding ? !precedes(rival, entry) : rival.preceding > entry.preceding) {
         rival.since = entry.since
-        entry.claim = undefined
+        entry.dedupKey = undefined
         return false
       }
       this.#drop(cells, index)
     }
-    entry.isHolder = true
+    entry.isDedupRecord = true
     cells.splice(index, 0, entry.cell)
     return true
   }
@@ -217,15 +220,17 @@ export class Claims {
    * Makes `entry` the producer's last holder in place of the present one, so that a long request needs only one holder.
    * Returns false, and changes nothing, unless the present holder lies exactly `distance` records before `entry`.
    */
-  #extend({ claims }: ClaimAccount, claim: Claim, entry: Entry, distance = 1): boolean {
-    const holders = claims.get(claim.key)
-    const previous = this.#entryOrNone(typeof holders === 'number' ? holders : holders?.[holders.length - 1])
+  #extend({ dedupKeys }: DedupAccount, dedupKey: DedupKey, entry: Entry, distance = 1): boolean {
+    const dedupRecords = dedupKeys.get(dedupKey.key)
+    const previous = this.#entryOrNone(
+      typeof dedupRecords === 'number' ? dedupRecords : dedupRecords?.[dedupRecords.length - 1],
+    )
     if (!previous || !follows(previous, entry, distance)) return false
     entry.since = previous.since
     entry.preceding = previous.preceding + distance
-    entry.isHolder = true
-    if (Array.isArray(holders)) holders[holders.length - 1] = entry.cell
-    else claims.set(claim.key, entry.cell)
+    entry.isDedupRecord = true
+    if (Array.isArray(dedupRecords)) dedupRecords[dedupRecords.length - 1] = entry.cell
+    else dedupKeys.set(dedupKey.key, entry.cell)
     letGo(previous)
     return true
   }
@@ -252,14 +257,14 @@ export class Claims {
   /** Releases the holders that have expired. Those of one origin expire in the order of its log. */
   expire(nowMs: number, eviction: Eviction): void {
     const { orderedLog, budgets } = this.#context
-    const hasHolders = budgets.keys.holders + budgets.producers.holders > 0
+    const hasDedupRecords = budgets.keys.dedupRecords + budgets.producers.dedupRecords > 0
     const isDue = (entry: Entry): boolean => {
-      if ((entry.isHolder && !this.#isOver(entry, nowMs - graceMs)) || !eviction.mayContinue()) return false
+      if ((entry.isDedupRecord && !this.#isOver(entry, nowMs - graceMs)) || !eviction.mayContinue()) return false
       eviction.work++
       return true
     }
     for (const origin of orderedLog.origins)
-      if (hasHolders) this.#releaseWhile(origin, isDue)
+      if (hasDedupRecords) this.#releaseWhile(origin, isDue)
       else this.#expiredUpTo.set(origin, origin.committed)
   }
 
@@ -282,30 +287,30 @@ export class Claims {
   }
 
   release(entry: Entry): void {
-    const { tenant, claim } = entry
-    if (!entry.isHolder || !claim) return
-    const account = this.#findAccount(tenant, claim)
-    const cells = listCells(account.claims.get(claim.key))
+    const { tenant, dedupKey } = entry
+    if (!entry.isDedupRecord || !dedupKey) return
+    const account = this.#findAccount(tenant, dedupKey)
+    const cells = listCells(account.dedupKeys.get(dedupKey.key))
     this.#drop(cells, this.#search(cells, entry.number))
-    if (cells.length === 0) account.claims.delete(claim.key)
+    if (cells.length === 0) account.dedupKeys.delete(dedupKey.key)
     account.budget.add(account, -1)
   }
 
-  releaseAll(holders: Holders): void {
-    for (const cell of listCells(holders).toReversed()) this.release(this.#entry(cell))
+  releaseAll(dedupRecords: DedupRecords): void {
+    for (const cell of listCells(dedupRecords).toReversed()) this.release(this.#entry(cell))
   }
 
   /**
-   * Returns the `ClaimAccount` that holds this user's keys or producers, or a new empty one. A new account is
+   * Returns the `DedupAccount` that holds this user's keys or producers, or a new empty one. A new account is
    * registered in the budget only when its first holder is added.
    */
-  #findAccount(tenant: string, claim: Claim): ClaimAccount {
-    if (this.#recent?.claim === claim && this.#recent.account.size > 0) return this.#recent.account
-    const { user, digest } = claim
+  #findAccount(tenant: string, dedupKey: DedupKey): DedupAccount {
+    if (this.#recent?.dedupKey === dedupKey && this.#recent.account.size > 0) return this.#recent.account
+    const { user, digest } = dedupKey
     const budget = this.#context.budgets[digest === undefined ? 'producers' : 'keys']
     const name = `${tenant}\0${user}`
-    const account = budget.accounts.get(name) ?? { name, user, budget, store: this, claims: new Map(), size: 0 }
-    this.#recent = { claim, account }
+    const account = budget.accounts.get(name) ?? { name, user, budget, store: this, dedupKeys: new Map(), size: 0 }
+    this.#recent = { dedupKey, account }
     return account
   }
 
@@ -313,10 +318,10 @@ export class Claims {
    * Returns the holder which proves that this producer's message with sequence number `number` is stored, or undefined
    * if there is none. For an idempotency key, `number` is always 0.
    */
-  #cover(tenant: string, claim: Claim, number: number): Entry | undefined {
-    const cells = listCells(this.#findAccount(tenant, claim).claims.get(claim.key))
-    const holder = this.#entryOrNone(cells[this.#search(cells, number)])
-    return holder && holder.since <= number ? holder : undefined
+  #cover(tenant: string, dedupKey: DedupKey, number: number): Entry | undefined {
+    const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
+    const dedupRecord = this.#entryOrNone(cells[this.#search(cells, number)])
+    return dedupRecord && dedupRecord.since <= number ? dedupRecord : undefined
   }
 
   /** Returns the index of the first holder in `cells` whose producer sequence number is at least `number`. */
@@ -343,8 +348,8 @@ export class Claims {
    * True if this record's idempotency key or producer number has expired. The check uses the monotonic clock, so a
    * wrong or jumping wall clock cannot expire a key early.
    */
-  #isOver({ bornMs, claim }: Entry, nowMs: number): boolean {
-    return nowMs - bornMs > (claim?.holdMs ?? this.#context.holdMs)
+  #isOver({ acceptedAtMs, dedupKey }: Entry, nowMs: number): boolean {
+    return nowMs - acceptedAtMs > (dedupKey?.holdMs ?? this.#context.holdMs)
   }
 }
 
@@ -354,27 +359,27 @@ export class Claims {
  */
 export const findConflicts = (messages: readonly NewMessage[], repeats: readonly (Repeat | undefined)[]) => {
   // A producer's consecutive numbers cannot collide, so most batches need no search.
-  const hasKeys = messages.length > 1 && messages.some(({ claim }) => claim && claim.ackedBelow === undefined)
+  const hasKeys = messages.length > 1 && messages.some(({ dedupKey }) => dedupKey && dedupKey.ackedBelow === undefined)
   const firsts = hasKeys ? new Map<string, NewMessage>() : undefined
   return messages.map((message, i): Refusal | undefined => {
-    const { claim, number } = message
-    if (!firsts || !claim || repeats[i]) return repeats[i]?.conflict
-    const key = claim.digest === undefined ? `carillon:${claim.key}:${number}` : claim.key
+    const { dedupKey, number } = message
+    if (!firsts || !dedupKey || repeats[i]) return repeats[i]?.conflict
+    const key = dedupKey.digest === undefined ? `carillon:${dedupKey.key}:${number}` : dedupKey.key
     const first = firsts.get(key)
     if (!first) firsts.set(key, message)
     const isOther =
-      first && (claim.digest === undefined ? differs(first, message) : claim.digest !== first.claim?.digest)
+      first && (dedupKey.digest === undefined ? differs(first, message) : dedupKey.digest !== first.dedupKey?.digest)
     return isOther ? keyConflict : undefined
   })
 }
 
-const listCells = (holders: Holders | undefined): number[] =>
-  typeof holders === 'number' ? [holders] : (holders ?? [])
+const listCells = (dedupRecords: DedupRecords | undefined): number[] =>
+  typeof dedupRecords === 'number' ? [dedupRecords] : (dedupRecords ?? [])
 
 /** Stops keeping a record for duplicate detection. The record is freed, unless a channel still retains its message. */
 const letGo = (entry: Entry): void => {
-  entry.isHolder = false
-  entry.claim = undefined
+  entry.isDedupRecord = false
+  entry.dedupKey = undefined
   if (!entry.kept) entry.origin.drop(entry.seq)
 }
 
@@ -399,23 +404,23 @@ const differs = (first: NewMessage, { channel, tail }: NewMessage): boolean =>
  * Returns a function that copies a claim and adds `keyCheckedUpTo` and `holdMs` to it. Consecutive messages that share
  * a claim object also share the copy.
  */
-export const completeClaims = (
+export const completeDedupKeys = (
   keyCheckedUpTo: number,
   holdMs?: number,
-): ((claim: Claim | undefined) => Claim | undefined) => {
-  let given: Claim | undefined
-  let completed: Claim | undefined
-  return (claim) => {
-    if (claim !== given)
-      completed = claim && {
-        user: claim.user,
-        key: claim.key,
-        digest: claim.digest,
-        ackedBelow: claim.ackedBelow,
+): ((dedupKey: DedupKey | undefined) => DedupKey | undefined) => {
+  let given: DedupKey | undefined
+  let completed: DedupKey | undefined
+  return (dedupKey) => {
+    if (dedupKey !== given)
+      completed = dedupKey && {
+        user: dedupKey.user,
+        key: dedupKey.key,
+        digest: dedupKey.digest,
+        ackedBelow: dedupKey.ackedBelow,
         keyCheckedUpTo,
         holdMs,
       }
-    given = claim
+    given = dedupKey
     return completed
   }
 }

@@ -21,7 +21,7 @@ test('a subscriber that waits ahead of this node gets no gap for what it has pas
   bare.store.raiseHorizon(15, bare.log.position())
   bare.commit([message('a', 'new')], 1, 30)
   t.strictSame(
-    answers().map((answer) => [textsOf(answer), answer.gap]),
+    answers().map((delivery) => [textsOf(delivery), delivery.gap]),
     [[['new'], undefined]],
   )
   t.end()
@@ -77,9 +77,9 @@ test('a subscriber can alternate between the two sides of a split without a gap'
   right.commit([message('a', 'right')], 2)
   let from = cursorAt(1, { 1: 1, 2: 1 })
   for (const side of [left, right, left]) {
-    const answer = side.read(from, ['a'])
-    t.equal(answer.gap, undefined)
-    from = answer
+    const delivery = side.read(from, ['a'])
+    t.equal(delivery.gap, undefined)
+    from = delivery
   }
   t.end()
 })
@@ -105,8 +105,8 @@ test('a subscriber that resumes from the id of a last value gets no gap for loss
   bare.commit([1, 2].map((text) => message('busy', text)))
   const channels = ['value', 'busy']
   const cursor = bare.read({ last: 1 }, channels).messages[0]?.id ?? missing()
-  const answer = bare.read({ cursor }, channels)
-  t.strictSame([textsOf(answer), answer.gap], [[2], undefined])
+  const delivery = bare.read({ cursor }, channels)
+  t.strictSame([textsOf(delivery), delivery.gap], [[2], undefined])
   t.end()
 })
 

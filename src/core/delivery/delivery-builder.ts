@@ -8,7 +8,7 @@ import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
 import { joinedBytesMax } from '../log/block.js'
 import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
-import { byPlace, placeOf, ticksPerMs } from '../log/lamport-order.js'
+import { byOrderPosition, orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -16,7 +16,7 @@ import type { Position } from '../log/record.js'
 import { type Entry, lastOf, type Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
-import type { Answer, DeliveredMessage, GapReason, Poll } from '../step.js'
+import type { DeliveredMessage, Delivery, GapReason, Poll } from '../step.js'
 import { excusedLosses, findGap, hashFloors, hasLossesAhead } from './gaps.js'
 import { ReadPosition, type UnknownOrigins } from './read-position.js'
 import { bytesOf, countMatches, listed, newest, type PageBudget, recent, selecting, unread } from './unread.js'
@@ -54,10 +54,10 @@ const freshStartWork = 6
  * The estimated cost of putting a message into a response, in units of the per-step work budget: per message, per byte,
  * and per entry in its id for a node that is unknown here.
  */
-export const answerWork = { message: 8, byte: 1 / 128, origin: 3 }
+export const deliveryWork = { message: 8, byte: 1 / 128, origin: 3 }
 
 /** Resolves a subscriber's position, finds the messages that it has not received, and turns them into answers. */
-export class AnswerBuilder {
+export class DeliveryBuilder {
   /** The cursor that was parsed last. It is cached because many subscribers come back with the same cursor. */
   #parsed: { readonly text: string; readonly cursor: Cursor } | undefined
 
@@ -138,11 +138,11 @@ export class AnswerBuilder {
   }
 
   /** Returns an answer without messages, whose cursor is the current end of the log. */
-  empty(): Answer {
+  empty(): Delivery {
     return this.make([], this.tip, [], undefined)
   }
 
-  #page(limit: number, bytes = this.context.options.answerBytes, workMax = Number.POSITIVE_INFINITY): PageBudget {
+  #page(limit: number, bytes = this.context.options.deliveryBytes, workMax = Number.POSITIVE_INFINITY): PageBudget {
     const { results, options, channels } = this.context
     return {
       limit,
@@ -174,7 +174,7 @@ export class AnswerBuilder {
     const { recentMs, last = 1 } = start
     const found =
       recentMs === undefined ? newest(all, last, start, page) : recent(all, page.step.nowMs - recentMs, start, page)
-    if (found[0]) start.startAt(placeOf(found[0]))
+    if (found[0]) start.startAt(orderPositionOf(found[0]))
     return found
   }
 
@@ -190,7 +190,7 @@ export class AnswerBuilder {
    * Returns the answer for a waiting poll after new commits, or an empty array if there is nothing to send. Only the
    * changed `channels` are read, because the poll is up to date on all others.
    */
-  offer(poll: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Answer[] {
+  offer(poll: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Delivery[] {
     const reading = this.ofSubscription(poll, before)
     const found = unread(channels, reading, this.#page(poll.limit))
     const gap = poll.gap ?? findGap(channels, reading)
@@ -199,7 +199,7 @@ export class AnswerBuilder {
   }
 
   /** Yields all messages since `before` as answers for streams, split into batches of limited size. */
-  *pages(channels: readonly Channel[], before: Position): Generator<Answer> {
+  *pages(channels: readonly Channel[], before: Position): Generator<Delivery> {
     const page = this.#page(this.context.options.streamBatchMax)
     const at = this.at(before)
     for (let isFirst = true; ; isFirst = false) {
@@ -219,7 +219,7 @@ export class AnswerBuilder {
     reading: ReadPosition,
     entries: readonly Entry[],
     gap: GapReason | undefined,
-  ): Answer {
+  ): Delivery {
     const { orderedLog, results } = this.context
     if (gap === 'unknown_cursor') reading.markGapReported()
     // Clear `missed`, so that the lost messages are reported as a gap only once.
@@ -236,7 +236,7 @@ export class AnswerBuilder {
     const messages = new Array<DeliveredMessage>(entries.length)
     let i = 0
     let isSelected: ((channel: Channel) => boolean) | undefined
-    const messageWork = answerWork.message + reading.unknownOrigins.length * answerWork.origin
+    const messageWork = deliveryWork.message + reading.unknownOrigins.length * deliveryWork.origin
     results.work += channels.length + messageWork
     while (i < entries.length) {
       const entry = entries[i] as Entry
@@ -247,7 +247,7 @@ export class AnswerBuilder {
         entry.lastValue ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last,
         late,
       )
-      results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
+      results.work += messageWork + Math.floor(bytesOf(entry) * deliveryWork.byte)
       if (reading.poll?.showsProvenance) Object.assign(message, { provenance: provenanceOf(entry, results.nowMs) })
       if (entry.channelRef instanceof SharedChannels) {
         isSelected ??= selecting(reading.poll?.channels ?? channels.map(({ name }) => name))
@@ -261,7 +261,7 @@ export class AnswerBuilder {
       if (!entries[i]?.continues(entry) || reading.poll?.showsProvenance || last !== formatId(entry)) continue
       const run = restOfRun(entries, i)
       if (!run) continue
-      results.work += run.length * messageWork + Math.floor(deliverRun(run, messages, i) * answerWork.byte)
+      results.work += run.length * messageWork + Math.floor(deliverRun(run, messages, i) * deliveryWork.byte)
       last = reading.take(lastOf(run))
       i += run.length
     }
@@ -276,14 +276,14 @@ export class AnswerBuilder {
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
     const oldestId = gap && this.#findOldestId(channels, entries)
-    const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, oldestId)
-    if (!reading.hasMore) return answer
+    const delivery = results.makeDelivery(messages, isLast ? last : reading.text(), gap, oldestId)
+    if (!reading.hasMore) return delivery
     // The cursor becomes short again once the subscriber has passed all losses.
     if (!hasValues && reading.reported && !hasLossesAhead(channels, reading)) reading.reported = undefined
     const nextHash = needsHash ? hashFloors(channels, reading) : 0
-    const cursor = withReported(answer.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined, nextHash)
+    const cursor = withReported(delivery.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined, nextHash)
     // Avoid the object spread in the common case, because it would add a fifth to the cost of a short page.
-    return gap ? { ...answer, cursor, more: true } : { messages, cursor, more: true }
+    return gap ? { ...delivery, cursor, more: true } : { messages, cursor, more: true }
   }
 
   /** Returns the id of the oldest message that is left after a gap. A copy of a last value has no id of its own. */
@@ -311,7 +311,7 @@ const oldest = (channels: readonly Channel[]): Entry | undefined =>
   channels
     .map(({ ring }) => ring.at(0))
     .filter((entry) => entry !== undefined)
-    .sort(byPlace)[0]
+    .sort(byOrderPosition)[0]
 
 /**
  * True if this message's id equals the end of the log, so that the answer can use the id as its cursor instead of
@@ -368,5 +368,5 @@ const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): numbe
 const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance'] => ({
   publisher: entry.publisher,
   // A copy of a last value is as old as its original.
-  ageMs: nowMs - entry.bornMs + (entry.time - placeOf(entry).time) / ticksPerMs,
+  ageMs: nowMs - entry.acceptedAtMs + (entry.time - orderPositionOf(entry).time) / ticksPerMs,
 })

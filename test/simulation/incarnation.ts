@@ -22,7 +22,7 @@ export interface Weakness {
 
 /** A machine: it keeps its name, address and clocks, while lives come and go. */
 export class Host {
-  life: Life | undefined
+  incarnation: Incarnation | undefined
   /** What its wall clock is off by. */
   skewMs: number
   slowMs = 0
@@ -34,7 +34,7 @@ export class Host {
   refusals = 0
   /** True if the host stays down. */
   abandoned = false
-  lives = 0
+  incarnations = 0
   /** What its wall clock showed when it was last started. */
   startedWall = 0
   /** How long its monotonic clock has stood still, in all suspends together. */
@@ -85,7 +85,7 @@ export class Host {
 }
 
 /** One life of a node: an engine with its connections, from start to crash. */
-export class Life {
+export class Incarnation {
   alive = true
   /** It takes part in no new connections and ends soon. */
   leaving = false
@@ -102,20 +102,20 @@ export class Life {
   /** When it was last known to be in time, for judging how late it is. */
   resumedMs: number
   /** By the monotonic clock of its host. */
-  readonly #bornMs: number
+  readonly #acceptedAtMs: number
 
   constructor(
     readonly host: Host,
-    readonly bornMs: number,
+    readonly acceptedAtMs: number,
     make: (now: Now) => Engine,
   ) {
-    this.resumedMs = bornMs
-    this.#bornMs = host.monotonic(bornMs)
-    this.engine = make(this.now(bornMs))
+    this.resumedMs = acceptedAtMs
+    this.#acceptedAtMs = host.monotonic(acceptedAtMs)
+    this.engine = make(this.now(acceptedAtMs))
   }
 
   /** Members link among themselves. An observer is only told of nodes that it was given to follow. */
-  isToFollow({ host }: Life): boolean {
+  isToFollow({ host }: Incarnation): boolean {
     return this.host.isObserver ? this.dialer?.isSeed(host) === true : !host.isObserver
   }
 
@@ -125,10 +125,10 @@ export class Life {
 
   now(trueMs: number): Now {
     const { host } = this
-    return { ms: 40 + (host.monotonic(trueMs) - this.#bornMs) * host.rate, wall: host.wall(trueMs) }
+    return { ms: 40 + (host.monotonic(trueMs) - this.#acceptedAtMs) * host.rate, wall: host.wall(trueMs) }
   }
 
   trueMs(ms: number): number {
-    return this.host.trueMs(this.#bornMs + (ms - 40) / this.host.rate)
+    return this.host.trueMs(this.#acceptedAtMs + (ms - 40) / this.host.rate)
   }
 }

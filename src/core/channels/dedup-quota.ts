@@ -9,25 +9,25 @@ import type { Results } from '../results.js'
  * The cells of the holders of one idempotency key or producer, in ascending order of sequence number. A single cell is
  * stored without an array, which saves a fifth of a key's memory.
  */
-export type Holders = number | number[]
+export type DedupRecords = number | number[]
 
 /**
  * The idempotency keys or producers of one token user in one tenant. All publishers without a user share one
  * account.
  */
-export interface ClaimAccount {
+export interface DedupAccount {
   /** The key of this account in its budget: the tenant, a null character and the user. */
   readonly name: string
   readonly user: string
-  readonly budget: ClaimBudget
-  readonly store: { releaseAll(holders: Holders): void }
+  readonly budget: DedupQuota
+  readonly store: { releaseAll(dedupRecords: DedupRecords): void }
   /** The holders of each idempotency key or producer of this user, the least recently used first. */
-  readonly claims: Map<string, Holders>
+  readonly dedupKeys: Map<string, DedupRecords>
   /** The number of holders of this user's idempotency keys or producers. */
   size: number
 }
 
-/** The memory overhead of one `ClaimAccount`, in multiples of the memory of one idempotency key. */
+/** The memory overhead of one `DedupAccount`, in multiples of the memory of one idempotency key. */
 export const accountCost = 1.25
 /**
  * Once the budget is exceeded, keys are evicted until this fraction of it is free. Evicting in bulk is cheaper, because
@@ -37,9 +37,9 @@ const freedShare = 0.01
 /** While a budget stays full, the node logs that at most once in this many milliseconds. */
 const reportMs = 60_000
 
-export class ClaimBudget {
-  readonly accounts = new Map<string, ClaimAccount>()
-  holders = 0
+export class DedupQuota {
+  readonly accounts = new Map<string, DedupAccount>()
+  dedupRecords = 0
   /** The number of keys or producers that were forgotten before their time because the budget was full. */
   evicted = 0
   #reportedMs = Number.NEGATIVE_INFINITY
@@ -55,14 +55,14 @@ export class ClaimBudget {
    * single publisher can use the whole limit.
    */
   get used(): number {
-    return this.holders + accountCost * Math.max(0, this.accounts.size - 1)
+    return this.dedupRecords + accountCost * Math.max(0, this.accounts.size - 1)
   }
 
   /** Adds `count` to the number of an account's holders. `count` is negative when holders are released. */
-  add(account: ClaimAccount, count: number): void {
+  add(account: DedupAccount, count: number): void {
     if (account.size === 0) this.accounts.set(account.name, account)
     account.size += count
-    this.holders += count
+    this.dedupRecords += count
     if (account.size === 0) this.accounts.delete(account.name)
   }
 
@@ -73,12 +73,12 @@ export class ClaimBudget {
     const [tenant, user] = largestFirst[0]?.name.split('\0') ?? []
     // Keep one Map iterator for each user throughout the loop. A new iterator would have to skip over all the entries
     // that were just deleted.
-    const queues: Iterator<Holders>[] = []
+    const queues: Iterator<DedupRecords>[] = []
     const target = Math.ceil(this.max * (1 - freedShare))
     for (let level = largestFirst[0]?.size ?? missing(), i = 0; level > 0 && this.used > target; i++) {
       const account = largestFirst[i]
       if (account && account.size >= level) {
-        queues[i] ??= account.claims.values()
+        queues[i] ??= account.dedupKeys.values()
         account.store.releaseAll(queues[i]?.next().value)
         this.evicted++
       } else {
