@@ -96,7 +96,7 @@ test('only an operator may ask, and only valid questions', async (t) => {
   }
   for (const claims of [{}, { subscribe: 'b' }, { subscribe: 'a', tenants: 'other' }])
     t.equal((await ask(node, '/history?channel=a', { admin: true, ...claims })).status, 403)
-  const ofClients = ['user=a', 'limit=0', 'limit=1001', 'tenant=%01', 'channel='].map((each) => `/clients?${each}`)
+  const ofClients = ['sub=a', 'limit=0', 'limit=1001', 'tenant=%01', 'channel='].map((each) => `/clients?${each}`)
   for (const path of [
     ...ofClients,
     '/revocations?channel=a',

@@ -181,7 +181,7 @@ test('a file that this user may not read is named with the remedy, and is wrong 
 test('carillon config', async (t) => {
   const good = fileWith(t, 'good.toml', toml)
   const [fine, bad, shown, byDefault, table, unread, production] = await Promise.all([
-    run(['config', 'check', '--config', good], '', { CARILLON_MAX_STRAEMS: '5' }),
+    run(['config', 'check', '--config', good], '', { CARILLON_MAX_STRAEMING_CONNECTIONS: '5' }),
     run(['config', 'check', '--retention-bytes', '1MiB', '--max-message-bytes', '2MiB']),
     run(['config', 'show'], '', { CARILLON_CONFIG: good }),
     run(['config', 'default']),
