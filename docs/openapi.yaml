@@ -406,7 +406,7 @@ components:
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
     Replicas: { type: integer, minimum: 1, description: A number of nodes that hold a message. }
     StateVersion: { type: integer, minimum: 0, description: 'Answers a `state` or a `leave`, in place of a message id.' }
-    GapReason: { enum: [evicted, unknown_cursor, log_replaced] }
+    GapReason: { enum: [evicted, unknown_cursor, log_replaced, data_lost] }
 
     # Publishing
     NewMessage:

@@ -66,12 +66,12 @@ groups:
           summary: "One in a hundred publishes to {{ $labels.instance }} takes more than a second"
           description: Look for the slowest node (carillon_replication_lag_messages), for a busy processor, and at the network.
       - alert: CarillonGaps
-        expr: sum by (instance) (rate(carillon_gaps_total{job="carillon", reason="evicted"}[5m])) > 1
+        expr: sum by (instance) (rate(carillon_gaps_total{job="carillon", reason=~"evicted|data_lost"}[5m])) > 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} reports missing messages to subscribers"
-          description: They reconnect after the messages were dropped. Retain more (--retention-count, --retention-seconds, --retention-bytes).
+          description: They reconnect after the messages were dropped. Retain more (--retention-count, --retention-seconds, --retention-bytes). With the reason data_lost, the cluster has lost its quorum.
       - alert: CarillonLimitReached
         expr: sum by (instance) (rate(carillon_limits_reached_total{job="carillon", limit!="queue_delay"}[5m])) > 1
         for: 2m

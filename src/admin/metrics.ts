@@ -91,9 +91,11 @@ const subscribers = ({ status, traffic }: Snapshot): Series[] => {
   return [['poll', all - streams], ...Object.entries(traffic.streams)]
 }
 
-const gaps = ({ status }: Snapshot): Series[] => {
-  const { gaps: all = 0, gaps_unknown_cursor: strange = 0, gaps_log_replaced: foreign = 0 } = status.counters
-  return Object.entries({ evicted: all - strange - foreign, unknown_cursor: strange, log_replaced: foreign })
+const gaps = ({ status: { counters } }: Snapshot): Series[] => {
+  const others = ['unknown_cursor', 'log_replaced', 'data_lost'].map(
+    (why): Series => [why, counters[`gaps_${why}`] ?? 0],
+  )
+  return [['evicted', others.reduce((rest, [, count]) => rest - count, counters.gaps ?? 0)], ...others]
 }
 
 const members = ({ status }: Snapshot): Series[] =>

@@ -194,6 +194,8 @@ export interface State {
   readonly expired: readonly LogEnd[]
   /** The Lamport time of the newest record in any dead node's log that the sender has discarded. */
   readonly horizon: number
+  /** See `OrderedLog.lossHorizon`. */
+  readonly lossHorizon: number
   /**
    * The nodes whose logs the sender has discarded, each with its last sequence number. A node that was only cut off may
    * have returned since.
@@ -249,6 +251,8 @@ export interface Sync {
    * which no node has any trace.
    */
   readonly horizon: number
+  /** See `OrderedLog.lossHorizon`. */
+  readonly lossHorizon: number
   /**
    * The nodes in `target` whose logs some member had already discarded, each with the last discarded sequence number.
    * All members discard those logs up to that number.
@@ -450,6 +454,8 @@ export interface Following {
   readonly time: number
   readonly forgotten: readonly LogEnd[]
   readonly horizon: number
+  /** See `OrderedLog.lossHorizon`. */
+  readonly lossHorizon: number
   readonly deadEnds: readonly DeadEnd[]
   readonly clocks: SourceClocks
   readonly members: readonly KnownMember[]

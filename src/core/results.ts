@@ -70,6 +70,7 @@ export class Results {
     gaps: 0,
     gaps_unknown_cursor: 0,
     gaps_log_replaced: 0,
+    gaps_data_lost: 0,
   }
   /** The times from receiving a publish to sending its result. */
   readonly publishTimes = new Histogram()
@@ -135,8 +136,7 @@ export class Results {
   makeDelivery(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Delivery {
     if (reason === undefined) return { messages, cursor }
     this.counters.gaps++
-    if (reason === 'unknown_cursor') this.counters.gaps_unknown_cursor++
-    if (reason === 'log_replaced') this.counters.gaps_log_replaced++
+    if (reason !== 'evicted') this.counters[`gaps_${reason}`]++
     return { messages, cursor, gap: oldest === undefined ? { reason } : { reason, oldest } }
   }
 

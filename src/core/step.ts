@@ -175,9 +175,9 @@ export interface DeliveredMessage extends MessageBody {
 
 /**
  * Why a subscriber has missed messages: they were evicted, the cursor names an origin that this cluster does not know,
- * or the cursor comes from another kind of log.
+ * the cursor comes from another kind of log, or the cluster has lost its quorum and perhaps acknowledged messages.
  */
-export type GapReason = 'evicted' | 'unknown_cursor' | 'log_replaced'
+export type GapReason = 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost'
 
 /**
  * The answer to a poll, or a batch for a stream. Many subscribers may share one answer, and its encoding is cached, so

@@ -260,6 +260,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         ready: flag,
         expired: logEnds,
         horizon: count,
+        lossHorizon: count,
         forgotten: logEnds,
         accepted: viewId,
         closed,
@@ -284,6 +285,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         ready: flag,
         forget: logEnds,
         horizon: count,
+        lossHorizon: count,
         returned: logEnds,
         ends: deadEnds,
         closed,
@@ -322,6 +324,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         time: count,
         forgotten: logEnds,
         horizon: count,
+        lossHorizon: count,
         deadEnds,
         clocks,
         members: list(member, nodesMax),
@@ -367,7 +370,7 @@ const pack = (message: PackedMessage): unknown[] => [
 ]
 
 const parse = (raw: unknown): LinkMessage => {
-  const [tag, ...fields] = array(raw, 1, 16)
+  const [tag, ...fields] = array(raw, 1, 17)
   const type = types.get(Number(count.parse(tag)))
   if (type === undefined) throw badFrame('an unknown message')
   return { type, ...findBodyCodec(type).parse(fields) } as LinkMessage

@@ -39,8 +39,9 @@ export interface Gap {
   /**
    * Why messages are missing. `evicted`: they are no longer retained. `unknown_cursor`: the subscription's cursor
    * refers to nodes that this cluster does not know. `log_replaced`: the cursor comes from another cluster or stream.
+   * `data_lost`: the cluster has lost its quorum, and acknowledged messages may be gone.
    */
-  readonly reason: 'evicted' | 'unknown_cursor' | 'log_replaced' | (string & {})
+  readonly reason: 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost' | (string & {})
   /** The id of the oldest message that is still retained. */
   readonly oldest?: string
   // A gap has no `channel`, `message` or `id`. They are declared so that a handler can destructure any event in

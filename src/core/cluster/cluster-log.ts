@@ -167,6 +167,7 @@ export abstract class ClusterLog {
     orderedLog.lastTime = 0
     orderedLog.lastOrigin = ''
     orderedLog.horizon = 0
+    orderedLog.lossHorizon = 0
   }
 
   send(to: readonly NodeId[], message: Direct): void {

@@ -162,6 +162,7 @@ export class Followers implements CommitListener {
       time: orderedLog.lastTime,
       forgotten: tombstones.forgotten,
       horizon: orderedLog.horizon,
+      lossHorizon: orderedLog.lossHorizon,
       deadEnds: tombstones.deadEnds,
       clocks: clockTimes,
       members: viewMembers,

@@ -24,8 +24,10 @@ export const findGap = (channels: readonly Channel[], reading: ReadPosition): Ga
   if (reading.isFresh)
     return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : reading.missed
   if (reading.hasNewGap) return 'unknown_cursor'
+  const time = Math.max(reading.time, reading.reported?.time ?? 0)
+  if (time < orderedLog.lossHorizon && (reading.missed ?? 'evicted') === 'evicted') return 'data_lost'
   if (reading.missed) return reading.missed
-  if (Math.max(reading.time, reading.reported?.time ?? 0) < orderedLog.horizon) return 'evicted'
+  if (time < orderedLog.horizon) return 'evicted'
   if (!hasFloorAhead(channels, reading)) return undefined
   return reading.floorsHash > 0 && reading.floorsHash === hashFloors(channels, reading) ? undefined : 'evicted'
 }

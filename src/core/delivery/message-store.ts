@@ -133,8 +133,8 @@ export class MessageStore {
    * Declares that subscribers with a cursor older than the Lamport time `horizon` may have missed messages. If the
    * subscribers that are waiting at position `before` are affected, they are marked to be woken with a gap event.
    */
-  raiseHorizon(horizon: number, before: Position): void {
-    this.orderedLog.raiseHorizon(horizon)
+  raiseHorizon(horizon: number, before: Position, lossHorizon = 0): void {
+    this.orderedLog.raiseHorizon(horizon, lossHorizon)
     if (before.time < horizon) this.channels.touchAll()
   }
 

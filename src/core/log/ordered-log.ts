@@ -21,6 +21,11 @@ export class OrderedLog {
    * cursor may have missed messages, and is sent a gap event.
    */
   horizon = 0
+  /**
+   * The value of `horizon` after the last loss of a quorum, in which acknowledged messages may have been lost. The gap
+   * for an older cursor has the reason `data_lost`.
+   */
+  lossHorizon = 0
   /** Returns the time of the cluster's clock in milliseconds, or 0 while this node cannot trust its copy of it. */
   clockMs = (): number => 0
   readonly records = new RecordStore()
@@ -86,8 +91,9 @@ export class OrderedLog {
    * Raises `horizon` to this Lamport time. Subscribers with an older cursor are then told that they may have missed
    * messages.
    */
-  raiseHorizon(time: number): void {
+  raiseHorizon(time: number, lossTime = 0): void {
     this.horizon = Math.max(this.horizon, time)
+    this.lossHorizon = Math.max(this.lossHorizon, Math.min(lossTime, time))
     this.passTime(this.horizon)
   }
 

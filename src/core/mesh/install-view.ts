@@ -47,7 +47,7 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   }
   forget(mesh, sync)
   tombstones.begin(members)
-  store.raiseHorizon(sync.horizon, before)
+  store.raiseHorizon(sync.horizon, before, sync.lossHorizon)
   lamport.witness(Math.max(sync.time, sync.horizon))
   lamport.advanceClock(sync.time / ticksPerMs, now.ms)
   own.uncommittedBytes = 0

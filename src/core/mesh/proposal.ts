@@ -194,6 +194,7 @@ export class Proposal {
       // Rule R11: if acknowledged messages may have been lost, set the horizon later than every existing cursor. A
       // cursor that is older than the horizon gets a gap event, so all subscribers learn of the loss.
       horizon: Math.max(this.#horizon(done), roster.hasLoss ? time + 1 : 0),
+      lossHorizon: roster.hasLoss ? time + 1 : Math.max(...states.map(({ lossHorizon }) => lossHorizon)),
       returned: [...forgotten].filter((end) => isInTarget(end) && !done.some(([gone]) => gone === end[0])),
       ends,
       closed: roster.nodes.length > 0 ? this.#closed(wanted) : [],

@@ -508,6 +508,7 @@ export class ViewChange {
       ready: isCaughtUp,
       expired: tombstones.expired(this.#mesh.detector, this.view.members, members, now.ms),
       horizon: orderedLog.horizon,
+      lossHorizon: orderedLog.lossHorizon,
       forgotten: tombstones.forgotten,
       ...this.#accepted,
     }

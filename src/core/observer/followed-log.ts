@@ -53,7 +53,7 @@ export class FollowedLog {
     const named = new Set(committed.map(([id]) => id))
     for (const [id, seq] of forgotten) this.#forget(id, seq, named.has(id), nowMs)
     tombstones.learnEnds(committed, deadEnds)
-    store.raiseHorizon(horizon, before)
+    store.raiseHorizon(horizon, before, following.lossHorizon)
     orderedLog.passTime(time)
     store.subscribers.wake(before)
     return true

@@ -35,7 +35,8 @@ class Gap:
     """An event that says that messages are missing at this point of a subscription.
 
     `reason` is `evicted` (they are no longer retained), `unknown_cursor` (the cursor refers to nodes that this cluster does
-    not know) or `log_replaced` (the cursor comes from another cluster or stream).
+    not know), `log_replaced` (the cursor comes from another cluster or stream) or `data_lost` (the cluster has lost its
+    quorum, and acknowledged messages may be gone).
     """
     reason: str
 

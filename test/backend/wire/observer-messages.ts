@@ -63,6 +63,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
         forgotten: ends,
         behindMs: count,
         horizon: count,
+        lossHorizon: count,
         deadEnds: fc.array(fc.record({ id, seq: count, after: ends }), { maxLength: 3 }),
         clocks: fc.record({ clusterMs: clock, viewSinceMs: clock, latestMs: clock }),
         members: fc.array(fc.record({ id, name: text, address: text, url: text }), { maxLength: 3 }),

@@ -61,7 +61,13 @@ export const holderDiesToo: Scenario = () => {
     net.until(() => c.engine.ready)
     const first = read(c, cursor)
     if (!first.gap) return 'an acknowledged message is lost without a gap'
+    if (first.gap !== 'data_lost') return `the gap has the reason ${first.gap}`
     if (read(c, first.cursor).gap) return 'the gap is reported twice'
+    const newcomer = net.add('d', { ...majority, founder: false })
+    for (const other of net.nodes) net.link(newcomer, other)
+    net.until(() => newcomer.engine.ready)
+    const { gap } = read(newcomer, cursor)
+    if (gap !== 'data_lost') return `a node that joins later gives the reason ${gap}`
   }
   return undefined
 }

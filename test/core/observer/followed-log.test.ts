@@ -37,7 +37,15 @@ const start = () => {
   const node = new SingleNode({}, 1000, KnownLog as unknown as typeof MeshLog)
   const observer: ObserverLog = known ?? missing()
   const following = (committed: readonly LogEnd[], more: Partial<Following> = {}): Following => {
-    const none = { lost: committed.map(() => 0), time: 0, forgotten: [], horizon: 0, deadEnds: [], members: [] }
+    const none = {
+      lost: committed.map(() => 0),
+      time: 0,
+      forgotten: [],
+      horizon: 0,
+      lossHorizon: 0,
+      deadEnds: [],
+      members: [],
+    }
     return { committed, ...none, ...more } as Following
   }
   /** Runs a change of the log within a step, so that its effects are collected. */
@@ -130,6 +138,15 @@ test("an observer takes over its source's time, horizon and dead ends", (t) => {
   t.equal(read().cursor, cursorAt(9, ends(1, 0)))
   t.ok(read(cursorAt(1, ends(1, 0))).delivery?.gap)
   t.strictSame(observer.tombstones.deadEnds, deadEnds)
+  t.end()
+})
+
+test('an observer says data_lost only for cursors from before the loss of a quorum', (t) => {
+  const { begin, take, read } = start()
+  take(ends(0, 0), a, 1)
+  begin(ends(1, 0), { time: timeAt(9), horizon: timeAt(7), lossHorizon: timeAt(5) })
+  const reasons = [4, 5, 7].map((time) => read(cursorAt(time, ends(1, 0))).answer?.gap?.reason)
+  t.strictSame(reasons, ['data_lost', 'evicted', undefined])
   t.end()
 })
 
