@@ -32,7 +32,7 @@ const lists = ['tenants', 'publish', 'subscribe'] as const
  * Matches a setting that has run into the previous one because a space is missing, as in `name=shop,publish=news`. Such
  * a line must be refused: the second setting would be ignored, and the key could end up with unrestricted access.
  */
-const hiddenSetting = /[,;#=](?:tenants|publish|subscribe|name)=|^name=.*[,;#]admin\b/
+const hiddenSetting = /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#]admin\b/
 
 const refuse = (rule: string): never => {
   throw new BusError('bad_option', rule)
@@ -45,6 +45,7 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
     const isList = (lists as readonly string[]).includes(name)
     const isKnown =
       value === undefined ? name === 'admin' || name === 'patterns' : value !== '' && (isList || name === 'name')
+    if (name === 'databases') refuse('has the setting databases, which was renamed to tenants')
     if (!isKnown)
       refuse(
         'may name tenants=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key, and nothing else',

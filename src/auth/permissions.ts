@@ -90,8 +90,9 @@ export class Permissions implements Identity {
   readonly isSender: boolean
   readonly principal: string | undefined
 
-  /** Throws BusError `unauthorized` if a claim has the wrong type. */
+  /** Throws BusError `unauthorized` if a claim has the wrong type or a former name. */
   constructor(claims: RawClaims) {
+    if (claims.databases !== undefined) throw invalidToken('the claim databases was renamed to tenants')
     this.publish = readPatternsClaim(claims, 'publish') ?? nothing
     this.subscribe = readPatternsClaim(claims, 'subscribe') ?? nothing
     this.tenants = readPatternsClaim(claims, 'tenants') ?? mainOnly

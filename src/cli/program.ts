@@ -1,5 +1,6 @@
 // The `carillon` program: the list of commands, and the translation of their errors into messages and exit statuses.
 import { type Command, CommanderError, type OutputConfiguration } from 'commander'
+import { refuseRenamedVariables, renamedKeys } from '../config/sources.js'
 import { BusError } from '../core/errors.js'
 import { version } from '../runtime/version.js'
 import { createCommand, helpLayout } from './flags.js'
@@ -41,6 +42,12 @@ const neededFor = (word: string, all: Commands): Commands => {
   return entry && word !== 'completion' ? Object.fromEntries([entry]) : all
 }
 
+/** Replaces Commander's error for an unknown flag if that flag has been renamed. */
+const explainRenamed = (error: string): string => {
+  const [, old = ''] = /^error: unknown option '--([\w-]+)/.exec(error) ?? []
+  return renamedKeys.has(old) ? `error: --${old} was renamed to --${renamedKeys.get(old)}\n` : error
+}
+
 /**
  * Builds the Commander program. On wrong usage, parsing prints an error to `output` and throws CommanderError instead
  * of exiting. Errors of the commands themselves are thrown, too.
@@ -51,7 +58,8 @@ export const program = async (wanted = commands, output: OutputConfiguration = {
     .version(version)
     .helpOption('-h, --help', 'show this')
     .exitOverride()
-    .configureOutput(output)
+    .configureOutput({ outputError: (error, write) => write(explainRenamed(error)), ...output })
+    .hook('preAction', () => refuseRenamedVariables(process.env))
     // List only the commands' names in the help, because their arguments would leave no space for the descriptions.
     .configureHelp({ ...helpLayout, subcommandTerm: (command) => [command.name(), ...command.aliases()].join(', ') })
   for (const { command } of await Promise.all(Object.values(wanted).map((load) => load())))

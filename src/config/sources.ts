@@ -8,6 +8,7 @@ import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { type OptionName, type Options, optionNames, specOf } from './options.js'
+import { renamedOptions } from './renamed.js'
 import { brokenRule, didYouMean, isSensitive, parseOption, refuse, resolveOptions } from './validate.js'
 
 export type Environment = { readonly [name: string]: string | undefined }
@@ -16,7 +17,7 @@ export type Environment = { readonly [name: string]: string | undefined }
 export const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
 
 /** Returns an option's environment variable: `retentionCount` becomes `CARILLON_RETENTION_COUNT`. */
-export const toVariableName = (name: OptionName): string => `CARILLON_${kebab(name).replaceAll('-', '_').toUpperCase()}`
+export const toVariableName = (name: string): string => `CARILLON_${kebab(name).replaceAll('-', '_').toUpperCase()}`
 
 /**
  * True for options that may contain secrets. They must not be passed as command-line arguments, because every user of
@@ -79,6 +80,18 @@ const findLine = (key: string, text: string): string => {
   return index < 0 ? '' : ` line ${index + 1}:`
 }
 
+/** The old and new names of the renamed flags and file keys, without dashes in front. */
+export const renamedKeys: ReadonlyMap<string, string> = new Map([
+  ...[...renamedOptions].map(([old, name]) => [kebab(old), kebab(name)] as const),
+  ...Object.entries({ databases: 'tenants', subject: 'user', 'min-copies': 'min-replicas' }),
+])
+
+/** Throws BusError `bad_option` if the variable of a renamed option is set. */
+export const refuseRenamedVariables = (environment: Environment): void => {
+  for (const [old, name] of renamedOptions)
+    if (toVariableName(old) in environment) refuse(toVariableName(old), `was renamed to ${toVariableName(name)}`)
+}
+
 const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
 
 /**
@@ -87,6 +100,7 @@ const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
  */
 const findOption = (key: string, location: string): OptionName => {
   const name = byKey.get(key)
+  if (renamedKeys.has(key)) throw badOption(`${location} ${key} was renamed to ${renamedKeys.get(key)}`)
   if (!name) throw badOption(`${location} ${key} is not an option${didYouMean(key, [...byKey.keys()])}`)
   if (!specOf(name).secret) return name
   throw badOption(`${location} ${key} does not belong here, where many may read it: use ${key}-file`)

@@ -6,6 +6,9 @@ export const refuse = (message: string): never => {
   throw new BusError('bad_request', message)
 }
 
+/** The former names of request fields. They are refused, because ignoring `min_copies` would weaken durability. */
+const renamed = { min_copies: 'min_replicas', settled: 'acked_below', visit: 'presence_session', subject: 'user' }
+
 type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 
 /**
@@ -15,6 +18,7 @@ type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 export class Fields<Values extends object, Source> {
   readonly names: readonly string[]
   readonly #readers: readonly FieldReader<unknown, Source>[]
+  readonly #renamed: readonly (readonly [old: string, name: string])[]
 
   constructor(
     readers: { readonly [Name in keyof Values]: FieldReader<Values[Name], Source> } & {
@@ -23,6 +27,7 @@ export class Fields<Values extends object, Source> {
   ) {
     this.names = Object.keys(readers)
     this.#readers = Object.values(readers)
+    this.#renamed = Object.entries(renamed).filter(([, name]) => name in readers)
   }
 
   /**
@@ -42,6 +47,7 @@ export class Fields<Values extends object, Source> {
       const name = names[index] as keyof Values
       const read = this.#readers[index]
       if (!read) {
+        for (const [old, now] of this.#renamed) if (reader.keyIs(old)) refuse(`${old} was renamed to ${now}`)
         reader.skip()
         continue
       }

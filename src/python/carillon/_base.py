@@ -1,11 +1,13 @@
 """What the blocking and the asyncio client have in common: their options, and the building of their requests."""
 from __future__ import annotations
 
+import functools
+import inspect
 import os
 import ssl
 import uuid
 from datetime import datetime
-from typing import Any, Awaitable, Callable, Iterable, Optional, Sequence, Tuple, Union
+from typing import Any, Awaitable, Callable, Iterable, Optional, Sequence, Tuple, TypeVar, Union, cast
 from urllib.parse import quote
 
 from ._failover import Call, Servers
@@ -22,8 +24,24 @@ PAGE_MESSAGES = 500
 # How long a node may wait for the other nodes to confirm a revocation before it answers.
 CONFIRMATION_SECONDS = 8
 
+_RENAMED = {'database': 'tenant', 'poll_wait': 'poll_timeout', 'min_copies': 'min_replicas', 'subject': 'user'}
+_Method = TypeVar('_Method', bound=Callable[..., Any])
+
+
+def refuse_renamed(method: _Method) -> _Method:
+    """Make a method raise a TypeError with the new name if it gets an argument under a former name."""
+    def call(*args: Any, **named: Any) -> Any:
+        for old in named.keys() & _RENAMED.keys():
+            raise TypeError(f'{old} was renamed to {_RENAMED[old]}')
+        return method(*args, **named)
+
+    async def call_async(*args: Any, **named: Any) -> Any:
+        return await call(*args, **named)
+    return cast(_Method, functools.wraps(method)(call_async if inspect.iscoroutinefunction(method) else call))
+
 
 class BaseClient:
+    @refuse_renamed
     def __init__(self, servers: Names, tenant: str = 'main',
                  token: str | Callable[[], str | Awaitable[str]] | None = None, *, attempt_timeout: float = 5,
                  poll_timeout: float = 10, ssl_context: ssl.SSLContext | None = None, dumps: Dumps = default_dumps) -> None:

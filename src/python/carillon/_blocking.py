@@ -8,7 +8,7 @@ import threading
 import time
 from typing import Any, Callable, Iterable, Sequence, TypeVar
 
-from ._base import Ban, BaseClient, BatchItem, Names, describe_channels, identify_process
+from ._base import Ban, BaseClient, BatchItem, Names, describe_channels, identify_process, refuse_renamed
 from ._failover import Call
 from ._json import JsonObject, encode
 from ._pools import STEP_SECONDS, Pools, raise_if_from_signal
@@ -21,6 +21,7 @@ _Self = TypeVar('_Self', bound='_Iterator[Any]')
 class Client(BaseClient):
     """A blocking client. All threads of a process can share it, and it keeps working after a fork."""
 
+    @refuse_renamed
     def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30, min_replicas: int = 1,
                 *, ttl: float | None = None, traceparent: str | None = None) -> Published:
         """Publish a message, and return once at least `min_replicas` nodes hold it.
@@ -31,6 +32,7 @@ class Client(BaseClient):
         """
         return self.publish_batch([(channel, message, key)], timeout, min_replicas, ttl=ttl, traceparent=traceparent)[0]
 
+    @refuse_renamed
     def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_replicas: int = 1, *,
                       ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
         """Publish up to 1,000 messages in one request. If it is refused, none of them is stored.
@@ -67,6 +69,7 @@ class Client(BaseClient):
         """
         return Presence(self._describe_room(room, member, info))._open(self, timeout)
 
+    @refuse_renamed
     def revoke(self, user: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
         """End a user's connections to this tenant at all nodes, and refuse the tokens that were issued so far.
 
@@ -76,6 +79,7 @@ class Client(BaseClient):
         response = self._run(self._prepare_revoke(user, ban, timeout))
         return Revoked(response['answered'], response['missing'])
 
+    @refuse_renamed
     def lift_ban(self, user: str, timeout: float = 30) -> Revoked:
         """End the ban of a user in this tenant. Tokens that were revoked stay revoked."""
         return self.revoke(user, timeout, ban='lift')
