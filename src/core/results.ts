@@ -96,7 +96,7 @@ export class Results {
     for (const subscriber of subscribers) this.emit({ type: 'refuse', subscriber, ...internalError })
   }
 
-  /** Stops the node, because one of the invariants in ARCHITECTURE.md does not hold. */
+  /** Stops the node, because one of the invariants in core/mesh/README.md does not hold. */
   stopBroken(invariant: string): void {
     this.report('invariant_broken', { invariant })
     this.emit({ type: 'stop', reason: `an invariant is broken: ${invariant}`, isBroken: true })

@@ -16,7 +16,7 @@ const allHold = 'this.#matrixClock.allHold(origin.id, seq)'
 const alwaysOpen = ['isOpen: () => !this.viewChange.frozen', 'isOpen: () => true'] as const
 const resumeAtCursor = 'if (cursor) return this.at(cursor)'
 
-/** Each comment states the rule that the mutant breaks. R1 to R9 are in ARCHITECTURE.md. */
+/** Each comment states the rule that the mutant breaks. R1 to R11 are in src/core/mesh/README.md. */
 export const mutants = {
   // Order and replication
 

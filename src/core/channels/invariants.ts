@@ -1,4 +1,4 @@
-// Checks the invariants of ARCHITECTURE.md on a node's state, for tests and the simulator. Each function returns the
+// Checks the invariants of core/mesh/README.md on a node's state, for tests and the simulator. Each function returns the
 // violations.
 
 import { precedes } from '../log/lamport-order.js'

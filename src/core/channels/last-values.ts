@@ -2,7 +2,7 @@
 //
 // `Channels` keeps these records pinned in their rings, and reports them here. Nothing evicts a last value to make
 // room, so this file refuses those that exceed their share of the memory. It also makes the copies by which values move
-// out of the log of a dead node, and lists the copies in the order in which subscribers read them. ARCHITECTURE.md has
+// out of the log of a dead node, and lists the copies in the order in which subscribers read them. The README has
 // the rules.
 import type { Refusal } from '../errors.js'
 import { splitAll } from '../log/block.js'

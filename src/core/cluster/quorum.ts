@@ -1,4 +1,4 @@
-// Decides whether a set of nodes may form a view under `--quorum` (rule R11 in ARCHITECTURE.md).
+// Decides whether a set of nodes may form a view under `--quorum` (rule R11 in core/mesh/README.md).
 //
 // Two majorities always share a node, and that node carries the acknowledged messages from one view into the next. A
 // restarted node has lost its memory, so it cannot play that part. As in the recovery protocol of Viewstamped

@@ -561,7 +561,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * Returns the invariants that are broken; only tests call this. Invariants I2 and I4 of ARCHITECTURE.md are instead
+   * Returns the invariants that are broken; only tests call this. Invariants I2 and I4 of the README are instead
    * checked at run time, and reported as `invariant_broken`.
    */
   override audit(): readonly string[] {

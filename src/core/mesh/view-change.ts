@@ -1,4 +1,4 @@
-// The protocol by which nodes agree on the members of the next view (rule R6). ARCHITECTURE.md has a diagram.
+// The protocol by which nodes agree on the members of the next view (rule R6). The README beside this file has a diagram.
 //
 // It is the flush of virtual synchrony (Birman and Joseph, 1987), with ballots as in Paxos (Lamport, 1998). A proposer
 // sends `propose`; each member freezes and answers with its `state`; the proposer announces in `sync` what all must

@@ -1,4 +1,4 @@
-// One scenario for each rule of last values in ARCHITECTURE.md. The mutants of those rules must fail them.
+// One scenario for each rule of last values in src/core/channels/README.md. The mutants of those rules must fail them.
 import type { From } from '../../../src/core/step.js'
 import { message, textsOf } from '../../support/single-node.js'
 import type { Scenario } from '../mesh/scenarios.js'
