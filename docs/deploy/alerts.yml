@@ -9,7 +9,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not respond"
-          description: The other nodes continue, with one replica less of each message. Read the log of this node, and start it again.
+          description: The other nodes continue, with one fewer replica of each message. Read the log of this node, and start it again.
       - alert: CarillonAllDown
         expr: absent(carillon_ready{job="carillon"} == 1)
         for: 30s
@@ -30,7 +30,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has less than half of the nodes in its view"
-          description: Both sides of a network split continue, and exchange their messages afterwards. Repair the network between the peer ports, or use `carillon remove` for crashed nodes that will not return.
+          description: Both sides of a network partition continue, and exchange their messages afterwards. Repair the network between the peer ports, or use `carillon remove` for crashed nodes that will not return.
       - alert: CarillonSkew
         expr: max(carillon_subscriber_skew{job="carillon"}) > 0.2 and sum(carillon_subscribers{job="carillon"}) > 100
         for: 10m
@@ -57,14 +57,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.peer }} is {{ $value }} messages behind {{ $labels.instance }}"
-          description: The slowest node delays all publishes. Look at its processor and its network, or stop it.
+          description: The slowest node delays all publishes. Check its CPU and its network, or stop it.
       - alert: CarillonPublishSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(carillon_publish_duration_seconds_bucket{job="carillon"}[5m]))) > 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "One in a hundred publishes to {{ $labels.instance }} takes more than a second"
-          description: Look for the slowest node (carillon_replication_lag_messages), for a busy processor, and at the network.
+          summary: "The p99 publish latency of {{ $labels.instance }} is above one second"
+          description: Look for the slowest node (carillon_replication_lag_messages), for CPU saturation, and for network problems.
       - alert: CarillonGaps
         expr: sum by (instance) (rate(carillon_gaps_total{job="carillon", reason=~"evicted|data_lost"}[5m])) > 1
         for: 5m
@@ -123,7 +123,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} receives far more requests than usual"
-          description: Clients probably retry without a pause. Find them in the log of the proxy, and limit them with --publish-rate or in the proxy.
+          description: Clients are probably retrying without backoff. Find them in the log of the proxy, and limit them with --publish-rate or in the proxy.
       - alert: CarillonTrytonLost
         expr: carillon_tryton_listening{job="carillon"} == 0
         for: 1m

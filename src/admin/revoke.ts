@@ -33,7 +33,7 @@ const confirmingMax = surveyLimits.open / 2
 
 const unconfirmed = createErrorResponse(
   'outcome_unknown',
-  'this node could not ask who has the revocation: repeat it',
+  'this node could not confirm which nodes have the revocation: retry it',
   { unknown: true },
 )
 
@@ -66,7 +66,7 @@ const readRevocations = ({ tenant, context }: HttpRequest, body: JsonReader, kno
   const banned: Revocation = { ...tokens, kind: 'ban', untilMs: parseBan(ban, atMs) }
   if (ban !== 'lift') return [tokens, banned]
   // A lift of a misspelt name, or one that would leave the user banned, must not look like a success.
-  if (earlier.length === 0) refuse('no user of this name is locked out: see carillon revoke --list')
+  if (earlier.length === 0) refuse('no user of this name is revoked or banned: see carillon revoke --list')
   const isElsewhere = (each: Revocation): boolean =>
     each.tenant !== tenant && [tenant, each.tenant].includes(allTenants)
   const others = earlier.filter((each) => each.kind === 'ban' && each.untilMs > Date.now() && isElsewhere(each))
@@ -110,11 +110,11 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
     request.respond(200, json, toByteString(JSON.stringify({ answered, missing } satisfies Coverage)))
   }
   const handle = (request: HttpRequest, body: JsonReader): void => {
-    if (!authenticator) refuse('this node runs without --auth, so it knows no users')
+    if (!authenticator) refuse('this node runs without --auth, so it has no users')
     // A request without an authenticator comes from the program that embeds this node, which needs no right to revoke.
     if (request.context.authenticator && !request.identity.isAdmin)
-      request.deny('admin', new BusError('forbidden', 'only an API key or a token with the right admin may revoke'))
-    if (bus.status().log.kind === 'jetstream') refuse('nodes on JetStream keep no lasting state: use --revoked-tokens')
+      request.deny('admin', new BusError('forbidden', 'only an API key or a token with the admin permission may revoke'))
+    if (bus.status().log.kind === 'jetstream') refuse('nodes on JetStream do not store revocations: use --revoked-tokens')
     revoke(request, readRevocations(request, body, bus.revocations)).catch((error) => request.fail(error))
   }
   return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'admin', bodyLimit: 'maxMessageBytes', handle }

@@ -28,7 +28,7 @@ export interface AdminParts {
 const notReady = 'the node is not ready; `carillon status` and the log of the node say why'
 
 const forAdminsOnly =
-  'only an admin may see this: use an API key with the right admin (--api-key-file), a token with the claim admin, or --admin-listen. Without --auth, ask the node on its own machine, and not through a proxy'
+  'only an admin may see this: use an API key with the admin permission (--api-key-file), a token with the claim admin, or --admin-listen. Without --auth, ask the node on its own machine, and not through a proxy'
 
 /**
  * Returns true if the client is an admin, who may see the node's full state. Returns false if the client may see only
@@ -92,7 +92,7 @@ export class Admin {
       if (needsKey && this.context.authenticator)
         request.deny(
           'admin',
-          new BusError('forbidden', 'this port only shows the state: use the client port and a key'),
+          new BusError('forbidden', 'the admin port is read-only: use the client port and an API key'),
         )
       request.reportAccess('admin')
       return true
@@ -157,13 +157,13 @@ export class Admin {
     // Only proxies add `?balance`. If plain `/readyz` failed too, a rolling update that changes a key would stop at its
     // first node.
     if (this.context.bus.health?.isOutOfRotation && new URLSearchParams(query).has('balance'))
-      throw new BusError('not_ready', 'this node leaves new clients to the other nodes; `carillon doctor` says why')
+      throw new BusError('not_ready', 'this node is out of rotation; `carillon doctor` says why')
     return asJson({ status: 'ready' })
   }
 
   #liveness(): PageView {
     if (this.parts.siblings?.isMainHung)
-      throw new BusError('not_ready', 'the main process of the node hangs: restart the node')
+      throw new BusError('not_ready', 'the main process of the node is unresponsive: restart the node')
     return asJson({ status: 'ok' })
   }
 

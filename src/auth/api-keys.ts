@@ -48,7 +48,7 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
     if (name === 'databases') refuse('has the setting databases, which was renamed to tenants')
     if (!isKnown)
       refuse(
-        'may name tenants=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key, and nothing else',
+        'may have only tenants=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key',
       )
     if (hiddenSetting.test(setting)) refuse(`has another setting inside ${name}: separate settings by spaces`)
     if (claims[name] !== undefined) refuse(`names ${name} twice`)
@@ -156,7 +156,7 @@ export class ApiKeyAuthenticator implements Authenticator {
       this.#refuseRevoked(identity, { tenant, permission: 'connect' }, this.#outlivedMs.get(identity) ?? 0)
       return this.next.confirm?.(identity, tenant)
     }
-    if (!this.#keys.includes(identity)) throw invalidToken('the API key or its rights have changed')
+    if (!this.#keys.includes(identity)) throw invalidToken('the API key or its permissions have changed')
   }
 
   watch(changed: () => void): void {

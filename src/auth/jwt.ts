@@ -53,8 +53,8 @@ export const parseHeader = (token: string): TokenHeader => {
 }
 
 export const wrongAlgorithm = 'the token is signed with an algorithm that is not accepted here'
-const wrongSignature = 'the signature of the token is wrong'
-const wrongClaim = (name: string): string => `the claim ${name} is missing or wrong`
+const wrongSignature = 'the signature of the token is invalid'
+const wrongClaim = (name: string): string => `the claim ${name} is missing or invalid`
 
 /** The message that a client gets for each error code of fast-jwt. */
 const messages: { readonly [code: string]: string } = {

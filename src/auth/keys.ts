@@ -42,7 +42,7 @@ const pemKeys = (text: string, file: string): KeySource => {
   const blocks = text.match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----/g) ?? []
   if (blocks.length === 0) throw badFile(file, 'holds neither PEM nor a JSON Web Key Set')
   const keys = blocks.map((block) => {
-    if (block.includes('PRIVATE KEY')) throw badFile(file, 'holds a private key: nodes need the public one only')
+    if (block.includes('PRIVATE KEY')) throw badFile(file, 'holds a private key: nodes need only the public key')
     const key = createPublicKey(block)
     if (isAccepted(key)) return key
     throw badFile(file, `holds a key that is neither RSA of ${rsaBitsMin} bits at least nor EC P-256`)
@@ -227,7 +227,7 @@ export class RemoteKeys implements KeySource {
       const request = { redirect: 'manual', headers: { accept: 'application/json, application/jwk-set+json' } } as const
       const response = await fetch(url, { ...request, signal: AbortSignal.timeout(timeoutMs) })
       const text = await response.text()
-      if (response.status !== 200) throw new Error(`status ${response.status} in place of 200`)
+      if (response.status !== 200) throw new Error(`status ${response.status} instead of 200`)
       this.#take({ url, text, atMs })
     } catch (error) {
       const why = messageOf((error as Error).cause ?? error)

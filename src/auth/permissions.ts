@@ -116,7 +116,7 @@ export class Permissions implements Identity {
   admit({ permission, tenant }: AuthRequest): this {
     if (!this.#has(permission)) {
       const action = permission === 'publish' ? 'publish' : 'subscribe'
-      throw refusing(this, insufficient(`the token has no right to ${action}`))
+      throw refusing(this, insufficient(`the token has no permission to ${action}`))
     }
     if (permission !== 'admin' && !this.tenants.allow(tenant))
       throw refusing(
@@ -143,13 +143,13 @@ export class Permissions implements Identity {
   reads(channels: readonly string[]): readonly string[] {
     for (const channel of channels) {
       const name = plainName(channel)
-      if (!this.subscribe.allow(name)) throw insufficient(`the token has no right to subscribe to ${quoted(name)}`)
+      if (!this.subscribe.allow(name)) throw insufficient(`the token has no permission to subscribe to ${quoted(name)}`)
     }
     return channels
   }
 
   checkPublish(channel: string): void {
-    if (!this.publish.allow(channel)) throw insufficient(`the token has no right to publish to ${quoted(channel)}`)
+    if (!this.publish.allow(channel)) throw insufficient(`the token has no permission to publish to ${quoted(channel)}`)
   }
 }
 

@@ -12,7 +12,7 @@ export interface RevocableClaims {
 const forms = '"jti ID", "sub USER", "sub USER before TIME" or "before TIME", with a time such as 2026-12-18T10:00:00Z'
 
 const syntax =
-  'Put an ID or USER in double quotes if it has spaces or signs other than "_.:@|+/=~$%-". Begin a comment with " # "'
+  'Put an ID or USER in double quotes if it has spaces or characters other than "_.:@|+/=~$%-". Begin a comment with " # "'
 
 /**
  * Matches a token id or user that may be written without quotes. Other characters are refused there, because they

@@ -112,7 +112,7 @@ export class SessionAuthenticator implements Authenticator {
     // End the connection if the session's rights have changed. The client then reconnects, and is subscribed to the
     // channels that it may still read.
     if (caller.known instanceof SessionPermissions && caller.known.sessionText !== session.sessionText)
-      throw invalidToken('the rights of the session have changed')
+      throw invalidToken('the permissions of the session have changed')
     return session.admit(caller)
   }
 

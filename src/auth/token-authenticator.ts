@@ -101,7 +101,7 @@ export class TokenAuthenticator implements Authenticator {
 
   ticketFor(identity: Identity): Promise<Ticket> {
     if (!(identity instanceof TokenPermissions))
-      return Promise.reject(insufficient('a ticket replaces a token, and the request has none'))
+      return Promise.reject(insufficient('a ticket is issued in exchange for a token, and the request has no token'))
     return Promise.resolve(this.#tickets.issue(identity, Date.now()))
   }
 
@@ -147,7 +147,7 @@ export class TokenAuthenticator implements Authenticator {
     }
     this.#keys.watch?.(changed, (why) => {
       this.#failures++
-      this.report({ event: 'keys_not_refreshed', detail: { why } })
+      this.report({ event: 'keys_not_refreshed', detail: { reason: why } })
     })
   }
 
@@ -265,7 +265,7 @@ export class TokenAuthenticator implements Authenticator {
   #failWithoutKeys(error: unknown): never {
     if (!(error instanceof KeysUnavailable)) throw error
     this.#failures++
-    if (!this.#isDown) this.report({ event: 'keys_unavailable', detail: { why: error.message } })
+    if (!this.#isDown) this.report({ event: 'keys_unavailable', detail: { reason: error.message } })
     this.#isDown = true
     throw new BusError('auth_unavailable', 'the keys that sign tokens are unavailable')
   }

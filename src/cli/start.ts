@@ -106,7 +106,7 @@ const reload = async ({ node }: RunningNode, flags: StartFlags): Promise<void> =
     await node.reload(resolveOptions(givenOptions(flags, process.env)))
   } catch (error) {
     const why = asFailure(error)
-    node.report({ event: 'reload_failed', detail: { why: messageOf(why) } })
+    node.report({ event: 'reload_failed', detail: { reason: messageOf(why) } })
   }
 }
 

@@ -194,7 +194,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   /**
    * Subscribes to channels or to `{ channels, patterns }`, from now on or from a position in `options`. Read the result
-   * with `for await`, or pass a handler. An exception in the handler goes to `onError`, and the subscription goes on.
+   * with `for await`, or pass a handler. An exception in the handler goes to `onError`, and the subscription continues.
    * `subscribe<Order>('orders')` sets the type of the messages.
    */
   subscribe<Name extends NameOf<Channels>>(
@@ -369,7 +369,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   #checkPage(): void {
     if (this.#lacksPage)
-      throw new TypeError('only a page may give a path as a server: use a URL like http://127.0.0.1:7400')
+      throw new TypeError('only in a browser can a server be a path: use a URL like http://127.0.0.1:7400')
   }
 
   #step(input: ClientInput): void {
@@ -442,7 +442,7 @@ const checkNames = (what: string, given: unknown): readonly string[] => {
   const all: readonly unknown[] = Array.isArray(given) ? given : [given]
   if (all.every((each) => typeof each === 'string')) return [...new Set(all)]
   throw new TypeError(
-    `${what}s must be a ${what === 'channel' ? 'name or a list of names' : 'text or a list of texts'}`,
+    `${what}s must be a ${what === 'channel' ? 'name or a list of names' : 'string or a list of strings'}`,
   )
 }
 

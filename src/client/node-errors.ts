@@ -3,7 +3,7 @@ import type { Failure } from './core/failure.js'
 
 const speaksHttp = 'this port speaks http, not https'
 const unknownAuthority =
-  'the authority of its certificate is unknown; set NODE_EXTRA_CA_CERTS to the file of that authority'
+  'its certificate is from an unknown CA; set NODE_EXTRA_CA_CERTS to that CA's certificate file'
 
 /**
  * The error codes that mean a request was never sent. A code maps to a clearer text if Node.js's own message says too

@@ -221,7 +221,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
           const result = this.#call(handler, event)
           if (result !== undefined) await result
         } catch (cause) {
-          this.#report('handler_failed', 'the handler failed, and the subscription goes on', cause)
+          this.#report('handler_failed', 'the handler failed, and the subscription continues', cause)
         }
         this.#processed()
       }

@@ -103,7 +103,7 @@ const findOption = (key: string, location: string): OptionName => {
   if (renamedKeys.has(key)) throw badOption(`${location} ${key} was renamed to ${renamedKeys.get(key)}`)
   if (!name) throw badOption(`${location} ${key} is not an option${didYouMean(key, [...byKey.keys()])}`)
   if (!specOf(name).secret) return name
-  throw badOption(`${location} ${key} does not belong here, where many may read it: use ${key}-file`)
+  throw badOption(`${location} ${key} is a secret and must not be in the config file: use ${key}-file`)
 }
 
 /** Loads the TOML parser on first use, so that a node without a TOML file starts sooner. */
@@ -139,11 +139,11 @@ const parseValue = (name: OptionName, raw: unknown, subject: string): unknown =>
  * `bad_option`.
  */
 export const readConfig = (file: string): Partial<Options> => {
-  if (!['.toml', '.json'].includes(extname(file))) throw badOption(`${file}: a configuration is a .toml or .json file`)
+  if (!['.toml', '.json'].includes(extname(file))) throw badOption(`${file}: a config file must be a .toml or .json file`)
   const text = read(file)
   const content = parse(file, text)
   if (typeof content !== 'object' || content === null || Array.isArray(content))
-    throw badOption(`${file}: must hold options, each with its value`)
+    throw badOption(`${file}: must contain option names and their values`)
   const given: { [name: string]: unknown } = {}
   for (const [key, raw] of Object.entries(content)) {
     const location = `${file}:${findLine(key, text)}`
@@ -238,7 +238,7 @@ export const planReload = (before: Options, after: Options): Reload => {
   for (const names of protections) {
     const lost = names.find((name) => before[name] !== '')
     if (lost && names.every((name) => after[name] === ''))
-      throw badOption(`${lost} is gone: turning it off needs a restart`)
+      throw badOption(`${lost} was removed, but disabling it requires a restart`)
   }
   try {
     const options = resolveOptions({ ...before, ...Object.fromEntries(taken.map((name) => [name, after[name]])) })

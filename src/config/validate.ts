@@ -243,21 +243,21 @@ const refuseOpenAccess = (options: Options): void => {
   if (options.auth === 'none' && (options.apiKey !== '' || options.apiKeyFile !== '')) {
     refuse('apiKeyFile', 'and apiKey (CARILLON_API_KEY) have no effect without --auth: everyone may publish')
   }
-  if (options.apiKey !== '' && options.apiKeyFile !== '') refuse('apiKeyFile', 'and apiKey exclude each other')
-  if (options.proxyHops > 0 && options.trustProxy.length > 0) refuse('proxyHops', 'and trustProxy exclude each other')
-  if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret exclude each other')
+  if (options.apiKey !== '' && options.apiKeyFile !== '') refuse('apiKeyFile', 'and apiKey are mutually exclusive')
+  if (options.proxyHops > 0 && options.trustProxy.length > 0) refuse('proxyHops', 'and trustProxy are mutually exclusive')
+  if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret are mutually exclusive')
   if (peer && !isLoopback(peer.host) && options.secret === '' && options.secretFile === '' && options.peerCa === '') {
     const advice = 'create one with "openssl rand -base64 32 > secret" and give each node --secret-file secret'
     refuse('peerListen', `${options.peerListen} is open to other machines, and needs a secret: ${advice}`)
   }
   if (peer && isWildcard(peer.host) && options.advertise === '') {
-    refuse('advertise', `must say where other nodes reach this one, since peerListen is ${options.peerListen}`)
+    refuse('advertise', `must be the address at which other nodes reach this node, since peerListen is ${options.peerListen}`)
   }
 }
 
 const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
   if ((tlsCert === '') !== (tlsKey === ''))
-    refuse('tlsCert', 'and tlsKey need each other: give both --tls-cert and --tls-key')
+    refuse('tlsCert', 'and tlsKey must be set together: give both --tls-cert and --tls-key')
   if (peerCa !== '' && tlsCert === '')
     refuse('peerCa', 'needs tlsCert and tlsKey: nodes authenticate each other with their certificates')
 }
@@ -271,10 +271,10 @@ const refuseMissingKeys = (options: Options): void => {
   if (options.auth !== 'jwt') {
     if (first) refuse(first, 'has no effect without --auth jwt')
     if (options.revokedTokens !== '') refuse('revokedTokens', 'has no effect without --auth jwt')
-  } else if (second) refuse(second, `and ${first} exclude each other`)
+  } else if (second) refuse(second, `and ${first} are mutually exclusive`)
   else if (!first) {
     const ways = '--jwt-secret-file, --jwt-key-file or --jwks-url'
-    refuse('auth', `jwt needs a key that signs tokens: give ${ways}; "carillon token" signs tokens for trials`)
+    refuse('auth', `jwt needs a key that signs tokens: give ${ways}; "carillon token" signs tokens for testing`)
   }
 }
 
@@ -283,15 +283,15 @@ const refuseContradictions = (options: Options): void => {
   if (jetstream !== '' && join.length > 0)
     refuse('join', 'has no effect with jetstream (--jetstream): nodes on JetStream have no peers')
   if (observe.length > 0 && join.length > 0)
-    refuse('observe', 'and join exclude each other: a node follows a cluster or is a member of it')
+    refuse('observe', 'and join are mutually exclusive: a node follows a cluster or is a member of it')
   if (observe.length > 0 && jetstream !== '')
     refuse('observe', 'has no effect with jetstream (--jetstream): every node follows the streams there')
   if (options.quorum > 1 && jetstream !== '')
     refuse('quorum', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
   if (workers !== 0 && jetstream !== '')
-    refuse('workers', 'has no effect with jetstream (--jetstream): start further nodes on other ports instead')
+    refuse('workers', 'has no effect with jetstream (--jetstream): start more nodes on other ports instead')
   if (hasLastValueRule(options.channelRetention) && jetstream !== '')
-    refuse('channelRetention', 'takes no age with jetstream (--jetstream): a stream has one age for all its channels')
+    refuse('channelRetention', 'cannot have an age with jetstream (--jetstream): a stream has one age for all its channels')
   if (keptSeconds > 0 && keptSeconds < retentionSeconds)
     refuse(
       'jetstreamRetentionSeconds',

@@ -85,7 +85,7 @@ export class PendingPublish {
     // Records are committed one by one, so a conflict is a refusal only if no other message of the batch is new.
     if (conflict && !duplicates.includes(false)) return { ok: false, ...conflict, unknown: false }
     if (replicas < minReplicas) {
-      const reason = `held by ${replicas} node${replicas === 1 ? '' : 's'}, not ${minReplicas}: the view has shrunk meanwhile`
+      const reason = `held by ${replicas} node${replicas === 1 ? '' : 's'}, not ${minReplicas}: a node has left the view in the meantime`
       return { ok: false, code: 'too_few_replicas', reason, unknown: true }
     }
     const stored = { ok: true, ids: ids as string[], replicas, duplicates } as const
@@ -184,12 +184,12 @@ interface PublishingContext {
 export const stopping: Refusal = { code: 'draining', reason: 'this node is stopping' }
 const late: Refusal = {
   code: 'not_ready',
-  reason: 'this node could not take the request in time; nothing was published',
+  reason: 'this node could not accept the request in time; nothing was published',
 }
 
 const outOfOrder = overloaded(
   'publish_queue',
-  'the previous request of this producer is not stored: repeat that first, or raise acked_below',
+  'the previous request of this producer is not stored: retry that request first, or raise acked_below',
 )
 
 /**
@@ -292,7 +292,7 @@ export class Publishing {
       return { code: 'too_few_replicas', reason: `the view has ${replicas} of ${minReplicas} nodes` }
     const used = this.#context.unconfirmedBytes() + channels.usage.eviction.excess
     if (!channels.usage.unconfirmed.take(principal, sizeOfAll(messages), used))
-      return overloaded('unacknowledged_bytes', 'too many messages wait for confirmation by the other nodes')
+      return overloaded('unacknowledged_bytes', 'too many messages are waiting for replication to the other nodes')
     // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked
     // when each user joined the capacity, and a refusal here would affect every user in the batch.
     const [{ tenant = '', channel = '' } = {}] = messages

@@ -125,7 +125,7 @@ const nothing: Effect[] = []
  */
 const sweepMs = 250
 
-const outdated = overloaded('publish_queue', 'this node was paused, so the request may be out of date: send it again')
+const outdated = overloaded('publish_queue', 'this node was paused, so the request may be stale: retry it')
 
 export interface EngineOptions extends Pick<LogContext, 'options' | 'random' | 'now'> {
   readonly Log: new (options: LogContext) => ReplicatedLog

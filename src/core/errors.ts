@@ -134,7 +134,7 @@ export type Outcome =
 
 export const keyConflict: Refusal = {
   code: 'key_conflict',
-  reason: 'the key or sequence number was used before for another message: a repeat must have the same bytes',
+  reason: 'the key or sequence number was used before for another message: a retry must have the same bytes',
 }
 
 export const ackedNumber: Refusal = {
@@ -174,7 +174,7 @@ export class BusError extends Error {
  * A hint that is appended to the error text when a node-wide limit is hit. It explains why a client can be refused
  * before the whole limit is used.
  */
-export const shareHint = 'each tenant and each user has a share of this limit'
+export const shareHint = 'each tenant and each user has a quota within this limit'
 
 /** Returns the refusal for a shared limit that is exhausted. */
 export const overQuota = (limit: Refusal['limit']): Refusal =>
@@ -187,4 +187,4 @@ export const overQuota = (limit: Refusal['limit']): Refusal =>
 export const overUserQuota = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'user_quota' })
 
 /** Ends a subscription, a stream or an upload of the user who holds most, when another user needs the capacity. */
-export const displaced = overUserQuota('others need capacity at this node, and this user holds most: use less, or wait')
+export const displaced = overUserQuota('this node is at capacity, and has disconnected its heaviest user: use fewer connections or channels, or retry later')

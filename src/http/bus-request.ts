@@ -171,7 +171,7 @@ export abstract class BusRequest implements ResultHandler {
       // Refuse the token if it changes a room member's `info`. Member lists show the `info` from the time of
       // subscribing, so the member must reconnect.
       if (wanted.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
-        throw new BusError('forbidden', 'this token has another claim info: open a new connection with it')
+        throw new BusError('forbidden', 'this token has a different info claim: open a new connection with it')
       checkAccess(identity, wanted)
       this.identity = identity
       if (!identity.isSelfContained) this.headers = headers
@@ -239,7 +239,7 @@ export abstract class BusRequest implements ResultHandler {
     // docs/proxies.md asks for an internal redirect.
     const redirects = action === 'publish' && this.headers['x-carillon-redirect'] !== undefined
     const headers = redirects ? ['X-Accel-Redirect', '@carillon_next'] : ['Retry-After', '1']
-    const advice = "this node's access settings differ from those of the others, so ask another node"
+    const advice = "this node's auth configuration differs from that of the other nodes: retry at another node"
     throw new ErrorWithHeaders('auth_unavailable', `${error.message}; ${advice}`, headers)
   }
 

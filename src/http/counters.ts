@@ -17,7 +17,7 @@ const count = <Name extends string>(counts: Map<Name, number>, name: Name): void
 }
 
 const descriptorAdvice =
-  'new connections are closed without an answer: raise the limit of open files (ulimit -n, LimitNOFILE=) or lower --max-connections'
+  'new connections are closed without a response: raise the limit of open files (ulimit -n, LimitNOFILE=) or lower --max-connections'
 
 const lacksDescriptors = (): boolean => {
   try {

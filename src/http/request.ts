@@ -205,7 +205,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     // Close the connection after a library's probe. Browsers cannot ask for that, and would keep it open for a minute.
     this.#isLast ||= route.path === '/readyz'
     if (!this.context.options.clusterIds.includes(id))
-      throw new BusError('wrong_cluster', 'this address now belongs to another cluster: ask another node')
+      throw new BusError('wrong_cluster', 'this address now belongs to another cluster: retry at another node')
   }
 
   #admit(permission: Permission, { route, query }: RouteMatch<Route>, before: Identity): void {

@@ -88,7 +88,7 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
       performance.now() - this.#sinceMs + heartbeatIntervalMs < 2 * presenceTimeoutMs
     )
       return
-    this.end(createErrorResponse('timeout', 'the event stream of a room member is ended regularly: connect again'))
+    this.end(createErrorResponse('timeout', 'the SSE connection of a room member is closed periodically: reconnect'))
   }
 
   end(why: StreamEnd): void {

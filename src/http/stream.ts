@@ -62,7 +62,7 @@ export interface StreamTransport {
   checkClient?(): void
 }
 
-const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: connect again with the last cursor')
+const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: reconnect with the last cursor')
 
 /**
  * How messages reach a stream.

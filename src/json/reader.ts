@@ -296,7 +296,7 @@ export class JsonReader {
   }
 
   #fail(): never {
-    const what = this.at < this.last ? `goes wrong at byte ${this.at - this.start}` : 'ends too early'
+    const what = this.at < this.last ? `has a syntax error at byte ${this.at - this.start}` : 'ends too early'
     throw new BusError('bad_json', `the body is not JSON: it ${what}`)
   }
 

@@ -210,7 +210,7 @@ const resolveEmbeddedOptions = (given: GivenOptions & Partial<Pick<Options, 'wor
   const { listen, peerListen, join = [], auth = 'none' } = given
   if (given.workers) refuse('workers are processes: start them with carillon start')
   if (own.authenticate && typeof own.authenticate !== 'function') refuse('authenticate must be a function')
-  if (own.authenticate && auth !== 'none') refuse('authenticate and auth exclude each other')
+  if (own.authenticate && auth !== 'none') refuse('authenticate and auth are mutually exclusive')
   if (join.length > 0 && !peerListen) refuse('join needs peerListen: the other nodes must reach this one')
   const options = resolveOptions({
     ...(given as Partial<Options>),

@@ -51,10 +51,10 @@ const remedyOf: Record<string, string> = {
 
 const describeFull = (limits: readonly string[]): string => {
   const remedies = limits.map((limit) => remedyOf[limit]).join(' and ')
-  return `it is full at its limit of ${limits.join(' and ')}, so it gets no new subscribers: add a node, or raise ${remedies}`
+  return `it has reached its limit of ${limits.join(' and ')}, so it gets no new subscribers: add a node, or raise ${remedies}`
 }
 const outvoted =
-  'it gets no new clients, and no subscribers are moved, until its access settings equal those of the other nodes'
+  'it gets no new clients, and no subscribers are moved, until its auth configuration matches that of the other nodes'
 
 const overloaded =
   'it is overloaded, and sheds requests: give it more CPU or workers, or reduce the load. See docs/overload.md'
@@ -198,7 +198,7 @@ export class Monitor {
     const running = members.filter(({ state }) => state === 'alive' || state === 'partitioned')
     const warnings = compareSettings(this.node.settings, [...running, ...observers])
     for (const reason of warnings)
-      if (!this.#differences.includes(reason)) this.node.report({ event: 'settings_differ', detail: { reason } })
+      if (!this.#differences.includes(reason)) this.node.report({ event: 'config_mismatch', detail: { reason } })
     this.#differences = warnings
   }
 

@@ -371,7 +371,7 @@ export class NodeRuntime implements NodeHandle {
   }
 
   #reportCertificates(): void {
-    for (const reason of this.config.warnings) this.report({ event: 'certificate_ends', detail: { reason } })
+    for (const reason of this.config.warnings) this.report({ event: 'certificate_expiring', detail: { reason } })
   }
 
   /** Returns the name of a node for a log line, or its id if the node is unknown. */

@@ -122,7 +122,7 @@ const loadSecrets = async ({ options, files, ticketSecret }: WorkerConfiguration
   ticketSecret,
 })
 
-const silent: Refusal = { code: 'not_ready', reason: 'the main process of the node does not answer' }
+const silent: Refusal = { code: 'not_ready', reason: 'the main process of the node does not respond' }
 
 /** The main process as a worker sees it. The worker sends it regular reports, and acts on its messages. */
 class MainProcess implements Siblings {

@@ -183,14 +183,14 @@ export class Workers implements Siblings {
     if (last) this.#past = this.#past ? plusWorker(this.#past, endedWorker(last)) : endedWorker(last)
     this.#tell()
     if (restartMs === undefined) this.#fail(`${worker.name} ended ${how} before it was ready`)
-    else this.node.report({ event: 'worker_ended', detail: { worker: worker.name, how, restart_ms: restartMs } })
+    else this.node.report({ event: 'worker_exited', detail: { worker: worker.name, how, restart_ms: restartMs } })
   }
 
   /** Replaces workers that hang, and evens out the subscribers of those that are ready. */
   #check(): void {
     for (const [worker, running] of this.#running) {
       if (!running.report || running.missed++ < hungReports(this.node.config.options)) continue
-      this.node.report({ event: 'worker_silent', detail: { worker: worker.name } })
+      this.node.report({ event: 'worker_unresponsive', detail: { worker: worker.name } })
       worker.signal('SIGKILL')
     }
     this.#tell(this.node.monitor.mayMove ? this.#planMoves() : undefined)

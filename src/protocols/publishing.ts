@@ -194,7 +194,7 @@ const readTtl = (reader: JsonReader): number | undefined => {
 export const toNewMessage = (item: PublishItem, source: DedupKeySource, defaults: Defaults = {}): NewMessage => {
   const { message, key, traceparent, ttl } = item
   const channel = isLeaseTenant(source.tenant) ? item.channel : resolveChannel(item)
-  if (channel === undefined || message === undefined) return refuse('channel and message are needed')
+  if (channel === undefined || message === undefined) return refuse('channel and message are required')
   const { tenant, options, sender, publisher } = source
   const { producer } = defaults
   const { head, tail, ownId } = message

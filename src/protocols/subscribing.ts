@@ -65,7 +65,7 @@ export const interestReaders = {
 const resolveNames = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
   if (!patterns) return channels
   const { patternsPerRequest, starsPerPattern } = options
-  if (patterns.length > patternsPerRequest) refuse(`at most ${patternsPerRequest} patterns: use wider ones`)
+  if (patterns.length > patternsPerRequest) refuse(`at most ${patternsPerRequest} patterns: use broader patterns`)
   for (const pattern of patterns)
     if (checkChannel(pattern, options).split('*').length > starsPerPattern + 1)
       refuse(`a pattern has at most ${starsPerPattern} stars`)
@@ -86,7 +86,7 @@ export const checkMember = (id: string, presenceSession: string | undefined, { m
 const encodeMember = (id: string, given: string | undefined, { identity, context }: BusRequest): string => {
   const { infoBytes } = context.options
   if (given !== undefined && identity.info === undefined && !isUnnamed(identity))
-    throw new BusError('forbidden', 'with a token, info comes from its claim info: put it there')
+    throw new BusError('forbidden', 'with a token, info must be in the token's info claim')
   const text = identity.info === undefined ? given : JSON.stringify(identity.info)
   if (text === undefined) return toByteString(JSON.stringify({ id }))
   const info = Buffer.byteLength(text) <= infoBytes ? parseJson(text) : undefined

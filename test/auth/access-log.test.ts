@@ -49,7 +49,7 @@ test('the log tells who did what on which channel, from which address, on all tr
   const ann = { user: 'ann', tenant: 'main', channels: ['a'], allowed: true }
   const entries = [
     { ...ann, action: 'publish', channels: ['a', 'c'], address: '10.0.0.7' },
-    { ...ann, action: 'publish', channels: ['b'], allowed: false, reason: /has no right to publish to "b"/ },
+    { ...ann, action: 'publish', channels: ['b'], allowed: false, reason: /has no permission to publish to "b"/ },
     { ...ann, action: 'subscribe', address: '10.0.0.7' },
     { action: 'subscribe', address: '10.0.0.7', allowed: false },
     { ...ann, action: 'subscribe', address: '127.0.0.1' },
@@ -71,7 +71,7 @@ test('a refusal names the client if its token is genuine, and always a reason', 
   const lines = watchAccess(t, node)
   const events = '/main/bus/events?channel=a'
   const cases = [
-    [events, { sub: 'ann' }, /has no right to subscribe/],
+    [events, { sub: 'ann' }, /has no permission to subscribe/],
     [events, { sub: 'ben', subscribe: '*', tenants: 'shop' }, /its claim "tenants"/],
     [events, { sub: 'eve', subscribe: '*' }, /revoked/],
     ['/metrics', { sub: 'ann' }, /not an admin/],

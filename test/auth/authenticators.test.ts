@@ -101,7 +101,7 @@ test('only the current source of keys is watched, and its news is passed on', (t
   guard.watch(() => changes++)
   for (const listener of watched.get('old') ?? []) listener('down')
   t.equal(changes, 1)
-  t.strictSame(reports, [{ event: 'keys_not_refreshed', detail: { why: 'down' } }])
+  t.strictSame(reports, [{ event: 'keys_not_refreshed', detail: { reason: 'down' } }])
   guard.applyConfig({ ...secrets, jwt: createSource('new') })
   t.strictSame([...watched.keys()], ['new'])
   guard.close()
@@ -179,7 +179,7 @@ test('a session has its rights only, and holds only while they stay the same', a
   await t.rejects(admit({ permission: 'publish', known }), { code: 'forbidden' })
   await t.resolves(admit({ known }))
   session.subscribe = 'news'
-  await t.rejects(admit({ known }), /rights of the session have changed/)
+  await t.rejects(admit({ known }), /permissions of the session have changed/)
 })
 
 test('a session outside its time is refused, and one with invalid claims is logged', async (t) => {

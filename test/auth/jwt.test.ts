@@ -215,7 +215,7 @@ test('public keys by file: PEM of each kind, or a set', async (t) => {
   t.throws(() => fileKeys('{"keys":1}', 'f'), /no JSON Web Key Set/)
   t.throws(() => fileKeys(pemOf(ec('P-384').publicKey), 'f'), /neither RSA of 2048 bits at least nor EC P-256/)
   const priv = ecPair.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
-  t.throws(() => fileKeys(priv, 'f'), /nodes need the public one only/)
+  t.throws(() => fileKeys(priv, 'f'), /nodes need only the public key/)
 })
 
 test('a key of a set counts only if it is public, strong, and meant for such signatures', async (t) => {

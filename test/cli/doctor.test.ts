@@ -72,7 +72,7 @@ const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
   'a node that is thought dead': [{ listed: { state: 'down' } }, cutOff],
   'a hidden node that is thought dead': [{ b: 403, listed: { state: 'down' } }, cutOff, hidden],
   'a member that has become an observer': [{ b: { observer: {} }, listed: { state: 'down' } }],
-  'a warning that explains a cut': [{ b: { warnings: ['why'] }, listed: { state: 'down' } }, 'wrong b: why'],
+  'a warning that explains a cut': [{ b: { warnings: ['reason'] }, listed: { state: 'down' } }, 'wrong b: why'],
   'a refusal that explains all else': [
     { a: { refusals, unready: 'alone', alone: true }, listed: { state: 'down' } },
     refused,

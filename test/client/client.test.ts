@@ -130,7 +130,7 @@ for (const way of ways) {
 }
 
 for (const way of ['ws', 'embedded'] as const) {
-  test(`${way}: errors of handlers are reported, and the subscription goes on`, async (t) => {
+  test(`${way}: errors of handlers are reported, and the subscription continues`, async (t) => {
     const errors = new Inbox<CarillonError>()
     const bus = await busOn(t, way, { onError: (error) => errors.put(error) })
     const got = new Inbox<number>()

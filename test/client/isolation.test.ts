@@ -126,8 +126,8 @@ test('an unknown option is an error that names the known ones', async (t) => {
 
 test('outside a page, a client with a path can be created, and fails when it is used', async (t) => {
   const bus = open(t, { servers: ['/push'] })
-  t.throws(() => bus.subscribe('a'), /only a page may give a path/)
-  await t.rejects(bus.publish('a', {}), /only a page may give a path/)
+  t.throws(() => bus.subscribe('a'), /only in a browser can a server be a path/)
+  await t.rejects(bus.publish('a', {}), /only in a browser can a server be a path/)
 })
 
 test('a message that is evicted before its time to live is over leaves a gap', async (t) => {

@@ -228,7 +228,7 @@ test('each message ends at its own deadline, and says whether it was sent', (t) 
       script.runUntil(() => sent[n]?.error),
       100,
     )
-  t.match(sent[0]?.error, { reason: 'no answer in time' })
+  t.match(sent[0]?.error, { reason: 'no response in time' })
   t.match(sent[1]?.error, { reason: 'it could not be sent in time' })
   t.end()
 })
@@ -258,7 +258,7 @@ test('a message does not inherit the failures of one that has timed out', (t) =>
   script.run(10)
   const sent = script.publish('a', { timeoutMs: 10 })
   script.run(10)
-  t.match(sent.error, { reason: 'no answer in time' })
+  t.match(sent.error, { reason: 'no response in time' })
   t.end()
 })
 

@@ -200,9 +200,9 @@ test('unprotected ports are refused unless asked for, and the error names the re
   t.equal(refusal({ peerListen: '10.0.0.1:7600', secretFile: '/run/secret' }), 'taken')
   t.equal(refusal({ listen: '0.0.0.0:7400', auth: 'trytond=http://127.0.0.1:8000' }), 'taken')
   t.match(refusal({ apiKey: secret }), /^apiKeyFile and apiKey \(CARILLON_API_KEY\) have no effect without --auth/)
-  t.match(refusal({ secret, secretFile: '/run/secret' }), /exclude each other/)
-  t.match(refusal({ proxyHops: 1, trustProxy: ['10.0.0.1'] }), /^proxyHops and trustProxy exclude each other/)
-  t.match(refusal({ peerListen: '0.0.0.0:7600', secret }), /^advertise must say where other nodes reach this one/)
+  t.match(refusal({ secret, secretFile: '/run/secret' }), /are mutually exclusive/)
+  t.match(refusal({ proxyHops: 1, trustProxy: ['10.0.0.1'] }), /^proxyHops and trustProxy are mutually exclusive/)
+  t.match(refusal({ peerListen: '0.0.0.0:7600', secret }), /^advertise must be the address at which other nodes reach this node/)
   t.equal(refusal({ peerListen: '0.0.0.0:7600', secret, advertise: 'a:7600' }), 'taken')
   t.end()
 })
@@ -308,14 +308,14 @@ test('options that contradict each other are refused together, and accepted alon
     [{ jetstream }, { join: peers }, /have no peers/],
     [{ jetstream }, { observe: peers }, /every node follows the streams/],
     [{ jetstream }, { quorum: 2 }, /replicas of its streams/],
-    [{ jetstream }, { workers: 2 }, /start further nodes/],
-    [{ jetstream }, { channelRetention: ['a=newest:1d'] }, /takes no age/],
+    [{ jetstream }, { workers: 2 }, /start more nodes/],
+    [{ jetstream }, { channelRetention: ['a=newest:1d'] }, /cannot have an age/],
     [{ jetstream, jetstreamRetentionSeconds: 4000 }, { retentionSeconds: 5000 }, /must be 0, or at least/],
-    [{ observe: peers }, { join: peers }, /exclude each other/],
-    [{ proxyHops: 1 }, { trustProxy: ['10.0.0.0/8'] }, /exclude each other/],
-    [{ secret: 's'.repeat(32) }, { secretFile: 'file' }, /exclude each other/],
-    [{ ...jwt, apiKey: 't'.repeat(32) }, { ...jwt, apiKeyFile: 'file' }, /exclude each other/],
-    [jwt, { auth: 'jwt', jwtKeyFile: 'file' }, /exclude each other/],
+    [{ observe: peers }, { join: peers }, /are mutually exclusive/],
+    [{ proxyHops: 1 }, { trustProxy: ['10.0.0.0/8'] }, /are mutually exclusive/],
+    [{ secret: 's'.repeat(32) }, { secretFile: 'file' }, /are mutually exclusive/],
+    [{ ...jwt, apiKey: 't'.repeat(32) }, { ...jwt, apiKeyFile: 'file' }, /are mutually exclusive/],
+    [jwt, { auth: 'jwt', jwtKeyFile: 'file' }, /are mutually exclusive/],
   ] as const
   for (const [one, other, words] of pairs) {
     t.equal(refusal(one), 'taken')
@@ -345,7 +345,7 @@ test('addresses of NATS and PostgreSQL, and words, are checked before a node sta
 })
 
 test('a certificate needs its key, and a CA for peers needs both', (t) => {
-  for (const name of ['tlsCert', 'tlsKey']) t.match(refusal({ [name]: 'file' }), /need each other/)
+  for (const name of ['tlsCert', 'tlsKey']) t.match(refusal({ [name]: 'file' }), /must be set together/)
   t.match(refusal({ peerCa: 'file' }), /authenticate each other/)
   t.match(refusal({ auth: 'jwt' }), /needs a key that signs tokens/)
   t.end()

@@ -232,13 +232,13 @@ test('escapes and broken characters anywhere in a long string, and its end anywh
 test('reports the byte at which a text is invalid', (t) => {
   const long = 'x'.repeat(5000)
   for (const [text, told] of [
-    [`{"a":"${long}\u0001"}`, 'goes wrong at byte 5006'],
-    [`{"a":"${long}\\x"}`, 'goes wrong at byte 5007'],
-    [`{"a":"${long}\\u12"}`, 'goes wrong at byte 5010'],
-    [`{"a":"${long}"]`, 'goes wrong at byte 5007'],
-    [`{"a":"${long}é"]`, 'goes wrong at byte 5009'],
+    [`{"a":"${long}\u0001"}`, 'has a syntax error at byte 5006'],
+    [`{"a":"${long}\\x"}`, 'has a syntax error at byte 5007'],
+    [`{"a":"${long}\\u12"}`, 'has a syntax error at byte 5010'],
+    [`{"a":"${long}"]`, 'has a syntax error at byte 5007'],
+    [`{"a":"${long}é"]`, 'has a syntax error at byte 5009'],
     [`{"a":"${long}`, 'ends too early'],
-    [`{"a":tru${long}`, 'goes wrong at byte 8'],
+    [`{"a":tru${long}`, 'has a syntax error at byte 8'],
   ] as const) {
     for (const by of [begin, beginShared])
       t.equal(complaint(Buffer.from(text), by), `the body is not JSON: it ${told}`, text.slice(-8))

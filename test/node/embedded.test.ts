@@ -106,7 +106,7 @@ test('invalid options are explained', async (t) => {
   const wrong: readonly (readonly [object, RegExp])[] = [
     [{ join: ['127.0.0.1:1'] }, /join needs peerListen/],
     [{ workers: 2 }, /carillon start/],
-    [{ auth: 'jwt', authenticate: () => undefined }, /exclude each other/],
+    [{ auth: 'jwt', authenticate: () => undefined }, /are mutually exclusive/],
     [{ listen: '0.0.0.0:0' }, /open to other machines/],
     [{ retentionCont: 1 }, /did you mean retentionCount/],
     [{ tenant: '' }, /tenant/],

@@ -119,7 +119,7 @@ test('a full node steps aside only while the others have capacity for its subscr
   const { stdout } = await run(['doctor', '--server', small.url])
   t.match(
     stdout,
-    /^wrong .*: it is full at its limit of streaming_connections, .* raise --max-streaming-connections\.$/m,
+    /^wrong .*: it has reached its limit of streaming_connections, .* raise --max-streaming-connections\.$/m,
   )
   t.match(stdout, /^wrong +http\S+ is full at its limit of streaming_connections/m)
   t.notMatch(stdout, /not ready|no capacity for about/)

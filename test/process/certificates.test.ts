@@ -74,7 +74,7 @@ test('empty and wrong files are refused', async (t) => {
   const signed = ['x509', '-req', '-in', 'old.csr', '-signkey', one.key, '-out', 'old.pem']
   for (const args of [request, signed]) execFileSync(requirePackage('openssl'), args, { cwd: folder, stdio: 'ignore' })
   t.ok(await read({ peerCa: join(folder, 'old.pem') }), 'an old CA certificate')
-  t.throws(() => resolveOptions({ tlsCert: one.cert }), /tlsCert and tlsKey need each other/)
+  t.throws(() => resolveOptions({ tlsCert: one.cert }), /tlsCert and tlsKey must be set together/)
   t.throws(() => resolveOptions({ peerCa }), /peerCa needs tlsCert and tlsKey/)
   t.ok(resolveOptions({ ...good, peerListen: '10.0.0.1:7500' }), 'no secret is needed')
 })

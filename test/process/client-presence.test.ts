@@ -288,7 +288,7 @@ test('invalid states and leaves are explained, and valid ones count towards the 
           { channel: 'a', message: {} },
         ],
       },
-      /request of their own/,
+      /separate request/,
     ],
   ]
   for (const [body, rule] of invalid) t.match(await send(body, other.url), { status: 400, text: rule }, `${rule}`)

@@ -83,7 +83,7 @@ test('a worker that is not ready leaves new connections to the others', async (t
     'it has ended',
     async () => {
       statuses.add((await node.publish()).status)
-      return node.cli.stderr.includes('worker_ended')
+      return node.cli.stderr.includes('worker_exited')
     },
     waitLimitMs,
   )

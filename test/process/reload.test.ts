@@ -78,7 +78,7 @@ test('SIGHUP: other tokens and origins apply, and clients of old tokens are disc
 
   configure({ 'retention-cuont': 7 })
   cli.process.kill('SIGHUP')
-  await cli.shows(/"why":"[^\n]*did you mean retention-count\?","msg":"reload_failed"/, 'stderr')
+  await cli.shows(/"reason":"[^\n]*did you mean retention-count\?","msg":"reload_failed"/, 'stderr')
   t.equal((await publish('the-second-operator-token', '{"n":4}')).status, 200, 'it goes on as it is')
   t.notMatch(cli.stderr, /operator-token|nnnnnnnn/, 'nothing secret is in the log')
   cli.process.kill('SIGTERM')

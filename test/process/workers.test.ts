@@ -142,7 +142,7 @@ test('a hung worker is replaced with the options of its node, and SIGHUP meanwhi
   const first = await workerAfter(0)
   process.kill(first, 'SIGSTOP')
   t.match((await ask(node.url, 'GET', '/metrics')).text, 'process_cpu_seconds_total', 'the metrics do not hang')
-  await until('the worker has ended', () => node.said.includes('worker_ended'), waitLimitMs)
+  await until('the worker has ended', () => node.said.includes('worker_exited'), waitLimitMs)
   process.kill(node.pid, 'SIGHUP')
   const second = await workerAfter(first)
   await writeFile(config, '{"wrokers":1}')

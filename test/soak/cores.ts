@@ -54,7 +54,7 @@ export const yieldAll = (): void => {
 
 /**
  * Lets this process run before others on its core. The node's helper threads would hold the core for up to 4 ms, and
- * that would be measured. Later children inherit this. Returns false if the user has no right to do it.
+ * that would be measured. Later children inherit this. Returns false if the user has no permission to do it.
  */
 export const comeFirst = (): boolean => {
   try {

@@ -73,7 +73,7 @@ export class Surveys {
     this.#handlers.set(kind, answer)
     return async (question, earlier) => {
       if (this.#asking >= surveyLimits.open)
-        throw new BusError('too_many_requests', 'this node is busy with the questions of other operators: ask again')
+        throw new BusError('too_many_requests', 'this node is busy with other admin queries: retry later')
       this.#asking++
       const replies = await this.#ask(JSON.stringify({ kind, question }), earlier?.missing ?? []).finally(() => {
         this.#asking--
@@ -129,11 +129,11 @@ export class Surveys {
 
   async #answer(text: string): Promise<string> {
     try {
-      if (this.#answering++ >= surveyLimits.open) throw new Error('too many questions at a time')
+      if (this.#answering++ >= surveyLimits.open) throw new Error('too many concurrent admin queries')
       const { kind, question } = JSON.parse(text)
       const value = await this.#handlers.get(kind)?.(question as never)
       const reply = JSON.stringify({ ...this.#describeSelf(), value })
-      if (Buffer.byteLength(reply) > surveyLimits.bytes) throw new Error('the answer is too large: lower its limit')
+      if (Buffer.byteLength(reply) > surveyLimits.bytes) throw new Error('the response is too large: lower the limit')
       return reply
     } finally {
       this.#answering--

@@ -164,7 +164,7 @@ class JetStreamBackend implements Backend {
 
   #disconnected(reason: string): void {
     if (this.#access || !this.#connection)
-      this.#dependencies.report({ event: 'jetstream_disconnected', detail: { why: reason } })
+      this.#dependencies.report({ event: 'jetstream_disconnected', detail: { reason } })
     this.#access = undefined
     for (const tenant of this.#consumers.keys()) this.#closeConsumer(tenant)
     // Give the core a generic reason. Clients see it in error responses, so it must not reveal the addresses of the

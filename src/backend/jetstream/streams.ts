@@ -88,7 +88,7 @@ const askLeader = async ({ nats, manager }: NatsAccess, name: string): Promise<S
   try {
     return await new Promise<StreamInfo>((resolve, reject) => {
       const ask = (): void => {
-        if (performance.now() > deadlineMs) reject(new Error('no leader of the stream answers'))
+        if (performance.now() > deadlineMs) reject(new Error('the stream has no leader that responds'))
         else manager.streams.info(name).then((info) => hasLeader(info) && resolve(info), reject)
       }
       timer = setInterval(ask, repeatMs)
@@ -195,6 +195,6 @@ export const store = async (
     return error?.err_code === tooLarge ? refused(reason) : failed(reason)
   } catch (error) {
     const isNobody = error instanceof nats.transport.RequestError && error.isNoResponders()
-    return isNobody ? failed('no server has the stream') : failed(messageOf(error), false)
+    return isNobody ? failed('no NATS server has the stream') : failed(messageOf(error), false)
   }
 }

@@ -64,8 +64,8 @@ interface ParseError extends NodeJS.ErrnoException {
 const tlsHandshake = 22
 
 const peersOnly = 'This port is for other nodes. Clients use the client port, by default 7400.\n'
-const tlsUnexpected = 'it speaks TLS and this node does not: use --tls-cert and --tls-key on all nodes or on none'
-const tlsMissing = 'it speaks no TLS and this node does: use --tls-cert and --tls-key on all nodes or on none'
+const tlsUnexpected = 'it uses TLS and this node does not: use --tls-cert and --tls-key on all nodes or on none'
+const tlsMissing = 'it does not use TLS and this node does: use --tls-cert and --tls-key on all nodes or on none'
 
 /**
  * Accepts WebSockets from other nodes, and limits the number and duration of unauthenticated connections. It refuses

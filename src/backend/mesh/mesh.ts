@@ -136,7 +136,7 @@ export class Mesh implements Backend {
     } catch (error) {
       const isNew = !this.#unknownNames.has(name)
       this.#unknownNames.add(name)
-      if (isNew) this.#dependencies.report({ event: 'name_unknown', detail: { reason: this.#warningFor(name) } })
+      if (isNew) this.#dependencies.report({ event: 'dns_lookup_failed', detail: { reason: this.#warningFor(name) } })
       throw error
     }
   }

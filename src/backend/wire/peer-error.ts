@@ -28,15 +28,15 @@ export const secretsDiffer = 'the secrets differ: all nodes need the same one (-
 const meanings = new Map<number | string, string>([
   [closeCodes.wrongSecret, secretsDiffer],
   [closeCodes.wrongCluster, 'it belongs to another cluster (--cluster)'],
-  [closeCodes.wrongVersion, 'it speaks another version'],
-  [closeCodes.tryLater, 'it takes no more connections at present'],
-  [closeCodes.tooSlow, 'it does not answer in time'],
-  ['Unexpected server response: 503', 'too many connections wait at its peer port'],
+  [closeCodes.wrongVersion, 'it uses another protocol version'],
+  [closeCodes.tryLater, 'it is not accepting more connections'],
+  [closeCodes.tooSlow, 'it did not respond in time'],
+  ['Unexpected server response: 503', 'too many connections are pending at its peer port'],
   [
     'Unexpected server response: 404',
-    'a client port or a web server answers there; --join needs the peer port, usually 7500',
+    'that address is a client port or a web server; --join needs the peer port, usually 7500',
   ],
-  ['TLS_MISSING', 'it speaks TLS and this node does not: start this node with --tls-cert and --tls-key'],
+  ['TLS_MISSING', 'it uses TLS and this node does not: start this node with --tls-cert and --tls-key'],
 ])
 
 /**
@@ -50,7 +50,7 @@ export const isAnswer = (code: number | string): boolean =>
   typeof code === 'number' ? code !== closeCodes.goingAway && code !== 1006 : !silence.test(code)
 
 const otherTls =
-  'one of the two nodes speaks TLS and the other does not, or no node is there: check --tls-cert and --join'
+  'only one of the two nodes uses TLS, or no node is at that address: check --tls-cert and --join'
 
 export const describeCloseCode = (code: number | string): string => {
   const known = meanings.get(code)
@@ -59,11 +59,11 @@ export const describeCloseCode = (code: number | string): string => {
   // An unexpected HTTP status means that a web server answers at the address. Status 400 is the exception, because a
   // node with TLS sends it in response to a plain connection.
   if (/^Unexpected server response: (?!400)/.test(code))
-    return `a web server answers there; --join needs the peer port of a node, usually 7500 (${code})`
+    return `that address is a web server; --join needs the peer port of a node, usually 7500 (${code})`
   if (/^(EPROTO|HPE_|Unexpected server|ERR_SSL_(WRONG|PACKET|HTTP))/.test(code)) return `${otherTls} (${code})`
   if (/CERT|SIGNATURE|ISSUER|ALTNAME|SSL/.test(code))
-    return `the certificates of the two nodes don't fit: check --tls-cert and --peer-ca of both (${code})`
-  return `no node answers there: check --join, and whether that node hangs (${code})`
+    return `the two nodes do not trust each other's certificates: check --tls-cert and --peer-ca of both (${code})`
+  return `no node responds at that address: check --join, and whether that node is unresponsive (${code})`
 }
 
 /**

@@ -192,7 +192,7 @@ export class Failover {
    * UnreachableError.
    */
   timedOut(inDoubt: boolean, key?: string): CarillonError {
-    const reason = this.reason || (inDoubt ? 'no answer in time' : 'it could not be sent in time')
+    const reason = this.reason || (inDoubt ? 'no response in time' : 'it could not be sent in time')
     if (inDoubt) return new UnknownOutcomeError(reason, key)
     const isTooFew = [...this.#failures.values()].some(({ code }) => code === 'too_few_replicas')
     return new UnreachableError(reason, isTooFew ? 'too_few_replicas' : 'unreachable')

@@ -198,7 +198,7 @@ export class Outbox {
     const { channel, options } = publish
     const { key, traceparent, ttlMs, ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = options
     if (this.#items.size >= outboxLimits.queueCount || this.#size >= outboxLimits.queueSize) {
-      network.notify(() => publish.reject(new CarillonError('queue_full', 'too many messages wait to be published')))
+      network.notify(() => publish.reject(new CarillonError('queue_full', 'too many messages are waiting to be published')))
       return
     }
     // After a pause, this process may be one of many copies of a snapshot (Lambda SnapStart, CRIU). If the copies
@@ -521,7 +521,7 @@ export const encodeMessage = (message: unknown): string => {
   } catch (error) {
     throw error instanceof RefusedError ? error : notJson(`cannot be written as JSON: ${messageOf(error)}`)
   }
-  if (!json?.startsWith('{')) throw notJson('is not an object: put the value into one, as in { value }')
+  if (!json?.startsWith('{')) throw notJson('is not an object: wrap the value in an object, as in { value }')
   return json
 }
 

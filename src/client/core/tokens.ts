@@ -73,7 +73,7 @@ export class Tokens {
     this.canRenew = typeof token === 'function'
     if (typeof token === 'function') return
     this.#token = typeof token === 'string' ? token.trim() : undefined
-    if (!isValid(this.#token)) throw new TypeError('token must be text without spaces, or a function that returns it')
+    if (!isValid(this.#token)) throw new TypeError('token must be a string without spaces, or a function that returns it')
   }
 
   /**
@@ -140,7 +140,7 @@ export class Tokens {
     const token = typeof value === 'string' ? value.trim() : value
     if (call <= this.#givenBy) return
     if (!isValid(token)) {
-      this.failed(call, 'it must return the token as text without spaces')
+      this.failed(call, 'it must return the token as a string without spaces')
       return
     }
     const lifetimeMs = computeLifetimeMs(token, wall)

@@ -28,7 +28,7 @@ const full: Refusal = {
   code: 'too_many_requests',
   limit: 'last_values',
   reason:
-    'the share of this user or tenant for last values is full: reuse channels, or raise --retention-bytes and the heap',
+    'the quota of this user or tenant for last values is full: reuse channels, or raise --retention-bytes and the heap',
 }
 
 const shared: Refusal = {

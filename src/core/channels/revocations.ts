@@ -43,7 +43,7 @@ export const keptMsOf = (channel: string): number =>
 
 const full: Refusal = {
   code: 'bad_request',
-  reason: 'the nodes hold as many revocations as they can: use --revoked-tokens, or raise their heap',
+  reason: 'the limit on revocations is reached: use --revoked-tokens, or raise the heap size of the nodes',
 }
 
 export class Revocations {

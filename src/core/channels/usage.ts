@@ -113,7 +113,7 @@ export class Usage {
   check(limit: QuotaName, tenant: string, amount: number, principal?: string, charged = amount): Refusal | undefined {
     if (this[limit].admits(tenant, amount, principal, charged)) return undefined
     if (amount > this[limit].capacityFor(tenant)) return overQuota(limit)
-    return overUserQuota(`the node is short of ${limit}, and this user holds much: use fewer channels, or wait`)
+    return overUserQuota(`the node is short of ${limit}, and this user is over its quota: use fewer channels, or retry later`)
   }
 
   /**
@@ -122,7 +122,7 @@ export class Usage {
   checkSubscriber({ principal, headBytes = 0 }: Subscriber, tenant: string, channels: number): Refusal | undefined {
     if (this.subscriptions.heldBy(principal) + channels > subscriptionsPerPrincipal)
       return overUserQuota(
-        `a user follows at most ${subscriptionsPerPrincipal} channels at a node: give each user a sub`,
+        `a user may subscribe to at most ${subscriptionsPerPrincipal} channels at a node: give each user a sub`,
       )
     const bytes = costs.subscriber + channels * costs.subscription
     return (

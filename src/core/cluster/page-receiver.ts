@@ -122,7 +122,7 @@ export class PageReceiver {
 
   /** Says how far this node is behind, and what to do if it loses ground. Empty if nothing is left to copy. */
   describe(): string {
-    if (this.#isFar) return 'too far from the cluster to be a member. Move it closer, or make it an observer'
+    if (this.#isFar) return 'too far from the cluster to be a member. Reduce its network latency, or make it an observer'
     if (!this.#checked) return ''
     const remaining = this.#remaining
     const behind = `${remaining} ${remaining === 1 ? 'message' : 'messages'} behind`
@@ -130,7 +130,7 @@ export class PageReceiver {
     if (!this.#checked.isLosing) return behind
     return (
       `${behind}, and copies more slowly than the cluster publishes. ` +
-      'Give it a faster network or more processor time, or publish less'
+      'Give it a faster network or more CPU, or publish less'
     )
   }
 }

@@ -88,7 +88,7 @@ export const historyLimits = {
   window: { first: 64, growth: 4 },
 }
 
-const busy = overloaded('history', 'too many reads of old messages wait for JetStream: try again')
+const busy = overloaded('history', 'too many history reads are waiting for JetStream: retry later')
 
 /**
  * Serves the subscribers of one tenant that need messages older than this node keeps. Subscribers with the same
@@ -565,5 +565,5 @@ const bytesOf = ({ channel, head, tail }: Owned): number =>
 
 const unreadable = (reason: string): Refusal => ({
   code: 'not_ready',
-  reason: `JetStream cannot return old messages now: ${reason}`,
+  reason: `JetStream cannot return the history now: ${reason}`,
 })

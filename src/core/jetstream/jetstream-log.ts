@@ -232,7 +232,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const { open, openPerPrincipal } = tenantLimits
     if (principal !== undefined && this.#sum(({ chargedTo }) => Number(chargedTo === principal)) >= openPerPrincipal)
       return overUserQuota(
-        `a user opens at most ${openPerPrincipal} tenants at a node: unused ones close in two minutes`,
+        `a user may open at most ${openPerPrincipal} tenants at a node: unused ones close in two minutes`,
       )
     if (this.#public.length < open) return undefined
     return overloaded('tenants', `a node has at most ${open} tenants open: route them over more nodes`)
@@ -245,7 +245,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
       this.#created = { sinceMs: this.now.ms, byPrincipal: new Map() }
     const created = this.#created.byPrincipal.get(principal) ?? new Set()
     if (created.size >= createdPerPrincipal && !created.has(tenant))
-      return overUserQuota(`a user creates at most ${createdPerPrincipal} tenants a day: publish first with an API key`)
+      return overUserQuota(`a user may create at most ${createdPerPrincipal} tenants a day: publish first with an API key`)
     this.#created.byPrincipal.set(principal, created.add(tenant))
     return undefined
   }
@@ -496,7 +496,7 @@ class KnownNodes {
     const { leaving, name } = other.announcement
     if (leaving || other.isLost || this.log.away) return
     other.isLost = true
-    this.log.context.results.report('member_lost', { name, why: 'it is silent' })
+    this.log.context.results.report('member_lost', { name, reason: 'it is silent' })
   }
 
   heard(announcement: Announcement, nowMs: number): void {

@@ -191,7 +191,7 @@ export class StreamReader {
 
   lose(reason: string): void {
     const { name, context } = this.tenant
-    if (this.state !== 'lost') context.results.report('stream_lost', { tenant: describeTenant(name), why: reason })
+    if (this.state !== 'lost') context.results.report('stream_lost', { tenant: describeTenant(name), reason })
     this.state = 'lost'
     this.reason = reason
     this.#openingMs = undefined

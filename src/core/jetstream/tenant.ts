@@ -105,7 +105,7 @@ export class StreamTenant {
   /** The refusal that subscribers get while this tenant lags or cannot be read. Undefined if it can serve them. */
   get failure(): Refusal | undefined {
     const { failure } = this.reader
-    return failure === undefined ? this.shared.loading : notReady(`the tenant is not current on JetStream: ${failure}`)
+    return failure === undefined ? this.shared.loading : notReady(`the tenant is not in sync with JetStream: ${failure}`)
   }
 
   /**
@@ -451,7 +451,7 @@ class StoreRequests implements PublishLog {
       const reason = `JetStream did not accept the message${why}; nothing was published`
       return { ok: false, code: 'not_ready', reason, unknown: false }
     }
-    const reason = `JetStream has not confirmed the message in time${why}; it may yet be delivered: retry with the same key`
+    const reason = `JetStream has not confirmed the message in time${why}; it may still be delivered: retry with the same key`
     return { ok: false, code: 'outcome_unknown', reason, unknown: true }
   }
 }

@@ -107,7 +107,7 @@ const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: num
 const medianOf = (values: readonly number[]): number =>
   values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? missing()
 
-const remedy = 'the clock of this machine differs from those of most other nodes: set all clocks by NTP'
+const remedy = 'the clock of this machine differs from those of most other nodes: synchronize all clocks with NTP'
 
 /**
  * Keeps the cluster's clock in step with the ready members, and warns if this machine's wall clock differs from theirs.
@@ -189,7 +189,7 @@ export class Clocks {
     this.aheadSeconds = Math.round(-medianOf(far) / 1000)
     if (this.#isReported) return
     this.#isReported = true
-    results.report('clock_differs', { ahead_seconds: this.aheadSeconds, remedy })
+    results.report('clock_skew', { ahead_seconds: this.aheadSeconds, remedy })
   }
 
   /** For each live peer, the milliseconds by which its wall clock is ahead of this node's. */

@@ -414,7 +414,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       peer.reported = 'lost'
       const why = peer.refused || peer.superseded ? 'its process ended unexpectedly' : 'it is silent'
       if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
-        results.report('member_lost', { name: state.name, why })
+        results.report('member_lost', { name: state.name, reason: why })
       // Stop dialling a node only if an operator has removed it, or if it left cleanly more than `--dead-node-timeout`
       // ago. A silent node is dialled indefinitely, so that even a long network split heals. A node that has left is
       // dialled for a while, because it may restart when the nodes in its `--join` are gone, and would then found a
@@ -492,7 +492,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.draining = true
     this.#sayGoodbye()
     this.results.report('duplicate_node_name', { name: other.name, address: other.address })
-    const reason = `another node of the cluster is named ${other.name}: give each node a --name of its own`
+    const reason = `another node of the cluster is named ${other.name}: give each node a unique --name`
     this.results.emit({ type: 'stop', reason, isBroken: false })
   }
 

@@ -15,7 +15,7 @@ const silences = 10
 
 export const tooFewMembers = (count: number, { quorum }: CoreOptions): Refusal => ({
   code: 'not_ready',
-  reason: `this node has ${count} of the ${quorum} members that --quorum demands`,
+  reason: `this node has ${count} of the ${quorum} members that --quorum requires`,
 })
 
 const lagging: Refusal = { code: 'not_ready', reason: 'this node has fallen behind its cluster' }
@@ -23,8 +23,8 @@ const lagging: Refusal = { code: 'not_ready', reason: 'this node has fallen behi
 const awaiting = (nodes: readonly NamedNode[]): Refusal => {
   const names = nodes.map(({ name }) => name)
   const reason =
-    `too few members remember the latest messages (--quorum), so this node waits for ${names.join(' and ')}. ` +
-    `To go on without ${nodes.length > 1 ? 'them' : 'that node'}, run: carillon remove ${names.join(' ')}`
+    `too few members have the latest messages (--quorum), so this node waits for ${names.join(' and ')}. ` +
+    `To continue without ${nodes.length > 1 ? 'them' : 'that node'}, run: carillon remove ${names.join(' ')}`
   return { code: 'not_ready', reason }
 }
 

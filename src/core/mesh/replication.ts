@@ -27,7 +27,7 @@ const carryTurnMs = 2000
 const timedOut: Outcome = {
   ok: false,
   code: 'outcome_unknown',
-  reason: 'not confirmed by every member in time; it may yet be delivered: retry with the same key',
+  reason: 'not confirmed by every member in time; it may still be delivered: retry with the same key',
   unknown: true,
 }
 
@@ -210,7 +210,7 @@ export class Replication {
   #fault(origin: OriginLog, { first, ackVector, records }: RecordBatch, nowMs: number): string | undefined {
     const own = this.#mesh.origin
     if (ackVector.length !== this.#origins.length)
-      return 'a row of acknowledgements whose length differs from the size of the view'
+      return 'an ack vector whose length differs from the size of the view'
     if ((ackVector[this.#matrixClock.indexOf(own.id)] ?? missing()) > own.received)
       return 'an acknowledgement of more messages than were ever sent'
     let [seq, time] = [first - 1, 0]

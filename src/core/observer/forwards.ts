@@ -53,7 +53,7 @@ const nameOf = ({ observer, number }: ForwardId): string => `${observer}${number
 const inDoubt: Outcome = {
   ok: false,
   code: 'outcome_unknown',
-  reason: 'no member has confirmed it; it may yet be delivered: retry with the same key',
+  reason: 'no member has confirmed it; it may still be delivered: retry with the same key',
   unknown: true,
 }
 const notSent: Outcome = {

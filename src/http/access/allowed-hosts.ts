@@ -67,5 +67,5 @@ export class AllowedHosts {
 export const wrongHost = (host = ''): BusError => {
   const name = parseHostName(host).replace(/[^\w.-]/g, '?')
   const advice = `start it with --allow-host ${name} if this name is yours`
-  return new BusError('wrong_host', `this node does not answer for the host ${name}: ${advice}`)
+  return new BusError('wrong_host', `this node does not serve the host ${name}: ${advice}`)
 }

@@ -47,7 +47,7 @@ export const toMemberUpdate = (
   if (member === undefined || !isPresenceName(room))
     return refuse('state and leave need member, and a channel that begins with presence:')
   if (item.message || item.channels || item.ttl || (state && leave))
-    refuse('give one of state, leave and message; state and leave take neither channels nor ttl')
+    refuse('give one of state, leave and message; state and leave allow neither channels nor ttl')
   if (leave && presenceSession === undefined)
     refuse('leave needs the presence_session with which the member has subscribed')
   checkMember(member, presenceSession, options)

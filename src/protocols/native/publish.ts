@@ -147,16 +147,16 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
   const { request, item, source, defaults, key } = parsed
   if ((item.channel ?? item.channels ?? item.message ?? item.state ?? item.leave ?? item.key) !== undefined)
     refuse('give either messages, or channel and message')
-  if (item.ttl !== undefined) refuse('ttl is for one message: give it to each of messages')
+  if (item.ttl !== undefined) refuse('ttl is for one message: set it on each item of messages')
   if (key !== undefined)
-    throw new BusError('bad_key', 'an Idempotency-Key is for one message: give each of messages its own key')
+    throw new BusError('bad_key', 'an Idempotency-Key is for one message: give each item of messages its own key')
   const { messagesPerRequest } = source.options
   try {
     const messages = items.map((each) => toMessage(each, source, defaults))
     if (messages.some(({ tenant }) => tenant !== messages[0]?.tenant))
-      refuse('send states and leaves in a request of their own, without other messages')
+      refuse('send states and leaves in a separate request, without other messages')
     if (countNames(messages) > messagesPerRequest)
-      refuse(`at most ${messagesPerRequest} messages at a time, counting each channel of each`)
+      refuse(`at most ${messagesPerRequest} messages at a time, counting a message once for each of its channels`)
     send(parsed, messages, publishedMany)
   } catch (error) {
     // A batch with too many channels must be split anyway, and could make the node check half a million permissions.

@@ -245,7 +245,7 @@ export const readWanted = (reader: JsonReader): Wanted =>
 const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: channels }: HttpOptions): BusError =>
   new BusError(
     'bad_request',
-    `a connection takes at most ${count} subscriptions with ${channels} channels in all: use a second client`,
+    `a connection allows at most ${count} subscriptions with ${channels} channels in total: use a second client`,
   )
 
 /** Reads the list `subscriptions` in the body of a poll or an event stream. */

@@ -144,7 +144,7 @@ class WebSocketPublish extends BusRequest {
   }
 }
 
-const sessionChanged = createErrorResponse('unauthorized', 'the rights of the session have changed')
+const sessionChanged = createErrorResponse('unauthorized', 'the permissions of the session have changed')
 
 /** The frame format for the channels named in a WebSocket's URL, which have no subscription number. */
 const ownFormat = frames.createFormat(undefined)
@@ -217,7 +217,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   }
 
   end(why: StreamEnd): void {
-    if (why === 'slow') this.#close(closeCodes.slow, 'too slow: continue with the last cursor')
+    if (why === 'slow') this.#close(closeCodes.slow, 'too slow: reconnect with the last cursor')
     else this.#endWith(why)
   }
 
@@ -248,7 +248,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
    */
   received(data: Buffer, isBinary: boolean, isLate = false): void {
     if (isBinary) {
-      this.#close(closeCodes.unsupported, 'frames are JSON, as text')
+      this.#close(closeCodes.unsupported, 'frames must be JSON text')
       return
     }
     this.#isResponsive = true
@@ -352,7 +352,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
 
   #publish(id: RequestId, data: Buffer): void {
     if (this.#publishing >= this.#options.pipelineMax) {
-      const message = 'too many publishes on this socket wait for their responses'
+      const message = 'too many publishes are in flight on this WebSocket'
       throw new BusError('too_many_requests', message, { limit: 'pipeline' })
     }
     this.#publishing++
@@ -445,7 +445,7 @@ export const socketRoute = (streams: Streams, directory: Directory): Route => {
   const server = new WebSocketServer(options)
 
   const handle = (request: HttpRequest): void => {
-    if (!asksForWebSocket(request)) throw new BusError('upgrade_required', 'this path speaks WebSocket only')
+    if (!asksForWebSocket(request)) throw new BusError('upgrade_required', 'this path accepts only WebSocket connections')
     checkOrigin(request)
     streams.checkCapacity(request)
     const query = readQuery(request.query, streams.options)

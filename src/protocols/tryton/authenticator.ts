@@ -73,7 +73,7 @@ export class TrytondAuthenticator implements Authenticator {
     // Refuse a database name with a slash, because it would change the path of our request to trytond.
     if (!credentials || database.includes('/')) throw this.#unauthorized(caller)
     if (permission !== 'subscribe' && permission !== 'connect')
-      throw new BusError('forbidden', 'a session of trytond may only read')
+      throw new BusError('forbidden', 'a trytond session may only subscribe')
     const question = { database, credentials, address: caller.clientAddress, host: headers.host }
     const key = createCacheKey(question)
     const known = this.#verdicts.get(key)
@@ -112,7 +112,7 @@ export class TrytondAuthenticator implements Authenticator {
     const verdict = await check.catch((error) => {
       if (error instanceof BusError) throw error
       this.#outage.failed(caller.tenant, error)
-      throw new BusError('auth_unavailable', 'trytond cannot be asked about this session')
+      throw new BusError('auth_unavailable', 'trytond is unavailable, so this session cannot be checked')
     })
     this.#outage.answered(caller.tenant)
     if (verdict === 'invalid') this.#adviseOnProxy(caller)
@@ -141,7 +141,7 @@ export class TrytondAuthenticator implements Authenticator {
     // Send no Basic challenge to scripts, or the browser would show a password dialog that cannot help.
     const scripted = /^xmlhttprequest$/i.test(String(headers['x-requested-with']))
     const own = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']
-    return new ErrorWithHeaders('unauthorized', 'a session of trytond is needed', own, path === busPath)
+    return new ErrorWithHeaders('unauthorized', 'a trytond session is required', own, path === busPath)
   }
 }
 
@@ -176,7 +176,7 @@ class OutageReporter {
 
   failed(database: string, error: unknown): void {
     this.failures++
-    if (!this.#since) this.report({ event: 'trytond_unavailable', detail: { why: messageOf(error), database } })
+    if (!this.#since) this.report({ event: 'trytond_unavailable', detail: { reason: messageOf(error), database } })
     this.#since = { database: this.#since?.database ?? database, lastMs: performance.now() }
   }
 

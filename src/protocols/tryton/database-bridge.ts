@@ -172,7 +172,7 @@ export class DatabaseBridge {
       if (!(error instanceof BusError)) throw error
       // Log only the first invalid notification, because any user of the database could flood the log with them.
       if (this.#refused++ > 0) return
-      this.#dependencies.report({ event: 'tryton_refused', detail: { database: this.database, why: error.message } })
+      this.#dependencies.report({ event: 'tryton_refused', detail: { database: this.database, reason: error.message } })
     }
   }
 
@@ -188,7 +188,7 @@ export class DatabaseBridge {
     this.#lastLoss = why
     this.#losses++
     if (this.#failures === 0) {
-      this.#dependencies.report({ event: 'tryton_lost', detail: { database: this.database, why } })
+      this.#dependencies.report({ event: 'tryton_lost', detail: { database: this.database, reason: why } })
     }
     const ms = Math.min(max, first * 2 ** this.#failures++)
     this.#timer = setTimeout(() => void this.#connect(), ms * (0.5 + this.#dependencies.random() / 2))

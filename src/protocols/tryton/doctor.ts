@@ -101,7 +101,7 @@ const checkAccess = async (ask: SendProbe, path: string): Promise<DoctorFinding>
   const { status } = await ask(path, '{')
   if (status === 401) return ok('The nodes ask for a session.')
   if (status === 400) return missing('The nodes let everybody read. Start them with --auth trytond=URL.')
-  return missing(`The nodes answer ${status} to a client without a session, in place of 401. See their logs.`)
+  return missing(`The nodes answer ${status} to a client without a session, instead of 401. See their logs.`)
 }
 
 /**

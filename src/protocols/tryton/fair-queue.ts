@@ -63,7 +63,7 @@ export class FairQueue {
   async run<T>(groups: readonly string[], signal: AbortSignal, task: () => Promise<T>): Promise<T> {
     if (!this.#all.take(groups)) {
       // Answer 429, not 503: a proxy would consider the node broken and stop using it for all clients.
-      const words = 'too many sessions of this client or database wait to be checked'
+      const words = 'too many sessions of this client or database are waiting to be checked'
       throw new BusError('too_many_requests', words, { limit: 'auth_connections' })
     }
     try {

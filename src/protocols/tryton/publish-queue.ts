@@ -127,7 +127,7 @@ export class PublishQueue implements ResultHandler {
 
   #drop(from: number, count: number, why: string): void {
     this.#waiting.splice(from, count)
-    if (this.dropped === 0) this.#dependencies.report({ event: 'notifications_dropped', detail: { why } })
+    if (this.dropped === 0) this.#dependencies.report({ event: 'notifications_dropped', detail: { reason: why } })
     this.dropped += count
   }
 }

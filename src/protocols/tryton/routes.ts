@@ -74,7 +74,7 @@ export const notify: Route['handle'] = (request, body) => {
   const fields = notifyFields.readBody(body, source)
   const { title, body: text = 'null', priority = 1, user, client, min_replicas: minReplicas = 1 } = fields
   if (title === undefined) return refuse('title is needed')
-  if (client === undefined && user === undefined) return refuse('user or client is needed')
+  if (client === undefined && user === undefined) return refuse('user or client is required')
   const channel = checkChannel(client === undefined ? `user:${user}` : `client:${client}`, source.options)
   const tail = `"type":"notification","title":${title},"body":${text},"priority":${priority}}`
   const message = { head: '', tail, ownId: undefined }

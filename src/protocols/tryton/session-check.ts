@@ -87,14 +87,14 @@ export class SessionCheck {
     if (answer.status === 401) return 'invalid'
     if (provesSession(answer)) {
       if (!(await this.#refusesMadeUp(database, signal))) {
-        throw new Error('the server at this URL refuses nobody, so it is not trytond')
+        throw new Error('the server at this URL accepts any session, so it is not trytond')
       }
       this.#databases.delete(database)
       this.#databases.add(database)
       return 'valid'
     }
     if (lacksDatabase(answer, database) || (await this.#isMissing(database, signal))) return 'invalid'
-    throw new Error(`trytond answered ${answer.status}, which says nothing about a session`)
+    throw new Error(`trytond responded with ${answer.status}, which says nothing about a session`)
   }
 
   async #ask(call: (path: CallPath) => Promise<TrytondAnswer>): Promise<TrytondAnswer> {

@@ -133,7 +133,7 @@ export class Trytond {
   #send(request: TrytondRequest, signal: AbortSignal, mayRetry = true): Promise<TrytondAnswer> {
     const { path, headers, body } = request
     return new Promise((resolve, reject) => {
-      const fail = (error: Error): void => reject(signal.aborted ? new Error('trytond does not answer in time') : error)
+      const fail = (error: Error): void => reject(signal.aborted ? new Error('trytond did not respond in time') : error)
       const method = body === undefined ? 'GET' : 'POST'
       const open = this.#base.startsWith('https:') ? requestHttps : requestHttp
       const outgoing = open(`${this.#base}${path}`, { method, headers, agent: this.#agent, signal })

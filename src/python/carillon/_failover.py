@@ -153,7 +153,7 @@ class Call:
             return
         if not self.url:
             self.url = self._servers.urls[0]
-            reason = f'there is no token: {error!r}' if self.time_left() else 'other calls or the token took all the time'
+            reason = f'there is no token: {error!r}' if self.time_left() else 'the timeout expired while waiting for other calls or for the token'
             self._record(_Failure(reason, code='no_token'))
         else:  # Remove credentials from the error's text, which may quote a proxy's URL with its password.
             reason = re.sub(r'//[^/\s]*@', '//', str(error) or repr(error)) if self.time_left() else 'no response in time'
@@ -217,7 +217,7 @@ class Call:
 
     def error(self) -> CarillonError:
         reason = '; '.join(f'{url}: {failure.reason}' for url, failure in self._failures.items())
-        reason = reason or 'other calls or the token took too much of the time'
+        reason = reason or 'too little time was left after waiting for other calls or for the token'
         reason = 'the client was closed' if self.is_closed() else reason
         status, errors = (self._refusal[1].status, self._refusal[1].errors) if self._refusal else (0, ())
         if self._in_doubt and self._keys:
@@ -227,7 +227,7 @@ class Call:
             return RefusedError(f'{url} refused: {failure.reason}', failure.code or 'refused', status, self._keys, errors)
         lacks_replicas = any(each.code == 'too_few_replicas' for each in self._failures.values())
         code = 'too_few_replicas' if lacks_replicas else 'unreachable'
-        return UnreachableError(f'no node took the request: {reason}', code, keys=self._keys)
+        return UnreachableError(f'no node accepted the request: {reason}', code, keys=self._keys)
 
 
 @dataclass

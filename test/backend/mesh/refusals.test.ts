@@ -63,7 +63,7 @@ test('the client port of a node is named as such', async (t) => {
   const side = await open(t, { id: idOf(2), options: soon })
   side.links.seeds([new URL(node.url).host])
   await side.had('refusal')
-  const reason = 'a client port or a web server answers there; --join needs the peer port, usually 7500'
+  const reason = 'that address is a client port or a web server; --join needs the peer port, usually 7500'
   t.match(side.all('refusal')[0]?.refusals, [{ reason }])
 })
 

@@ -8,9 +8,9 @@ import { entry, message, SingleNode } from '../../support/single-node.js'
 const accountOf = ({ usage }: Channels) => [...usage.budgets.keys.accounts.values()][0] ?? missing()
 
 const damages: Record<string, (store: Channels) => unknown> = {
-  'I11: the budgets are off': ({ usage }) => usage.budgets.keys.dedupRecords++,
-  'I11: 1 holders have no account': ({ usage }) => usage.budgets.keys.accounts.clear(),
-  'I11: the holders of "" are miscounted': (store) => accountOf(store).dedupKeys.clear(),
+  'I11: the dedup quotas are miscounted': ({ usage }) => usage.budgets.keys.dedupRecords++,
+  'I11: 1 dedup records have no account': ({ usage }) => usage.budgets.keys.accounts.clear(),
+  'I11: the dedup records of "" are miscounted': (store) => accountOf(store).dedupKeys.clear(),
   'I11: k has wrong holders': (store) => accountOf(store).dedupKeys.set('k', 1),
   'I12: memory of ann is off by -1': ({ usage }) => usage.memory.add('main', -1, 'ann'),
   'I12: channels of ann is off by -1': ({ usage }) => usage.channels.add('main', -1, 'ann'),

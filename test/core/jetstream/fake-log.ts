@@ -203,7 +203,7 @@ export class FakeLog {
 
   #store(line: Line, request: Extract<LogRequest, { type: 'store' }>, originStatus: string): void {
     const { tenant, ticket, batch, id } = request
-    const reason = this.streams.has(tenant) ? this.refusals.store.get(tenant) : 'no server has the stream'
+    const reason = this.streams.has(tenant) ? this.refusals.store.get(tenant) : 'no NATS server has the stream'
     if (reason !== undefined) {
       line.events.push({ type: 'store_failed', tenant, ticket, reason, sure: true })
       return

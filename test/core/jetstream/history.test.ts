@@ -296,7 +296,7 @@ test('a read is refused if its stream has been deleted, replaced or shortened', 
     fault(site)
     const poll = node.poll('earliest', ['a'])
     node.listen(1)
-    t.match(node.refusals.get(poll), { code: 'not_ready', reason: /cannot return old messages/ })
+    t.match(node.refusals.get(poll), { code: 'not_ready', reason: /cannot return the history/ })
   }
   t.end()
 })

@@ -91,7 +91,7 @@ test('a user creates and opens a limited number of tenants, and only it is refus
   const site = new SimulatedCluster()
   const node = site.simulatedNode('one')
   for (let i = 0; i < createdPerPrincipal; i++) t.equal(publish(node, `own-${i}`, 'eve')?.ok, true)
-  t.match(publish(node, 'more', 'eve'), { code: 'too_many_requests', reason: /creates at most/ })
+  t.match(publish(node, 'more', 'eve'), { code: 'too_many_requests', reason: /may create at most/ })
   const member = join(node, 'eve', { tenant: 'more', subscriber: { principal: 'eve' } })
   site.pass(2000)
   t.match(node.refusals.get(member), { code: 'too_many_requests' })
@@ -100,7 +100,7 @@ test('a user creates and opens a limited number of tenants, and only it is refus
   const read = (tenant: string, principal: string) =>
     node.refusals.get(node.poll('now', ['a'], { tenant, subscriber: { principal } }))
   for (let i = 0; i < openPerPrincipal; i++) t.equal(read(`read-${i}`, 'bob'), undefined)
-  t.match(read('further', 'bob'), { code: 'too_many_requests', reason: /opens at most/ })
+  t.match(read('further', 'bob'), { code: 'too_many_requests', reason: /may open at most/ })
   t.equal(read('further', 'ann'), undefined)
   site.pass(creationMs + 1, creationMs / 4)
   t.match(publish(node, 'tomorrow', 'eve'), { ok: true })

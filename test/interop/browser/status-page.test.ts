@@ -97,7 +97,7 @@ test('with tokens it says why something is refused, and takes a token', async (t
   await use(await mint({ publish: ['other'], subscribe: ['a'], admin: true }))
   await view.shows('#sentence', /The node is ready\./)
   await view.follow('b')
-  await view.shows('#follow-news', /403 forbidden: .*the token has no right to subscribe to "b"/)
+  await view.shows('#follow-news', /403 forbidden: .*the token has no permission to subscribe to "b"/)
   await use(await mint({ publish: ['a'], subscribe: ['a'], admin: true }))
   await view.follow('a')
   await view.shows('#follow-news', /^Connected to node-1$/)
@@ -236,7 +236,7 @@ test('it ranks the channels of the cluster, and finds a user at another node', a
   await view.page.fill('#user', '<b>42')
   await view.page.keyboard.press('Enter')
   await view.shows('#user-news', /^1 client connected\.$/)
-  await view.shows('#user-tables', /node-2<b>42.*user:42.*no right to subscribe to "secret"/)
+  await view.shows('#user-tables', /node-2<b>42.*user:42.*no permission to subscribe to "secret"/)
   for (const width of [1280, 360]) {
     await view.page.setViewportSize({ width, height: 740 })
     t.strictSame(await view.flaws(), [])

@@ -450,7 +450,7 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
         await self.bus.close()
         results = await asyncio.gather(*calls, return_exceptions=True)
         self.assertEqual(self.bus._resources, {})
-        self.assertEqual(str(results[-1]), 'no node took the request: the client was closed')
+        self.assertEqual(str(results[-1]), 'no node accepted the request: the client was closed')
         unsent = [f'closed.{n}' for n, each in enumerate(results) if isinstance(each, carillon.UnreachableError)]
         self.assertEqual((await self.bus.history(unsent)).messages, [])
 

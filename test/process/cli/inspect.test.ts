@@ -70,8 +70,8 @@ test('an expired token, and a missing right', slow, async (t) => {
   const { stdout } = await carillon(member, 'clients', '--user', '43')
   t.match(stdout, /^0 clients connected/)
   t.match(stdout, / 43 .* refusal +1 +unauthorized: the token has expired\n/)
-  t.match(stdout, / 43 .* refusal +1 +forbidden: the token has no right to subscribe to "user:43"\n/)
-  t.match(stdout, /\(unknown\).*the signature of the token is wrong/, 'a forged token names nobody')
+  t.match(stdout, / 43 .* refusal +1 +forbidden: the token has no permission to subscribe to "user:43"\n/)
+  t.match(stdout, /\(unknown\).*the signature of the token is invalid/, 'a forged token names nobody')
 })
 
 test('a slow reader, and a full node', slow, async (t) => {

@@ -100,7 +100,7 @@ test('a member must show that it is there: its poll and its event stream end', a
   )
   t.equal(next.status, 200)
   const [member, watcher] = [server.events('channel=presence:a&member=ann'), server.events('channel=presence:a')]
-  t.match((await member.events.find(({ type }) => type === 'end')).data, 'connect again')
+  t.match((await member.events.find(({ type }) => type === 'end')).data, 'reconnect')
   t.notOk(watcher.events.items.some(({ type }) => type === 'end'))
 })
 

@@ -210,7 +210,7 @@ test('a server that refuses every session alike is not trusted', async (t) => {
   const { server, trytond, reports } = await scene(t)
   trytond.failure = 403
   t.equal((await ask(server, [session()])).status, 503)
-  t.match(reports[0]?.detail?.['why'], /refuses nobody/)
+  t.match(reports[0]?.detail?.['reason'], /accepts any session/)
   trytond.failure = undefined
   trytond.sessions.add(`5:${key}`)
   t.strictSame(await channelsOf(server, [session()]), ['client:abc', 'user:5'], 'it is asked again')

@@ -101,7 +101,7 @@ test('a message that is always refused delays no other', (t) => {
   all.add('5', '6')
   t.strictSame(batches(all), ['0', '1 bad 2 3', '1', 'bad', '2', '3', '4', '5'])
   t.match(all.pump, { published: 5, dropped: 1 })
-  t.match(all.reports, [{ event: 'notifications_dropped', detail: { why: 'key_conflict' } }])
+  t.match(all.reports, [{ event: 'notifications_dropped', detail: { reason: 'key_conflict' } }])
   t.end()
 })
 
