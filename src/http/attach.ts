@@ -9,7 +9,10 @@ import { Duplex } from 'node:stream'
 import type { HttpProtocol } from './protocol.js'
 import type { HttpServer } from './server.js'
 
-/** Headers about one connection (RFC 9110, section 7.6.1). The program's server writes its own. */
+/**
+ * Hop-by-hop headers (RFC 9110, section 7.6.1). They are dropped from the node's response, because the embedding
+ * program's server writes its own.
+ */
 const hopByHop = new Set(['Connection', 'Keep-Alive'])
 
 let lastHead = { text: '', status: 0, headers: [] as string[] }
@@ -82,7 +85,7 @@ class ResponseRelay extends Duplex {
   }
 
   /**
-   * Ends an event stream: flushes the last event, and then closes the connection so that the client notices the end.
+   * Ends an SSE response: flushes the last event, and then closes the connection so that the client notices the end.
    */
   override _final(done: () => void): void {
     this.response?.req.socket.destroySoon()
@@ -158,7 +161,10 @@ const servePort = (port: HttpServer): Serve => {
   }
 }
 
-/** The events by which node:http passes on a request. It emits the last two only if the program listens to them. */
+/**
+ * The events with which node:http hands over a request. It emits `checkContinue` and `checkExpectation` only if the
+ * program listens for them.
+ */
 const requestEvents = new Set(['request', 'upgrade', 'checkContinue', 'checkExpectation'])
 
 /**
@@ -215,7 +221,7 @@ const mountsKey = Symbol.for('carillon.mounts')
 /**
  * Serves the node's client API below a path of another HTTP server. That server's own listeners never see these
  * requests, even listeners that are added later. Closing the server ends the open requests. After the node is closed,
- * the path answers 503 until another node is attached there.
+ * the path responds with 503 until another node is attached there.
  */
 export const attach = (
   port: HttpServer,

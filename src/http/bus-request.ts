@@ -1,6 +1,6 @@
-// The base of every request to the bus, over HTTP or on a WebSocket. It authenticates the client, checks its rights,
-// charges its quota and hands publishes to the engine. All protocols go through it, so no transport can bypass an
-// access check.
+// The base class of every request to the bus, over HTTP or on a WebSocket. It authenticates the client, checks its
+// permissions, charges its quota and hands publishes to the engine. All protocols go through it, so no transport can
+// bypass an access check.
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
@@ -59,8 +59,8 @@ export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'pr
 }
 
 /**
- * True for a 401 about credentials that a node with other keys might accept. That excludes an expired token, and a
- * revoked token, whose error carries an identity.
+ * True for a 401 error about credentials that a node with different keys might accept. False for an expired or revoked
+ * token, which every node would refuse.
  */
 const isUnrecognized = (error: unknown): error is ErrorWithHeaders =>
   error instanceof ErrorWithHeaders && error.code === 'unauthorized' && !error.identity && error.message !== hasExpired
@@ -69,8 +69,8 @@ const isUnrecognized = (error: unknown): error is ErrorWithHeaders =>
 export type Authorized = Pick<Poll, 'channels' | 'memberships'>
 
 /**
- * A request over HTTP or on a WebSocket, with its client's identity and rights. With access control, each decision is
- * logged as the event `access`.
+ * A request over HTTP or on a WebSocket, with its client's identity and permissions. With access control, each decision
+ * is logged as the event `access`.
  */
 export abstract class BusRequest implements ResultHandler {
   identity: Identity = anonymous
@@ -91,12 +91,12 @@ export abstract class BusRequest implements ResultHandler {
     return this.context.trustedProxies.clientOf({ headers: this.headers, address: this.connection.address })
   }
 
-  /** Names the client for the log of its events. */
+  /** The user, address and tenant under which this client's errors and gaps are logged. */
   get concerned(): Concerned {
     return { user: this.identity.publisher, address: this.clientAddress, tenant: this.tenant }
   }
 
-  /** Records for the operator that the client is told of a gap in its subscription to these channels. */
+  /** Records in the client event log that this client has received a gap on these channels. */
   reportGap({ reason }: NonNullable<Delivery['gap']>, channels: readonly string[]): void {
     const names = channels.slice(0, 3).map(plainName).join(', ') + (channels.length > 3 ? ' or others' : '')
     this.context.counters.events.add('gap', `${reason}: ${names}`, this.concerned)
@@ -116,8 +116,8 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Runs `work` now and returns true, or returns false if this client must wait for its turn. It also makes this client
-   * the one that is charged for the connection's further input.
+   * Runs `work` now and returns true, or returns false if this client must wait in the work queue. From now on, the CPU
+   * time for the connection's input is charged to this client.
    */
   tryNow(work: () => void): boolean {
     const { principal } = this
@@ -125,7 +125,10 @@ export abstract class BusRequest implements ResultHandler {
     return this.context.workQueue.tryNow(principal, work)
   }
 
-  /** Authenticates the client and sets `identity`. Throws or rejects with a BusError if the client lacks this right. */
+  /**
+   * Authenticates the client and sets `identity`. Throws or rejects with a BusError if the client lacks this
+   * permission.
+   */
   authenticate(
     permission: Permission,
     more?: Pick<AuthRequest, 'path' | 'query' | 'known'>,
@@ -211,7 +214,7 @@ export abstract class BusRequest implements ResultHandler {
 
   /**
    * Throws BusError unless the client may publish these messages. A message that updates a room member's state, or
-   * leaves the room, needs the same rights as joining that room.
+   * leaves the room, needs the same permissions as joining that room.
    */
   #authorizePublish(messages: Publish['messages']): void {
     // Most requests have one message, for which `flatMap` and a Set would cost several times as much as the check.
@@ -229,21 +232,23 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Logs that access was denied, and throws the error. A node with outvoted access settings throws a temporary error
-   * for credentials that it does not recognize, because clients and proxies take a 401 as the answer of all nodes.
+   * Logs that access was denied, and throws the error. If this node's auth configuration differs from that of most
+   * nodes, unrecognized credentials get a retryable error instead, because clients and proxies treat a 401 as final.
    */
   deny(action: Permission, error: unknown, channels?: readonly string[]): never {
     this.reportAccess(action, channels, error)
     if (!this.context.bus.health?.hasAuthMismatch || action === 'admin' || !isUnrecognized(error)) throw error
-    // nginx has no health checks, and cannot tell by a status that a publish is safe to repeat. So the configuration in
-    // docs/proxies.md asks for an internal redirect.
+    // nginx has no active health checks, and cannot tell from a status code that a publish is safe to retry. So the
+    // shipped nginx.conf requests an internal redirect to another node.
     const redirects = action === 'publish' && this.headers['x-carillon-redirect'] !== undefined
     const headers = redirects ? ['X-Accel-Redirect', '@carillon_next'] : ['Retry-After', '1']
     const advice = "this node's auth configuration differs from that of the other nodes: retry at another node"
     throw new ErrorWithHeaders('auth_unavailable', `${error.message}; ${advice}`, headers)
   }
 
-  /** Logs one access decision. The action `connected` means that a client lost its rights while it was connected. */
+  /**
+   * Logs one access decision. The action `connected` means that a client lost its permissions while it was connected.
+   */
   reportAccess(action: Permission | 'connected', channels?: readonly string[], error?: unknown): void {
     const identity = (error instanceof ErrorWithHeaders && error.identity) || this.identity
     const detail = {
@@ -289,8 +294,8 @@ export abstract class BusRequest implements ResultHandler {
 }
 
 /**
- * True for an anonymous client or an API key. These may join a room under any id, while a user must use the `sub` of
- * its token.
+ * True for an anonymous client or an API key. Such clients may join a room under any member id, while a user must use
+ * the `sub` of its token.
  */
 export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
 

@@ -5,12 +5,18 @@ import type { Report } from '../core/report.js'
 import type { Status } from '../core/status.js'
 import type { Effect, Input, Membership, Subscriber } from '../core/step.js'
 
-/** Whether clients would be better served by another node. `node/monitor.ts` decides it. */
+/**
+ * Whether the node is full or misconfigured, so that load balancers should prefer other nodes. Computed by
+ * `node/monitor.ts`.
+ */
 export interface Health {
   readonly isFull?: boolean
-  /** True if the access settings of this node differ from those that prevail in its cluster. */
+  /** True if this node's auth configuration differs from that of most nodes in its cluster. */
   readonly hasAuthMismatch?: boolean
-  /** True if this node is full or outvoted, and the other nodes have enough capacity to do without it. */
+  /**
+   * True if this node is full or has an auth configuration mismatch, and the other nodes have enough capacity to take
+   * its new clients.
+   */
   readonly isOutOfRotation?: boolean
 }
 
@@ -23,12 +29,12 @@ export interface NodeHandle {
   readonly ready: boolean
   /**
    * True if the node accepts requests. This can be true while `ready` is false, because a node that is not ready may
-   * still be able to answer polls.
+   * still be able to serve polls.
    */
   readonly serves: boolean
   readonly draining: boolean
   readonly health?: Health
-  /** The users that are locked out. Undefined while the node is starting. */
+  /** The revoked and banned users. Undefined while the node is starting. */
   readonly revocations?: Revocations | undefined
   status(): Status
   /**

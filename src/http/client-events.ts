@@ -10,7 +10,7 @@ export const eventLimits = { perUser: 8, total: 10_000, textLength: 256 }
 
 export const readsTooSlowly = 'the client reads too slowly'
 
-/** Whom an event concerns. */
+/** The user, address and tenant of the client that a logged event is about. */
 export type Concerned = Pick<ClientEvent, 'user' | 'address' | 'tenant'>
 
 interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'user' | 'count'> {
@@ -22,7 +22,7 @@ interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'user' | 'coun
 const shorten = (text: string): string => detachString(text.slice(0, eventLimits.textLength))
 
 export class ClientEvents {
-  /** Clients without a known user share the empty string. */
+  /** The recent events of each user. Events of clients without a known user are stored under the empty string. */
   readonly #byUser = new LRUCache<string, readonly LoggedEvent[]>({
     maxSize: eventLimits.total,
     sizeCalculation: ({ length }) => length,
@@ -30,7 +30,8 @@ export class ClientEvents {
 
   add(type: ClientEvent['type'], reason: string, { user = '', address, tenant }: Concerned): void {
     if (user === '' && type !== 'refusal') return
-    // An event that repeats the last one is only counted, because a refusal must cost less than a request.
+    // If an event repeats the user's last event, only increase its count, because refusing a request must cost less
+    // than serving it.
     const last = this.#byUser.get(user)?.at(-1)
     if (last?.type === type && last.reason === reason && last.address === address && last.tenant === tenant) {
       last.count++

@@ -1,5 +1,5 @@
-// The list of nodes that client libraries use for failover and balancing. `/cluster` returns it on request, and an open
-// stream receives it whenever it changes, so that an idle subscriber never has to ask.
+// The list of nodes that client libraries use for failover and load balancing. `/cluster` returns it on request, and a
+// streaming connection receives it whenever it changes, so that an idle subscriber never has to poll for it.
 import type { Status } from '../core/status.js'
 import { toByteString } from '../json/latin1.js'
 import { isForwarded } from './access/client-address.js'
@@ -7,8 +7,8 @@ import type { HttpOptions } from './limits.js'
 import type { HttpRequest } from './request.js'
 
 /**
- * The most streams that get a changed list in one periodic check, ahead of their next ping. Each client probes a node
- * that is new to it, so telling all clients together would flood that node.
+ * The maximum number of connections that are sent a changed list of nodes in one periodic check, ahead of their next
+ * ping. Each client probes a node that is new to it, so notifying all clients together would flood that node.
  */
 export const earlyListsMax = 200
 
@@ -18,15 +18,16 @@ interface Listing {
   readonly urls: readonly string[]
   readonly withLoads: string
   /**
-   * The variant that streams receive. It omits the loads, which change every second and would soon mislead a client.
+   * The list of nodes as streaming connections receive it. It omits the loads, which change every second and would soon
+   * mislead a client.
    */
   readonly withoutLoads: string
-  /** For clients that may not learn the nodes' addresses. */
+  /** The response for clients that may not learn the nodes' addresses. */
   readonly hidden: string
   earlyListsLeft: number
 }
 
-/** Builds the list at most once in `streamCheckMs`, however many clients want it. */
+/** Builds and caches the list of nodes, at most once every `streamCheckMs`, however many clients request it. */
 export class Directory {
   #listing: Listing | undefined
 
@@ -35,7 +36,7 @@ export class Directory {
     private readonly options: HttpOptions,
   ) {}
 
-  /** Returns the list as of this time. Throws BusError while the node is starting. */
+  /** Returns the list of nodes as of this time. Throws BusError while the node is starting. */
   at(nowMs = performance.now()): Listing {
     if (this.#listing && nowMs - this.#listing.builtMs < this.options.streamCheckMs) return this.#listing
     const status = this.status()
@@ -74,7 +75,7 @@ export class Directory {
     if (!(intervalMs > 0)) return undefined
     const isShown = this.isShownTo(request, query)
     if (!isShown && !(Number(query.get('known')) > 1)) return undefined
-    // A ping waits for the next periodic check, so it must be due that much earlier.
+    // Pings are sent only during periodic checks, so shorten the interval by one check to keep them from being late.
     return new DirectoryWatch(isShown ? this : undefined, intervalMs - this.options.streamCheckMs, send)
   }
 }
@@ -82,7 +83,10 @@ export class Directory {
 /** Sends a frame of this type with the properties of a JSON object. */
 type SendFrame = (type: 'nodes' | 'ping', object: string) => void
 
-/** Gives the client of one stream a regular sign of life: the list of nodes if that has changed, and otherwise a ping. */
+/**
+ * Sends one client a frame at regular intervals, so that it can detect a dead connection: the list of nodes if that has
+ * changed, and otherwise a ping.
+ */
 export class DirectoryWatch {
   #dueMs = 0
   #sent: string | undefined
@@ -95,7 +99,7 @@ export class DirectoryWatch {
     this.attend(Math.floor(performance.now()))
   }
 
-  /** Brings the next frame forward if the list has changed, and returns true if a frame is due. */
+  /** Returns true if a ping or the list of nodes should be sent now. A changed list is sent ahead of schedule. */
   check(nowMs: number): boolean {
     const listing = this.directory?.at(nowMs)
     if (listing && listing.withoutLoads !== this.#sent && listing.earlyListsLeft-- > 0) this.#dueMs = 0
@@ -111,13 +115,13 @@ export class DirectoryWatch {
     this.#dueMs = nowMs + this.intervalMs
   }
 
-  /** Sends the current loads to a client that is about to be moved, so that it can choose an emptier node. */
+  /** Sends the nodes' current loads to a client that is about to be moved, so that it can choose a less loaded node. */
   sendLoads(): void {
     if (this.directory) this.send('nodes', this.directory.at().withLoads)
   }
 }
 
-/** The properties of the list and of its nodes that both `withLoads` and `withoutLoads` include. */
+/** The JSON properties that clients may see in the list of nodes, with or without the loads. */
 const publicFields = ['ready', 'cluster', 'observers', 'members', 'url', 'state', 'weight']
 
 const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')

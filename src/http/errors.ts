@@ -57,7 +57,10 @@ export interface ErrorResponse {
   readonly code: string
   readonly status: number
   readonly message?: string
-  /** The user who is refused, if that is known although the request has no identity. It is not sent to the client. */
+  /**
+   * The user whose request is refused, if the user is known although authentication has failed. It is not sent to the
+   * client.
+   */
   readonly user?: string | undefined
   /** The name of the limit that the request has run into, if that is the cause. */
   readonly limit?: Limit | undefined
@@ -90,7 +93,7 @@ export class ErrorWithHeaders extends BusError {
 interface More extends ErrorDetails {
   /** True if the publish may have succeeded despite this error. */
   readonly unknown?: boolean
-  /** For a batch that is stored except for its `errors`: the JSON text that a success would have had. */
+  /** For a partially stored batch: the JSON text that the response would have had if all messages had been stored. */
   readonly stored?: string
 }
 
@@ -138,6 +141,6 @@ export const toErrorResponse = (error: unknown): ErrorResponse => {
   return createErrorResponse(internalError.code, internalError.reason)
 }
 
-/** Returns a refusal in the words in which an operator sees it. */
+/** Formats an error response as one line of text for operators. */
 export const describeRefusal = ({ code, limit, message }: Pick<ErrorResponse, 'code' | 'limit' | 'message'>): string =>
   `${code}${limit ? ` (limit ${limit})` : ''}: ${message}`

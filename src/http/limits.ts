@@ -5,63 +5,76 @@
  * client, and all clients together, can take.
  */
 export const httpDefaults = {
-  /** The most bytes in one message, and in the body of any request other than a publish. More get status 413. */
+  /**
+   * The maximum size in bytes of one message, and of the body of any request other than a publish. A larger one gets
+   * status 413.
+   */
   maxMessageBytes: 2 ** 20,
-  /** The most bytes in the body of a publish, which may hold many messages. More get status 413. */
+  /**
+   * The maximum size in bytes of the body of a publish, which may hold many messages. A larger body gets status 413.
+   */
   maxBatchBytes: 8 * 2 ** 20,
   /**
-   * The most bytes in all bodies and WebSocket messages that are still arriving. Beyond them, requests get status 503.
+   * The maximum total size of all request bodies and WebSocket messages that are still arriving. Above it, requests get
+   * status 503.
    */
   inboundBytes: 128 * 2 ** 20,
   /**
-   * The most heap memory for large request heads and fragments of WebSocket messages. A node raises this to a quarter
-   * of `--max-memory` if that is larger. When the memory is used up, requests get status 503.
+   * The maximum heap memory for large request headers and fragments of WebSocket messages. A node raises this to a
+   * quarter of `--max-memory` if that is larger. When the memory is used up, requests get status 503.
    */
   requestMemoryBytes: 16 * 2 ** 20,
   /**
-   * The most bytes of unread responses on all connections together. Above this limit, the clients with the most unread
+   * The maximum total size of unread responses on all connections. Above this limit, the clients with the most unread
    * bytes are disconnected.
    */
   outboundTotalBytes: 256 * 2 ** 20,
-  /** The most messages in one publish, where a message counts once for each of its channels. More get status 400. */
+  /**
+   * The maximum number of messages in one publish, where a message counts once for each of its channels. A larger batch
+   * gets status 400.
+   */
   messagesPerRequest: 1000,
-  /** The most channels in one poll or subscription. More get status 400. */
+  /** The maximum number of channels in one poll or subscription. A request with more gets status 400. */
   channelsPerRequest: 1000,
-  /** The most channel patterns in one subscription. More get status 400. */
+  /** The maximum number of channel patterns in one subscription. A request with more gets status 400. */
   patternsPerRequest: 32,
-  /** The most `*` wildcards in one channel pattern. More get status 400. */
+  /** The maximum number of `*` wildcards in one channel pattern. A pattern with more gets status 400. */
   starsPerPattern: 8,
-  /** The most bytes in the id of a room member. More get status 400. */
+  /** The maximum length in bytes of a room member's id. A longer id gets status 400. */
   memberBytes: 128,
-  /** The most bytes in a room member's `info`, as JSON. More get status 400. */
+  /** The maximum size in bytes of a room member's `info`, as JSON. A larger one gets status 400. */
   infoBytes: 512,
   /**
-   * How long a room member stays listed as present without a sign of life. To get such signs, the node answers a
-   * member's long poll after at most half this time, and makes its event stream reconnect after twice this time.
+   * How long a room member stays listed as present without proof that it is still connected. To get that proof, the
+   * node ends a member's long poll after at most half this time, and makes its SSE connection reconnect after twice
+   * this time.
    */
   presenceTimeoutMs: 60_000,
-  /** The most subscriptions on one connection. More get the error `bad_request`. */
+  /** The maximum number of subscriptions on one connection. A further one gets the error `bad_request`. */
   subscriptionsPerConnection: 1000,
-  /** The most channels in all subscriptions of one connection together. More get the error `bad_request`. */
+  /**
+   * The maximum total number of channels in all subscriptions of one connection. A subscription that exceeds it gets
+   * the error `bad_request`.
+   */
   channelsPerConnection: 10_000,
   /** The largest `limit` that a poll may ask for. A larger one gets status 400. */
   pollLimitMax: 1000,
-  /** The most bytes of UTF-8 in the name of a channel or a tenant. More get status 400. */
+  /** The maximum length of a channel or tenant name, in bytes of UTF-8. A longer name gets status 400. */
   channelBytes: 256,
-  /** The most bytes of UTF-8 in an idempotency key. More get status 400. */
+  /** The maximum length of an idempotency key, in bytes of UTF-8. A longer key gets status 400. */
   keyBytes: 256,
   /** The deepest nesting of objects and arrays in a body, counting the outermost. A deeper body gets status 400. */
   jsonDepth: 64,
   /**
-   * The most JSON properties, array elements and string escapes in a body. More get status 413. The default is high
-   * enough for any message of 1 MiB.
+   * The maximum number of JSON properties, array elements and string escapes in a body. A body with more gets status
+   * 413. The default is high enough for any message of 1 MiB.
    */
   jsonValues: 600_000,
-  /** The most bytes in the request line and the headers together. More get status 431. */
+  /** The maximum total size in bytes of the request line and the headers. A larger request gets status 431. */
   maxHeaderBytes: 16 * 1024,
-  /** The most header lines in a request. More get status 431. */
+  /** The maximum number of header lines in a request. A request with more gets status 431. */
   headersMax: 100,
-  /** The most bytes in a request's URL. More get status 431. */
+  /** The maximum length in bytes of a request's URL. A longer URL gets status 431. */
   maxUrlBytes: 8 * 1024,
   /**
    * The time limit for receiving a request's headers. It starts with the request's first byte, or when a new connection
@@ -92,8 +105,8 @@ export const httpDefaults = {
    */
   lingerMs: 2000,
   /**
-   * The most connections that the node keeps reading from after it has closed its side (see `lingerMs`). Any further
-   * connection is closed fully as soon as its last bytes are sent.
+   * The maximum number of connections in a lingering close (see `lingerMs`). Any further connection is closed fully as
+   * soon as its last bytes are sent.
    */
   lingerMax: 256,
   /**
@@ -103,13 +116,16 @@ export const httpDefaults = {
   dropBytes: 64 * 1024,
   /** Each kind of client error is logged at most once per address in this time. */
   reportMs: 60_000,
-  /** The most open connections. Further ones get status 503. */
+  /** The maximum number of open connections. Further connections get status 503. */
   maxConnections: 48_000,
-  /** The most open connections from one address, except for trusted proxies. Further ones get status 503. */
+  /**
+   * The maximum number of open connections from one address, except for trusted proxies. Further connections get status
+   * 503.
+   */
   maxConnectionsPerAddress: 12_000,
   /**
-   * The most connections beyond those two limits that stay open until their request has arrived, so that a full node
-   * still answers probes. With more, the oldest is closed.
+   * How many connections above `maxConnections` or `maxConnectionsPerAddress` stay open until their request has
+   * arrived, so that a full node still responds to health checks. If there are more, the oldest is closed.
    */
   excessMax: 256,
   /**
@@ -118,23 +134,29 @@ export const httpDefaults = {
    */
   turnMs: 0.25,
   /**
-   * The most publishes on one WebSocket that may await their response. Further ones get the error `too_many_requests`.
+   * The maximum number of publishes in flight on one WebSocket. Further publishes get the error `too_many_requests`.
    */
   pipelineMax: 256,
   /**
    * The messages that one client may publish per second, or 0 for no limit. Beyond the rate, publishes get status 429.
    */
   publishRate: 0,
-  /** With a `publishRate`, the most messages that one client may publish in a burst. */
+  /** The maximum number of messages that one client may publish in a burst, if `publishRate` is set. */
   publishBurst: 1000,
-  /** Under a `publishRate`, a request counts as at least its size divided by this number of bytes. */
+  /**
+   * For the publish rate limit, every this many bytes of a request count as one message, if that gives more than its
+   * number of messages.
+   */
   publishUnitBytes: 4096,
   /**
    * How long a connection is paused after a publish was refused for its rate, which slows down clients that retry
    * immediately.
    */
   publishPauseMs: 50,
-  /** The most clients whose publish rate is tracked. Beyond that, the least recently active ones are forgotten. */
+  /**
+   * The maximum number of clients whose publish rate is tracked. Beyond that, the least recently active clients are
+   * forgotten.
+   */
   publishClients: 65_536,
   /** The addresses and networks of the proxies whose `X-Forwarded-For` is trusted. */
   trustProxy: [] as readonly string[],
@@ -147,14 +169,14 @@ export const httpDefaults = {
   longPollTimeoutMs: 300_000,
   /** How long a poll of the native interface waits if it names no `timeout`. */
   pollTimeoutMs: 30_000,
-  /** The most messages in the response to a poll of the native interface that names no `limit`. */
+  /** The maximum number of messages in the response to a poll that specifies no `limit`. */
   pollLimit: 100,
   /**
    * Limits one tenant to this percentage of the capacity that the other tenants leave free. It applies to
    * `maxStreamingConnections` and `inboundBytes`.
    */
   maxTenantShare: 90,
-  /** The most open event streams and WebSockets. Further ones get status 503. */
+  /** The maximum number of open SSE and WebSocket connections. Further ones get status 503. */
   maxStreamingConnections: 12_000,
   /** The longest time without data on a stream. After it, the node sends a heartbeat. */
   heartbeatIntervalMs: 25_000,
@@ -174,15 +196,15 @@ export const httpDefaults = {
    */
   pageBytes: 64 * 1024,
   /**
-   * The most bytes in a message that a WebSocket client sends, counting all of its fragments. More close the socket
-   * with code 1009.
+   * The maximum size in bytes of a message from a WebSocket client, counting all of its fragments. A larger message
+   * closes the socket with code 1009.
    */
   frameBytes: 8 * 2 ** 20,
-  /** The most fragments of one WebSocket message. More close the socket with code 1008. */
+  /** The maximum number of fragments of one WebSocket message. A message with more closes the socket with code 1008. */
   fragmentsMax: 4096,
   /**
-   * When an event stream ends, its client is told to reconnect after a random delay between this time and twice as
-   * much.
+   * When an SSE connection ends, its client is told to reconnect after a random delay between this time and twice this
+   * time.
    */
   retryMs: 1000,
   /** How often all streams are checked for heartbeats, slow clients and expired tokens. */
@@ -200,7 +222,7 @@ export const httpDefaults = {
   clusterIds: [] as readonly string[],
   /** The origins whose pages may use this node, such as `https://example.org`, or `*` for all. */
   corsOrigins: [] as readonly string[],
-  /** The host names under which a node answers requests without a token, or `*` for any. Other names get status 421. */
+  /** The host names for which a node serves requests without a token, or `*` for any. Other names get status 421. */
   allowHost: [] as readonly string[],
 }
 

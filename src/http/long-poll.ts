@@ -48,14 +48,11 @@ export abstract class LongPoll<Wanted extends Asked> {
   }
 
   /**
-   * Checks the client's rights for one subscription, and returns its channels. Throwing BusError refuses only that
+   * Checks the client's permissions for one subscription, and returns its channels. Throwing BusError refuses only that
    * subscription.
    */
   protected abstract authorize(wanted: Wanted): Authorized
-  /**
-   * Adds the result of one subscription to the response. Returns true if the response has no capacity for further
-   * results.
-   */
+  /** Adds the result of one subscription to the response. Returns true if the response has reached its size limit. */
   protected abstract take(wanted: Wanted, result: Delivery | ErrorResponse): boolean
   /** Sends the collected response. A subclass that responds in `take` need not override this. */
   protected respond(): void {}
@@ -158,7 +155,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     }
   }
 
-  /** Answers the poll now, as if its timeout had passed. */
+  /** Responds to the poll now, as if its timeout had expired. */
   stopWaiting(): void {
     if (this.#untilMs === 0) return
     this.#untilMs = 0
@@ -177,8 +174,8 @@ export abstract class LongPoll<Wanted extends Asked> {
 }
 
 /**
- * A poll with a single subscription whose rights are already checked. Polls that get the same answer share the bytes of
- * their response.
+ * A poll with a single subscription whose permissions are already checked. Polls that get the same delivery share the
+ * bytes of their response.
  */
 export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorized }> {
   constructor(
@@ -212,7 +209,7 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
   hasWaited = false
   isSettled = false
   from: From
-  /** The channels that the client may read in this subscription. Undefined until its rights have been checked. */
+  /** The channels that the client may read in this subscription. Undefined until its permissions have been checked. */
   authorized: Authorized | undefined
   readonly principal: string | undefined
 

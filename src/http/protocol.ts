@@ -72,7 +72,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    */
   #sinceMs = Math.ceil(performance.now())
   #isNew = true
-  /** The priority of the next request. */
+  /** The load-shedding priority that the next request on this connection will get. See `HttpRequest.priority`. */
   #priority: HttpRequest['priority']
   /** True if the latest request on this connection was a long poll. */
   hasPolled = false
@@ -114,8 +114,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
-   * Makes the client reconnect, for load balancing. Its poll is answered with the current cursor, and the connection is
-   * closed so that even a TCP load balancer picks a node again.
+   * Makes the client reconnect, for load balancing. Its poll returns the current cursor, and the connection is closed
+   * so that even a TCP load balancer picks a node again.
    */
   move(): void {
     this.connection.isLeaving = true
@@ -123,9 +123,9 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
-   * Closes the connection if a browser keeps it idle for later requests. A request that crosses the close is discarded
-   * unread, and the browser repeats it by itself. Proxies and other programs might fail a publish instead, so their
-   * connections stay open.
+   * Closes the connection if it is a browser's idle keep-alive connection. A request that races with the close is
+   * discarded unread, and the browser retries it automatically. Proxies and other programs might fail a publish
+   * instead, so their connections stay open.
    */
   closeIfSpare(): void {
     if (this.#isOfBrowser && this.isIdle && !this.isPolling(performance.now())) this.connection.end()
@@ -159,8 +159,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
-   * Makes the first request of a new subscriber wait for its turn, and returns true. Only its path is read until then, so
-   * a reconnect storm costs little, and probes and publishes do not wait behind it.
+   * If this is the first request of a new subscriber, puts it into the work queue and returns true. Only the path is
+   * parsed before that, so a reconnect storm costs little, and health checks and publishes do not wait behind it.
    */
   #queueSubscriber(bytes: Buffer, at: number, size: number): boolean {
     const { router, workQueue } = this.context.requests
@@ -169,7 +169,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     if (permission !== 'subscribe' && permission !== 'connect') return false
     this.#isNew = false
     this.connection.pause()
-    // If the client has given up in the accept queue, the end of its input is read only in the next turn of the event loop.
+    // Queue the request one event-loop iteration later. If the client has already disconnected, the node only notices
+    // that in the next iteration.
     setImmediate(() => workQueue.deferConnection(() => this.connection.resumeNow(), this))
     return true
   }

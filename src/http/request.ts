@@ -1,8 +1,8 @@
 // One HTTP request, from its parsed head to its written response.
 //
 // `HttpProtocol` creates an `HttpRequest` for each head and feeds it the body. The request finds its route,
-// authenticates the client before it reads the body, and calls the route's handler when it is this client's turn. It is
-// answered at most once, and releases its memory whether it is answered, refused or abandoned.
+// authenticates the client before it reads the body, and calls the route's handler when the work queue schedules this
+// client. It gets at most one response, and releases its memory whether it succeeds, is refused or is abandoned.
 import { performance } from 'node:perf_hooks'
 import { BusError } from '../core/errors.js'
 import { detachString } from '../core/log/block.js'
@@ -98,9 +98,16 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   stream: WaitingRequest | undefined
   /** Undefined once a stream has taken over the connection. */
   reader: RequestReader | undefined
-  /** `shed` if the request has waited too long before it was read, and `connected` if it follows a long poll. */
+  /**
+   * The request's treatment under overload. `shed`: it has already waited too long in the work queue, and is rejected.
+   * `connected`: it follows a long poll on the same connection, so it belongs to a connected subscriber and is not
+   * shed.
+   */
   priority: 'shed' | 'connected' | undefined
-  /** The response if the token has expired. A request that repeats the same head gets it without another check. */
+  /**
+   * The error response that was sent because the token has expired. A later request with identical headers gets the
+   * same response, without verifying the token again.
+   */
   expiry: ErrorResponse | undefined
   #target: RouteMatch<Route> | undefined
   #body: RequestBody | undefined
@@ -149,8 +156,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   begin(known?: RouteMatch<Route>, before = anonymous): void {
     try {
       const hasCapacity = known !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
-      // If the memory quota has no capacity for this head, close the connection after the error response. Keeping it
-      // open would mean holding the head until the body has arrived.
+      // If the request exceeds a connection limit or its headers exceed the memory quota, close the connection after
+      // the error response. Keeping it open would mean holding the headers until the body has arrived.
       const limit = this.connection.exceededLimit
       this.#isLast = !hasCapacity || limit !== undefined
       const target = known ?? this.#route()
@@ -179,8 +186,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * Returns the route of this request, or answers a CORS preflight and returns undefined. Throws BusError if there is
-   * no such route.
+   * Returns the route of this request, or responds to a CORS preflight and returns undefined. Throws BusError if there
+   * is no such route.
    */
   #route(): RouteMatch<Route> | undefined {
     const { router, cors, allowedHosts } = this.context
@@ -198,11 +205,15 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     throw new ErrorWithHeaders('method_not_allowed', `this path takes ${allow}`, ['Allow', allow])
   }
 
-  /** Throws BusError if the query names another cluster, as it does if this node has inherited a foreign address. */
+  /**
+   * Throws BusError if the query names a different cluster. That happens when this node has taken over an IP address
+   * that used to belong to another cluster's node.
+   */
   #checkCluster({ query, route }: RouteMatch<Route>): void {
     const id = /(?:^|&)cluster=([^&]*)/.exec(query)?.[1]
     if (id === undefined) return
-    // Close the connection after a library's probe. Browsers cannot ask for that, and would keep it open for a minute.
+    // Close the connection after a client library's readiness probe. Browsers cannot send `Connection: close`, and
+    // would keep the connection open for a minute.
     this.#isLast ||= route.path === '/readyz'
     if (!this.context.options.clusterIds.includes(id))
       throw new BusError('wrong_cluster', 'this address now belongs to another cluster: retry at another node')
@@ -229,8 +240,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * Checks the client of an open stream again. Throws or rejects with a BusError if it has lost the right that the
-   * route needs.
+   * Authenticates the client of a streaming connection again. Throws or rejects with a BusError if the client has lost
+   * the permission that the route needs.
    */
   authenticateAgain(): Promise<void> | undefined {
     const permission = this.#target?.route.permission
@@ -292,8 +303,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * False for the routes of operators, such as a revocation, and for the next poll of a connected subscriber. Such a subscriber has only
-   * one poll at a time, so the delay alone slows it down.
+   * True if this request may be shed under overload. Admin requests, such as a revocation, are never shed. Nor is the
+   * next poll of a connected subscriber, which has only one poll in flight, so queueing delay alone throttles it.
    */
   get #isSheddable(): boolean {
     const permission = this.#target?.route.permission
@@ -308,8 +319,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * Rejects the request because the node is overloaded. A proxy that repeats every 503 at the next node would multiply
-   * the load, so it may ask for 429 instead.
+   * Rejects the request with 503 because the node is overloaded. A proxy that retries every 503 at the next node would
+   * multiply the load, so it can request status 429 instead with a header.
    */
   shed(holdMs = 0): void {
     this.refuse(this.headers['x-carillon-shed-status'] === '429' ? { ...shedding, status: 429 } : shedding, holdMs)
@@ -335,7 +346,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     super.publish(command)
   }
 
-  /** Sends the core's answer to a poll as the response, in the given format. */
+  /** Sends a delivery from the core as the response to this poll, in the given format. */
   deliver(delivery: Delivery, format: PollFormat): void {
     const { responses } = this.context
     if (this.#hasCommonHead()) this.#send(responses.shared(format, delivery))
@@ -385,8 +396,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * Refuses the request because its client has lost its rights. A publish that was already passed to the core is not
-   * refused, so that the client learns whether it succeeded.
+   * Refuses the request because its client has lost its permissions. A publish that was already passed to the core is
+   * not refused, so that the client learns whether it succeeded.
    */
   revoke(refusal: ErrorResponse): void {
     if (!this.#isPublishing) this.refuse(refusal)
@@ -400,8 +411,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * True if the connection must close after this response: the client has asked for that, the node is stopping, or the
-   * client is being moved elsewhere.
+   * True if the connection must close after this response: the client has requested that, the node is stopping, or the
+   * client is being moved to another node.
    */
   get #mustClose(): boolean {
     const { bus, connections } = this.context

@@ -1,4 +1,4 @@
-// Builds HTTP responses as strings, and shares them among subscribers that get the same answer.
+// Builds HTTP responses as strings, and shares them among subscribers that get the same delivery.
 import { STATUS_CODES } from 'node:http'
 import type { Delivery } from '../core/step.js'
 import { framed, type Output } from '../runtime/rope.js'
@@ -44,7 +44,7 @@ interface ResponseParts {
   readonly isHead?: boolean
 }
 
-/** Formats the core's answer to a poll as the body of the response. */
+/** Formats a delivery from the core as the body of a poll's response. */
 export type PollFormat = (delivery: Delivery) => Output
 
 /** A cache entry: the latest poll result that was formatted in one format, with the resulting body. */
@@ -58,7 +58,7 @@ interface SharedResponse {
 }
 
 /**
- * Builds complete responses. One message often answers many polls in a row, so the latest response of each format is
+ * Builds complete responses. One message often completes many polls in a row, so the latest response of each format is
  * cached.
  */
 export class Responses {
@@ -98,8 +98,8 @@ export class Responses {
   }
 
   /**
-   * Returns the complete response to a poll, for clients that need no CORS headers. Polls with the same answer get the
-   * same string.
+   * Returns the complete response to a poll, for clients that need no CORS headers. Polls with the same delivery get
+   * the same string.
    */
   shared(format: PollFormat, delivery: Delivery): Output {
     const shared = this.#getShared(format, delivery)

@@ -53,7 +53,10 @@ const recountMs = 500
  */
 const peakMs = 4500
 
-/** During a flood, the accept queue holds as many connections as the port accepts in `ms`, and at least `min`. */
+/**
+ * During a connection flood, the kernel's accept queue is shortened to the number of connections that the port accepts
+ * in `ms` milliseconds, but not below `min`.
+ */
 export const floodBacklog = { ms: 1000, min: 128 }
 
 /** Accepts connections on one port, and serves the routes that are added to `context.router`. */
@@ -202,7 +205,7 @@ export class HttpServer {
   }
 
   /**
-   * Schedules a check of these users' connections, which ends those that have lost their rights and then empties
+   * Schedules a check that closes the connections of these users if they have lost their permissions, and then clears
    * `users`. Callers must always pass the same set, because a call does nothing while a check is pending.
    */
   confirmUsers(users: Set<string>): void {
@@ -216,8 +219,8 @@ export class HttpServer {
   }
 
   /**
-   * Checks the connected clients after secrets, keys or revocations have changed, and ends the streams and requests of
-   * those that have lost their rights.
+   * Checks the connected clients after secrets, keys or revocations have changed, and ends the connections and requests
+   * of clients that have lost their permissions.
    */
   #confirmClients(isAffected = (_request: HttpRequest) => true): void {
     const { workQueue, counters, authenticator } = this.context
@@ -240,9 +243,9 @@ export class HttpServer {
   }
 
   /**
-   * The number of connections that hold a stream or are long polling, for load balancing. For polls, the highest recent
-   * count is used. One message ends many polls at once, and until their clients poll again, the node would wrongly seem
-   * to have less load than the others.
+   * The number of streaming and long-polling connections, for load balancing. For polls, the highest recent count is
+   * used. One message ends many polls together, and until their clients poll again, the node would wrongly seem to have
+   * less load than other nodes.
    */
   get subscribers(): number {
     const ms = performance.now()
@@ -262,8 +265,8 @@ export class HttpServer {
   }
 
   /**
-   * Sheds load by ending the oldest streams and polls. It picks only clients that will reconnect and resume
-   * from their cursor, most likely at another node or worker process.
+   * Rebalances by ending the oldest streaming connections and polls. It picks only clients that will reconnect and
+   * resume from their cursor, most likely at another node or worker process.
    */
   move({ streams = 0, polls = 0 }: Partial<Moves>): void {
     if (streams + polls === 0) return

@@ -21,8 +21,8 @@ import type { HttpRequest } from './request.js'
 export type StreamEnd = ErrorResponse | 'slow'
 
 /**
- * Encodes messages and heartbeats for one transport. All subscribers that get the same batch of messages (an `Answer`)
- * get the same text, so the text is built only once.
+ * Encodes messages and heartbeats for one transport. All subscribers that get the same `Delivery` get the same text, so
+ * the text is built only once.
  */
 export interface Format {
   /**
@@ -34,7 +34,7 @@ export interface Format {
   heartbeat(cursor: string, moved: boolean): Output
 }
 
-/** What the streams of one transport have done, for the metrics. */
+/** The number of open connections and delivered messages of one transport, for the metrics. */
 export interface TransportCounts {
   open: number
   delivered: number
@@ -66,10 +66,10 @@ const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: 
 
 /**
  * How messages reach a stream.
- * - `paging`: the stream asks the engine for one page of messages after another, until it has them all.
+ * - `paging`: the stream requests one page of messages after another from the engine, until it has them all.
  * - `live`: the engine pushes each new message.
- * - `blocked`: the client reads too slowly, so messages are skipped. The stream returns to `paging` when there is
- *   capacity.
+ * - `blocked`: the client reads too slowly, so messages are skipped. The stream returns to `paging` when the socket has
+ *   drained.
  */
 type Flow = 'paging' | 'live' | 'blocked'
 
@@ -110,7 +110,10 @@ export class Stream implements ResultHandler {
   /** Set if the client gets pings and the list of nodes. */
   watch: DirectoryWatch | undefined
   readonly request: HttpRequest
-  /** Copied from the request, because a new token or a reload may change it there while the stream is counted. */
+  /**
+   * The principal that this stream is charged to. It is copied from the request, because a token refresh or a reload
+   * may change the request's principal while the stream still counts against the quota.
+   */
   readonly principal: string | undefined
   readonly transport: StreamTransport
   /**
@@ -121,7 +124,7 @@ export class Stream implements ResultHandler {
   #children: Set<Stream> | undefined
   /** Where a stream without a cursor begins, such as `earliest`. */
   #from: From = 'earliest'
-  /** The method of the transport that is called next. Each is called at most once, in this order. */
+  /** The `StreamTransport` callback that is due next. `started` and then `caughtUp` are each called at most once. */
   #nextNotice: 'started' | 'caughtUp' | undefined = 'started'
   #endReason = 'the connection was closed'
 
@@ -179,7 +182,7 @@ export class Stream implements ResultHandler {
     return this.request.identity
   }
 
-  /** True if a subscription of this connection has made its client a member of a capacity. */
+  /** True if the client has joined a presence room with one of this connection's subscriptions. */
   get hasMember(): boolean {
     return this.probedMs !== undefined
   }
@@ -250,7 +253,7 @@ export class Stream implements ResultHandler {
     }
   }
 
-  /** Reads missed messages if the socket has capacity for them. */
+  /** Reads missed messages, unless the socket's send buffer is full. */
   resume(): void {
     if (this.isClosed || this.isCurrent || this.channels.length === 0) return
     this.#flow = this.socket.writableNeedDrain ? 'blocked' : 'paging'
@@ -370,7 +373,10 @@ const expired = new BusError('unauthorized', 'the token has expired')
  */
 const checkedMax = 32
 
-/** A heartbeat may be sent this share of its interval early. By default that is the libraries' interval between pings. */
+/**
+ * A heartbeat may be sent early by this fraction of its interval, so that it shares a packet with a ping. With the
+ * defaults, that is 10 s, the client libraries' ping interval.
+ */
 const earlyShare = 0.4
 
 /** All streams of a node, with their limits, heartbeats and access checks. */
@@ -424,7 +430,7 @@ export class Streams {
     return counts
   }
 
-  /** How many more streams any tenant may open. */
+  /** The number of additional streaming connections that every tenant can still open. */
   get capacity(): number {
     return this.#quota.leastCapacity
   }

@@ -17,7 +17,7 @@ function onRead(this: BufferedSocket, size: number): boolean {
 const onread = { buffer: shared, callback: onRead }
 
 /**
- * The high-water mark of a socket's write buffer. It leaves capacity for one large response, so that such a response
+ * The high-water mark of a socket's write buffer. It is large enough for one large response, so that such a response
  * does not pause reading.
  */
 const fullBytes = 64 * 1024

@@ -1,14 +1,15 @@
-// Shares the time of the event loop among principals (users or addresses), so that one principal's expensive requests never
-// hold up the others.
+// Shares the time of the event loop among principals (users or addresses), so that one principal's expensive requests
+// never delay other principals.
 //
-// Requests are handled immediately until they have used `immediateMs` in one turn of the loop. Further requests wait in
-// this queue, as do the remaining parts of long tasks. Waiting principals are served by deficit round robin (Shreedhar and
-// Varghese, 1995): each principal is charged the time that its work took, and a principal that has had more time than the
-// others is skipped until they have caught up. A principal that waits alone gets all the time. The work of one principal runs
-// in the order in which it was added. The node's own work, such as pings and deliveries, goes first.
+// Requests are handled immediately until they have used `immediateMs` in one turn (iteration) of the event loop.
+// Further requests wait in this queue, as do the remaining parts of long tasks. Waiting principals are served by
+// deficit round robin (Shreedhar and Varghese, 1995): each principal is charged the time that its work took, and a
+// principal that has had more time than the others is skipped until they have caught up. A principal that waits alone
+// gets all the time. The work of one principal runs in the order in which it was added. The node's own work, such as
+// pings and deliveries, goes first.
 //
-// The queue also sheds load, by the time that requests have waited in it (Maurer, "Fail at Scale", ACM Queue, 2015).
-// Only the requests of a principal who wants more than its share grow old, so the other principals lose nothing.
+// The queue also sheds load, based on queueing delay (Maurer, "Fail at Scale", ACM Queue, 2015). Only a principal that
+// exceeds its fair share builds up a delay, so only that principal's requests are shed.
 import { performance } from 'node:perf_hooks'
 import { missing } from '../core/log/missing.js'
 import { Queue } from './queue.js'
@@ -19,7 +20,7 @@ type Work = () => void
 export interface Sheddable {
   /** True if the client has closed its side of the connection, so that it has probably given up. */
   readonly isAbandoned: boolean
-  /** Rejects the request. It is called in place of the request's work. */
+  /** Rejects the request. The queue calls this instead of running the request's work. */
   shed(): void
 }
 
@@ -36,8 +37,8 @@ export const sheddingLimits = {
    */
   delayMaxMs: 2000,
   /**
-   * During overload, a principal's new requests are rejected on arrival while its oldest has waited this long. A request
-   * whose client has gone is shed after this time, too.
+   * During overload, a principal's new requests are rejected on arrival if its oldest queued request has waited this
+   * long. A request whose client has disconnected is also shed after this time.
    */
   targetMs: 500,
   /**
@@ -55,15 +56,16 @@ export const sheddingLimits = {
   /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
   floodMs: 2000,
   /**
-   * In a flood, the queue stops leaving turns empty while this many new subscribers are waiting. So the port accepts them
-   * as fast as they are served. Publishers do not count, because they reuse their connections.
+   * During a connection flood, the node stops prioritizing accepts while at least this many new subscribers are queued,
+   * so that it accepts them only as fast as it serves them. Publishers do not count, because they reuse their
+   * connections.
    */
   floodWaiting: 32,
-  /** `delayMs` is the longest wait within this time. */
+  /** The reported queueing delay, `delayMs`, is the maximum over a window of this length. */
   windowMs: 5000,
 }
 
-/** One principal's waiting work, and the time that the principal owes. */
+/** One principal's queued tasks, and its deficit in the round robin. */
 interface WorkAccount {
   readonly principal: string
   readonly tasks: Queue<Task>
@@ -74,7 +76,10 @@ interface WorkAccount {
 /** The CPU time that each waiting principal gets before it is the next principal's turn. */
 const quantumMs = 0.25
 
-/** While principals are waiting too, the node's own work gets this many times as much CPU time as all of them together. */
+/**
+ * When both are queued, the node's own work, such as pings and deliveries, gets this many times as much CPU time as all
+ * principals together.
+ */
 const ownWeight = 3
 
 /** Requests that bypass the queue may take this many milliseconds in total in one turn of the event loop. */
@@ -93,7 +98,10 @@ const stretchMax = 20
  */
 const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks' }
 
-/** A long task takes this many steps between two looks at the clock, which costs more than most steps. */
+/**
+ * A long task runs this many steps before the clock is read again, because reading the clock costs more than most
+ * steps.
+ */
 const stepsPerCheck = 16
 
 export class WorkQueue {
@@ -112,12 +120,21 @@ export class WorkQueue {
   #immediate: NodeJS.Immediate | undefined
   #untilMs: number | undefined
   #spentMs = 0
-  /** Since when work has been waiting for the next run. That run measures by it how long other events have taken. */
+  /**
+   * When the queue last stopped running tasks. The next run uses this to measure how long sockets and timers have taken
+   * in between.
+   */
   #pausedMs = 0
   #hasAccepted = false
-  /** The number of consecutive turns that were left empty so that the port could accept connections. */
+  /**
+   * The number of consecutive event-loop turns in which queued work was skipped, so that the port could accept
+   * connections.
+   */
   #emptyTurns = 0
-  /** Since when every turn of the event loop has accepted a connection. Infinity if the last turn has accepted none. */
+  /**
+   * The time since which every turn of the event loop has accepted a connection. Infinity if the last turn accepted
+   * none.
+   */
   #acceptingSinceMs = Number.POSITIVE_INFINITY
   #overloadedUntilMs = 0
   #longestWait = { ms: 0, untilMs: 0 }
@@ -134,7 +151,7 @@ export class WorkQueue {
 
   /**
    * True if connections arrive faster than the node can even reject them. Rejecting costs a third of serving, so the
-   * queue then stops leaving turns empty, and the kernel must drop the excess.
+   * node then stops prioritizing accepts, and lets the kernel drop the excess.
    */
   get isFlooded(): boolean {
     return this.now() - this.#acceptingSinceMs >= sheddingLimits.floodMs
@@ -208,7 +225,10 @@ export class WorkQueue {
     this.#immediate = setImmediate(this.#run)
   }
 
-  /** True if this principal's new request would only be shed later. The caller then rejects it without keeping its body. */
+  /**
+   * True if a new request of this principal would wait so long that it would be shed anyway. The caller then rejects it
+   * immediately, without buffering its body.
+   */
   rejects(principal: string): boolean {
     const oldest = this.isBusy ? this.#accounts.get(principal)?.tasks.first : undefined
     if (!oldest || !this.#isOverloaded || this.now() - oldest.queuedMs < sheddingLimits.targetMs) return false
@@ -240,9 +260,10 @@ export class WorkQueue {
   }
 
   /**
-   * Notes that the port has accepted a connection, so that more may be waiting. Node.js accepts only one in each turn of
-   * the event loop, so the queue then leaves the next turn empty. Otherwise new clients and probes would wait in the
-   * kernel's accept queue, where the node can neither measure their delay nor choose among them.
+   * Records that the port has accepted a connection, so more may be waiting. Node.js accepts only one connection in
+   * each turn of the event loop, so the queue skips its work in the next turn to keep that turn short. Otherwise new
+   * clients and health checks would wait in the kernel's accept queue, where the node can neither measure their delay
+   * nor prioritize them.
    */
   accepted(): void {
     this.#hasAccepted = true
@@ -272,7 +293,7 @@ export class WorkQueue {
   }
 
   /**
-   * Runs or sheds one task of an account. During overload the newest connection is served first (adaptive LIFO),
+   * Runs or sheds one task of a principal. During overload the newest connection is served first (adaptive LIFO),
    * because its client has the most time left for the rest of its handshake.
    */
   #serve({ principal, tasks }: WorkAccount, nowMs: number): void {

@@ -19,9 +19,9 @@ const isSafeHost = (host: string): boolean => {
 const hostOf = (url: string): string => (URL.canParse(url) ? parseHostName(new URL(url).host) : '')
 
 /**
- * Decides under which host names a node answers requests without a token. In DNS rebinding, a foreign site points its
- * own name at the node, so that browsers treat the node as part of that site. The `Host` header of such requests still
- * names the foreign site.
+ * Decides for which host names a node serves requests without a token. In a DNS rebinding attack, a foreign site points
+ * its own name at the node, so that browsers treat the node as part of that site. The `Host` header of such requests
+ * still names the foreign site.
  */
 export class AllowedHosts {
   constructor(

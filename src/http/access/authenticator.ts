@@ -26,10 +26,10 @@ export interface AuthRequest {
   readonly known?: Identity | undefined
 }
 
-/** An authenticated client and its rights. */
+/** An authenticated client and its permissions. */
 export interface Identity {
   /**
-   * Takes the channels that the client asks for, and returns the channels to subscribe it to. Throws BusError if the
+   * Takes the channels that the client requests, and returns the channels to subscribe it to. Throws BusError if the
    * client may not read one of them.
    */
   reads(channels: readonly string[]): readonly string[]
@@ -50,9 +50,9 @@ export interface Identity {
   /** The `sub` claim of the client's token, which identifies the user. */
   readonly user?: string | undefined
   /**
-   * The name under which all nodes keep this client's messages and idempotency keys: its user, if it has one. Tokens
-   * without a user share a name if they may publish to the same channels. Their address would not do, because a
-   * retry may come from another one.
+   * The name under which all nodes account for this client's messages and idempotency keys: the user id, if the token
+   * has one. Tokens without a user id share a name if they may publish to the same channels. The client's IP address
+   * cannot serve as the name, because a retry may come from a different address.
    */
   readonly publisher?: string
   /** True if the client's `user` is shown to subscribers as the `sender` of the messages that it publishes. */
@@ -77,7 +77,10 @@ export interface Identity {
    * ticket.
    */
   readonly ticketKey?: string | undefined
-  /** True if `admit` needs no headers when it gets this identity as `known`, so that a stream need not keep them. */
+  /**
+   * True if this identity can be authenticated again without the request's headers, so that a streaming connection can
+   * free them.
+   */
   readonly isSelfContained?: boolean
   /** True if the client may read the whole state of the node. */
   readonly isAdmin?: boolean
@@ -109,8 +112,8 @@ export interface Authenticator {
    */
   confirm?(identity: Identity, tenant: string): void | Promise<void>
   /**
-   * Registers a callback for when rights may have been withdrawn. The caller then calls `confirm` for each connected
-   * client.
+   * Registers a callback for when permissions may have been withdrawn. The caller then calls `confirm` for each
+   * connected client.
    */
   watch?(changed: () => void): void
   /**

@@ -4,7 +4,7 @@ import { isIPv6 } from 'node:net'
 import { bareAddress, Networks } from '../../runtime/address.js'
 import type { HttpOptions } from '../limits.js'
 
-/** What is known about where a request comes from. */
+/** The socket address and the headers of a request, from which the client's real address is derived. */
 export interface Origin {
   readonly headers: IncomingHttpHeaders
   /** The remote address of the socket. Behind a proxy, it is the proxy's address. */

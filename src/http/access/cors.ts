@@ -1,7 +1,8 @@
-// Cross-origin resource sharing (CORS): decides which web pages may read a node's responses.
+// Cross-origin resource sharing (CORS): decides which web apps may read a node's responses.
 //
-// `HttpRequest` asks `Cors` for the headers of every response and preflight, and the WebSocket route asks it whether a
-// page may connect. Only the origins of `--cors-origin` and the nodes' own pages are allowed, and never with cookies.
+// `HttpRequest` gets the headers of every response and preflight from `Cors`, and the WebSocket route uses `Cors` to
+// check the `Origin` of a browser. Only the origins in `--cors-origin` and those of the cluster's own status pages are
+// allowed, and never with cookies.
 import type { IncomingHttpHeaders } from 'node:http'
 import { BusError } from '../../core/errors.js'
 import type { NodeHandle } from '../bus.js'
@@ -86,8 +87,8 @@ const allowedHeaders = (wanted = ''): string => {
 const reportedMax = 100
 
 /**
- * How long the origins of the pages that the cluster's nodes serve are cached before they are read from the cluster's
- * status again.
+ * How long the origins of the cluster's own status pages are cached before they are derived from the list of nodes
+ * again.
  */
 const freshMs = 1000
 
@@ -105,9 +106,9 @@ const parseOrigins = (url: string): readonly string[] => {
 }
 
 /**
- * Produces the CORS headers of responses. Error responses get them too, or a page could not tell an error from a
+ * Produces the CORS headers of responses. Error responses get them too, or a web app could not tell an error from a
  * network failure. Cookies are never allowed, because clients identify themselves with a header. Pages served by any
- * node of the cluster are allowed, so that an open status page can switch to another node when its own node dies.
+ * node of the cluster are allowed, so that an open status page can switch to another node when its own node crashes.
  */
 export class Cors {
   /**
@@ -123,8 +124,8 @@ export class Cors {
     origins: readonly string[],
     private readonly bus: Pick<NodeHandle, 'status' | 'report'>,
     /**
-     * Whether the pages of other nodes may use this port. It is false for the admin port, which no other origin may
-     * use.
+     * Whether status pages that were served by other nodes may call this port. False for the admin port, which allows
+     * no cross-origin requests.
      */
     private readonly allowsNodes = true,
   ) {

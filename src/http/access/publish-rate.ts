@@ -52,8 +52,9 @@ export class PublishRate {
   }
 
   /**
-   * Charges for a bad request. It never throws, because the client must learn what is wrong. A client that is in debt
-   * already is not charged, or a retry loop could lock it out for hours.
+   * Charges an invalid request to the client's token bucket. This never throws, because the client must receive the
+   * original error. A client whose balance is already negative is not charged, or a retry loop could lock it out for
+   * hours.
    */
   chargeRefused({ principal }: { principal: string }, bytes: number): void {
     if (this.options.publishRate === 0) return

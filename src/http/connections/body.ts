@@ -22,10 +22,10 @@ export class Inbound {
   }
 
   /**
-   * Returns a function that the caller uses to report how many bytes it currently buffers for this sender. That
-   * function throws BusError if the bytes exceed the sender's quota. Quotas are per tenant, but per address for a
-   * client without a token user, because such a client could name any tenant. `stop` is called if the sender has
-   * to give way to another, and must release the bytes.
+   * Returns a function with which the caller reports how many bytes it currently buffers for this sender. That function
+   * throws BusError if the bytes exceed the sender's quota. Quotas are per tenant, but per address for a client without
+   * a user id, because such a client could name any tenant. `stop` is called if the sender is evicted to free memory
+   * for another client, and must release the bytes.
    */
   openAccount({ tenant, identity, principal }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
     const group = identity.user === undefined ? `\0${principal}` : tenant

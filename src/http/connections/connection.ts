@@ -1,8 +1,8 @@
 // A client's TCP connection, and the limits that all connections of a port share.
 //
-// `HttpServer` opens a `Connection` for each socket. The connection passes its input to its current handler (HTTP, an
-// event stream or a WebSocket) one request or frame at a time, and applies back-pressure in both directions. So a
-// client can make the node keep little more than one read, and cannot hold the event loop while others wait.
+// `HttpServer` opens a `Connection` for each socket. The connection passes its input to its current handler (HTTP, SSE
+// or WebSocket) one request or frame at a time, and applies backpressure in both directions. So a client can make the
+// node buffer little more than one read, and cannot block the event loop while other clients wait.
 import type { Socket } from 'node:net'
 import { SharedLimit } from '../../core/channels/quota.js'
 import type { Limit } from '../../core/errors.js'
@@ -15,14 +15,14 @@ import type { Counters } from '../counters.js'
 import type { HttpOptions } from '../limits.js'
 
 /**
- * The handler of a connection's input: an `HttpProtocol` at first, and perhaps an event stream or a WebSocket later.
+ * The handler of a connection's input: an `HttpProtocol` at first, and perhaps an SSE response or a WebSocket later.
  */
 export interface ConnectionHandler {
   /** True while the handler cannot accept input. When it can again, it must call `Connection.proceed`. */
   readonly isBusy: boolean
   /** True if nothing is in progress, so that a stopping node may close the connection immediately. */
   readonly isIdle: boolean
-  /** When the handler's current time limit passes and `expire` is called, by `performance.now()`. */
+  /** The time of `performance.now()` at which the handler's current timeout expires and `expire` is called. */
   readonly deadlineMs?: number | undefined
   /**
    * Handles at most one request or frame, starting at index `at`, and returns the index of the remaining input. The
@@ -74,7 +74,10 @@ export class Connection {
    * `BusRequest.principal`.
    */
   principal = ''
-  /** The limit on connections that this one exceeds. It may then make one request, and only about the node itself. */
+  /**
+   * The connection limit that this connection exceeds, if any. Such a connection may make only one request, to an admin
+   * route such as a health check.
+   */
   exceededLimit: Limit | undefined
   #held: Buffer | undefined
   #pauses = 0
@@ -250,8 +253,8 @@ export class Connection {
   }
 
   /**
-   * Sends the last bytes of an open-ended response, such as an event stream, and closes the connection after a short
-   * delay. If it closed at once, a proxy would discard the bytes that it has not forwarded yet.
+   * Sends the last bytes of an open-ended response, such as SSE, and closes the connection after a short delay. If it
+   * closed immediately, a proxy would discard the bytes that it has not forwarded yet.
    */
   breakOff(last: Output): void {
     if (this.ended) return
@@ -322,7 +325,7 @@ export class Connections {
   readonly requestMemory: SharedLimit
   readonly #all = new Map<Socket, Connection>()
   readonly #lingering = new Set<Socket>()
-  /** The sockets beyond a limit on connections, oldest first. */
+  /** The sockets that were accepted although they exceed a connection limit, oldest first. */
   readonly #excess = new Set<Socket>()
   /**
    * The number of connections by address. They count from the moment they are accepted, even before a TLS handshake.
@@ -387,8 +390,8 @@ export class Connections {
   }
 
   /**
-   * Tolerates a socket that `admit` has not counted, for one request. The oldest such socket is closed when there are too
-   * many, so that silent clients cannot keep a probe out.
+   * Keeps a socket that exceeds a connection limit open for one request, which may be a health check. If there are too
+   * many such sockets, the oldest is closed, so that idle clients cannot lock out health checks.
    */
   addExcess(socket: Socket): void {
     const excess = this.#excess.add(socket.once('close', () => excess.delete(socket)))

@@ -24,8 +24,8 @@ export interface TlsHandshake {
 type Waiting = Pick<TlsHandshake, 'socket' | 'address'> & { readonly queuedMs: number }
 
 /**
- * A turn of the event loop starts one handshake for each `everyMs` that the last turn took, and at most `turnMax`. So
- * handshakes get about half of a busy node's time.
+ * Each event-loop iteration starts one TLS handshake for every `everyMs` that the previous iteration took, up to
+ * `turnMax`. So handshakes get about half of a busy node's CPU time.
  */
 export const handshakePace = { everyMs: 2, turnMax: 8 }
 
@@ -41,7 +41,7 @@ export class Handshakes {
   /** A TLS server that never listens. It only performs the handshakes of the connections that `add` passes to it. */
   readonly #server: Server
   readonly #open = new Map<string, TlsHandshake>()
-  /** The waiting handshakes, by address. The order of the entries is the order of turns. */
+  /** The waiting handshakes, by client address. Addresses are served round robin, in the order of this map. */
   readonly #turns = new Map<string, Queue<Waiting>>()
   #scheduledMs = 0
 
@@ -118,7 +118,10 @@ export class Handshakes {
     setImmediate(this.#next)
   }
 
-  /** Starts the handshakes of one turn. If an address has a backlog, its newest client goes first, as in `WorkQueue`. */
+  /**
+   * Starts the handshakes of one event-loop iteration. If an address has a backlog, its newest client goes first
+   * (adaptive LIFO), as in `WorkQueue`.
+   */
   readonly #next = (): void => {
     const nowMs = performance.now()
     let left = Math.min(handshakePace.turnMax, Math.max(1, (nowMs - this.#scheduledMs) / handshakePace.everyMs))

@@ -145,7 +145,7 @@ test('an observer says data_lost only for cursors from before the loss of a quor
   const { begin, take, read } = start()
   take(ends(0, 0), a, 1)
   begin(ends(1, 0), { time: timeAt(9), horizon: timeAt(7), lossHorizon: timeAt(5) })
-  const reasons = [4, 5, 7].map((time) => read(cursorAt(time, ends(1, 0))).answer?.gap?.reason)
+  const reasons = [4, 5, 7].map((time) => read(cursorAt(time, ends(1, 0))).delivery?.gap?.reason)
   t.strictSame(reasons, ['data_lost', 'evicted', undefined])
   t.end()
 })
