@@ -53,13 +53,13 @@ const refuseSecret = (name: Secret, file: string, rule: string): never =>
 
 const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
 
-const checkApiKey = (line: string, place: string): void => {
+const checkApiKey = (line: string, location: string): void => {
   const rule = brokenRule('apiKey', keyOf(line))
-  if (rule) refuse(`${place}: the key`, rule)
+  if (rule) refuse(`${location}: the key`, rule)
   try {
     readApiKey(line)
   } catch (error) {
-    throw error instanceof BusError ? new BusError(error.code, `${place} ${error.message}`) : error
+    throw error instanceof BusError ? new BusError(error.code, `${location} ${error.message}`) : error
   }
 }
 
@@ -111,11 +111,11 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
 const keySetLimits = { timeoutMs: 5000, pauseMs: 30_000 }
 
 const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | undefined> => {
-  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCache } = options
+  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCacheTtl } = options
   if (auth !== 'jwt') return undefined
   if (jwtKeyFile !== '') return fileKeys(await read(jwtKeyFile), jwtKeyFile)
   if (jwksUrl === '') return secretKeys(await readLines('jwtSecret', jwtSecret, jwtSecretFile, read))
-  return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCache * 1000 })
+  return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCacheTtl * 1000 })
 }
 
 const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogin> => {

@@ -1,13 +1,14 @@
 // Parses and checks the values of options, alone and in combination. `createNode` and the commands call
 // `resolveOptions`, which either returns a complete and consistent set of options or throws an error that names the
 // option and the rule. Combinations that would open a node to everyone by accident are refused.
-import { hasLastingRule, parseRetentionRule } from '../core/channels/retention.js'
+import { hasLastValueRule, parseRetentionRule } from '../core/channels/retention.js'
 import { BusError } from '../core/errors.js'
 import { missing } from '../core/log/missing.js'
 import { isOrigin } from '../http/access/cors.js'
 import { parseTrytondUrl } from '../protocols/tryton/authenticator.js'
 import { type Address, isLoopback, isNetwork, parseAddress } from '../runtime/address.js'
 import { defaults, type OptionKind, type OptionName, type Options, optionNames, type Spec, specOf } from './options.js'
+import { renamedOptions } from './renamed.js'
 
 type Range = Pick<Spec, 'min' | 'max'>
 
@@ -243,7 +244,7 @@ const refuseOpenAccess = (options: Options): void => {
     refuse('apiKeyFile', 'and apiKey (CARILLON_API_KEY) have no effect without --auth: everyone may publish')
   }
   if (options.apiKey !== '' && options.apiKeyFile !== '') refuse('apiKeyFile', 'and apiKey exclude each other')
-  if (options.proxies > 0 && options.trustProxy.length > 0) refuse('proxies', 'and trustProxy exclude each other')
+  if (options.proxyHops > 0 && options.trustProxy.length > 0) refuse('proxyHops', 'and trustProxy exclude each other')
   if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret exclude each other')
   if (peer && !isLoopback(peer.host) && options.secret === '' && options.secretFile === '' && options.peerCa === '') {
     const advice = 'create one with "openssl rand -base64 32 > secret" and give each node --secret-file secret'
@@ -285,11 +286,11 @@ const refuseContradictions = (options: Options): void => {
     refuse('observe', 'and join exclude each other: a node follows a cluster or is a member of it')
   if (observe.length > 0 && jetstream !== '')
     refuse('observe', 'has no effect with jetstream (--jetstream): every node follows the streams there')
-  if (options.minMembers > 1 && jetstream !== '')
-    refuse('minMembers', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
+  if (options.quorum > 1 && jetstream !== '')
+    refuse('quorum', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start further nodes on other ports instead')
-  if (hasLastingRule(options.channelRetention) && jetstream !== '')
+  if (hasLastValueRule(options.channelRetention) && jetstream !== '')
     refuse('channelRetention', 'takes no age with jetstream (--jetstream): a stream has one age for all its channels')
   if (keptSeconds > 0 && keptSeconds < retentionSeconds)
     refuse(
@@ -306,6 +307,7 @@ const refuseContradictions = (options: Options): void => {
 export const resolveOptions = (given: Partial<Options>): Options => {
   const entries = Object.entries(given).filter(([, value]) => value !== undefined) as [OptionName, unknown][]
   for (const [name, value] of entries) {
+    if (renamedOptions.has(name)) refuse(name, `was renamed to ${renamedOptions.get(name)}`)
     if (!optionNames.includes(name))
       refuse(name, `is not an option${didYouMean(name, optionNames) || `; there are ${optionNames.join(', ')}`}`)
     const rule = brokenRule(name, value)

@@ -42,20 +42,20 @@ export type NamedNode = Pick<KnownMember, 'id' | 'name'>
 export interface RosterNode extends NamedNode {
   /**
    * How long the node had been silent when the roster was made. Members that start later continue this count, so that
-   * restarts do not postpone `--gone-timeout`.
+   * restarts do not postpone `--dead-node-timeout`.
    */
   readonly silentMs: number
 }
 
 /**
- * The nodes that may vote on membership changes when `--min-members` is set: the latest run of every node that was
+ * The nodes that may vote on membership changes when `--quorum` is set: the latest run of every node that was
  * admitted to the cluster, and has neither left nor been removed. Each view has a roster, which a node adopts as soon
  * as it holds all messages that the view starts with.
  */
 export interface Roster {
   /** The node that proposed the cluster's first membership. It tells apart clusters that were started separately. */
   readonly founder: NodeId
-  /** The voting nodes. The list is empty at a node that has just started, and if `--min-members` is not set. */
+  /** The voting nodes. The list is empty at a node that has just started, and if `--quorum` is not set. */
   readonly nodes: readonly RosterNode[]
   /**
    * True if acknowledged messages may have been lost, and subscribers have not been told yet. They are told with a gap
@@ -70,22 +70,22 @@ export interface Roster {
  */
 export interface NodeInfo {
   readonly version: string
-  readonly uptimeSeconds: number
+  readonly uptime_seconds: number
   /** The number of client connections that wait for messages, at the node and its workers. */
   readonly subscribers: number
   /** How many of those subscribers are long polls. */
   readonly polls: number
   /** An estimate of how many more subscribers the node would accept. At 0, the node is full. */
-  readonly room: number
+  readonly capacity: number
   /** The number of processes that serve clients. The node's fair share of all subscribers is proportional to it. */
   readonly processes: number
   /** For clients that choose a node: `processes`, or 0 if the node is full or its access settings are outvoted. */
   readonly weight: number
   /** The recent rates of messages that the node has accepted from publishers, and has sent to subscribers. */
-  readonly publishedPerSecond: number
-  readonly deliveredPerSecond: number
+  readonly published_per_second: number
+  readonly delivered_per_second: number
   /** While the node copies messages in order to become ready: how far it is behind, in words. Otherwise empty. */
-  readonly catchUp: string
+  readonly catch_up: string
   /** A short digest of each setting that must be equal on all nodes. See `config/shared-settings.ts`. */
   readonly settings: readonly number[]
   /** The crashed nodes that an operator has recently removed at this node, so that all other nodes forget them too. */
@@ -125,7 +125,7 @@ export interface MemberState extends KnownMember {
  * whose cursor is below the floor is told that it has missed messages.
  */
 export interface Floor {
-  readonly database: string
+  readonly tenant: string
   readonly channel: string
   readonly seq: number
 }
@@ -140,13 +140,13 @@ export interface Heartbeat {
 }
 
 /**
- * Carries the sender's new records, starting at sequence number `first`. `row` is the acknowledgement: for each member
+ * Carries the sender's new records, starting at sequence number `first`. `ackVector` is the acknowledgement: for each member
  * of the view, the last sequence number that the sender holds of that member's log.
  */
 export interface RecordBatch {
   readonly type: 'batch'
   readonly view: ViewId
-  readonly row: readonly number[]
+  readonly ackVector: readonly number[]
   readonly first: number
   readonly records: readonly StampedBlock[]
 }
@@ -194,6 +194,8 @@ export interface State {
   readonly expired: readonly LogEnd[]
   /** The Lamport time of the newest record in any dead node's log that the sender has discarded. */
   readonly horizon: number
+  /** See `OrderedLog.lossHorizon`. */
+  readonly lossHorizon: number
   /**
    * The nodes whose logs the sender has discarded, each with its last sequence number. A node that was only cut off may
    * have returned since.
@@ -249,6 +251,8 @@ export interface Sync {
    * which no node has any trace.
    */
   readonly horizon: number
+  /** See `OrderedLog.lossHorizon`. */
+  readonly lossHorizon: number
   /**
    * The nodes in `target` whose logs some member had already discarded, each with the last discarded sequence number.
    * All members discard those logs up to that number.
@@ -260,7 +264,7 @@ export interface Sync {
    */
   readonly ends: readonly DeadEnd[]
   /**
-   * Used only with `--min-members`: the sequence numbers at which a majority has cut off the logs of absent nodes.
+   * Used only with `--quorum`: the sequence numbers at which a majority has cut off the logs of absent nodes.
    * Later records in those logs are dropped, unless some member has committed them.
    */
   readonly closed: readonly ClosedLog[]
@@ -386,7 +390,7 @@ export interface Unfollow {
  * A member's sign of life, which observers pass on to their own followers. It proves that a chain of observers still
  * ends at a member.
  */
-export interface Pulse {
+export interface MemberHeartbeat {
   readonly member: NodeId
   /** Increases with every pulse that the member sends. */
   readonly counter: number
@@ -438,7 +442,7 @@ export interface SourceClocks {
 export interface Following {
   readonly type: 'following'
   readonly stream: number
-  readonly pulse: Pulse
+  readonly memberHeartbeat: MemberHeartbeat
   /** The sequence number up to which the source has committed each origin. */
   readonly committed: readonly LogEnd[]
   /**
@@ -450,6 +454,8 @@ export interface Following {
   readonly time: number
   readonly forgotten: readonly LogEnd[]
   readonly horizon: number
+  /** See `OrderedLog.lossHorizon`. */
+  readonly lossHorizon: number
   readonly deadEnds: readonly DeadEnd[]
   readonly clocks: SourceClocks
   readonly members: readonly KnownMember[]
@@ -497,7 +503,7 @@ export interface CommittedRun {
  */
 export interface Committed {
   readonly type: 'committed'
-  readonly pulse: Pulse
+  readonly memberHeartbeat: MemberHeartbeat
   /**
    * The sequence number up to which each origin was committed before the first record in `runs`. From it, observers
    * compute the same message ids as the members.
@@ -527,7 +533,7 @@ export interface Forward extends ForwardId {
   /** The milliseconds that have passed since the observer received this publish from its client. */
   readonly ageMs: number
   readonly ack: 'all' | 'local'
-  readonly minCopies: number
+  readonly minReplicas: number
   readonly messages: readonly Owned<Block>[]
   /** True if the publish is split over several frames, and this frame is not the last. */
   readonly more: boolean

@@ -7,8 +7,8 @@ import type { ForwardId } from './peer-messages.js'
 import type { Report } from './report.js'
 import type { HistogramData } from './status.js'
 import type {
-  Answer,
   DeliveredMessage,
+  Delivery,
   Effect,
   GapReason,
   Outcome,
@@ -68,8 +68,9 @@ export class Results {
     delivered_to_streams: 0,
     evicted: 0,
     gaps: 0,
-    gaps_unknown_origin: 0,
-    gaps_other_log: 0,
+    gaps_unknown_cursor: 0,
+    gaps_log_replaced: 0,
+    gaps_data_lost: 0,
   }
   /** The times from receiving a publish to sending its result. */
   readonly publishTimes = new Histogram()
@@ -95,7 +96,7 @@ export class Results {
     for (const subscriber of subscribers) this.emit({ type: 'refuse', subscriber, ...internalError })
   }
 
-  /** Stops the node, because one of the invariants in ARCHITECTURE.md does not hold. */
+  /** Stops the node, because one of the invariants in core/mesh/README.md does not hold. */
   stopBroken(invariant: string): void {
     this.report('invariant_broken', { invariant })
     this.emit({ type: 'stop', reason: `an invariant is broken: ${invariant}`, isBroken: true })
@@ -106,10 +107,10 @@ export class Results {
     this.emit({ type: 'hangup', peer, code: 4400, reason })
   }
 
-  refuse(request: Poll | Publish, { code, reason, limit, faults }: Refusal): void {
+  refuse(request: Poll | Publish, { code, reason, limit, errors }: Refusal): void {
     if (request.type === 'poll') this.emit({ type: 'refuse', subscriber: request.subscriber, code, reason, limit })
     else
-      this.published(request.publisher, { ok: false, code, reason, unknown: false, limit, ...(faults && { faults }) })
+      this.published(request.publisher, { ok: false, code, reason, unknown: false, limit, ...(errors && { errors }) })
   }
 
   /** Sends a publisher its outcome. `sinceMs` is when the publish was received, for the latency histogram. */
@@ -132,27 +133,26 @@ export class Results {
    * Creates an answer for subscribers. If `reason` is given, the answer reports a gap (missed messages), which is also
    * counted for the metrics. `oldest` is the id of the oldest message that can still be read.
    */
-  makeAnswer(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Answer {
+  makeDelivery(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Delivery {
     if (reason === undefined) return { messages, cursor }
     this.counters.gaps++
-    if (reason === 'unknown_origin') this.counters.gaps_unknown_origin++
-    if (reason === 'other_log') this.counters.gaps_other_log++
+    if (reason !== 'evicted') this.counters[`gaps_${reason}`]++
     return { messages, cursor, gap: oldest === undefined ? { reason } : { reason, oldest } }
   }
 
   /** Answers these polls, or gives these streams a page of the messages that they have missed. */
-  answer(subscribers: readonly Subscriber[], answer: Answer, isStream = false): void {
-    this.#count(subscribers, answer, isStream)
-    this.emit({ type: 'answer', subscribers, answer })
+  answer(subscribers: readonly Subscriber[], delivery: Delivery, isStream = false): void {
+    this.#count(subscribers, delivery, isStream)
+    this.emit({ type: 'answer', subscribers, delivery })
   }
 
   /** Sends new messages to streams that are up to date. */
-  push(subscribers: readonly Subscriber[], answer: Answer): void {
-    this.#count(subscribers, answer, true)
-    this.emit({ type: 'push', subscribers, answer })
+  push(subscribers: readonly Subscriber[], delivery: Delivery): void {
+    this.#count(subscribers, delivery, true)
+    this.emit({ type: 'push', subscribers, delivery })
   }
 
-  #count(subscribers: readonly Subscriber[], { messages }: Answer, isStream: boolean): void {
+  #count(subscribers: readonly Subscriber[], { messages }: Delivery, isStream: boolean): void {
     const count = messages.length * subscribers.length
     this.counters.delivered += count
     if (isStream) this.counters.delivered_to_streams += count

@@ -16,12 +16,12 @@ export type Publisher = object
 export interface Publish {
   readonly type: 'publish'
   readonly publisher: Publisher
-  /** Messages of one database. The engine takes blocks of one, and joins them. The core accepts all or none. */
+  /** Messages of one tenant. The engine takes blocks of one, and joins them. The core accepts all or none. */
   readonly messages: readonly Block[]
   readonly ack: 'all' | 'local'
-  readonly minCopies: number
+  readonly minReplicas: number
   /** Who is charged for the memory of any channels that these messages create. Undefined for trusted clients. */
-  readonly payer?: string | undefined
+  readonly principal?: string | undefined
 }
 
 /** A request or stream that waits for messages. The core stores its subscription in `subscription`. */
@@ -33,7 +33,7 @@ export interface Subscriber {
    */
   readonly headBytes?: number
   /** Who is charged for the memory that this subscriber takes. Undefined for API keys, and without access control. */
-  readonly payer?: string | undefined
+  readonly principal?: string | undefined
 }
 
 export type { Outcome } from './errors.js'
@@ -54,10 +54,10 @@ export interface Membership {
   readonly channel: string
   readonly id: string
   /**
-   * Identifies one visit of the user in the room, such as a browser tab, across reconnects. All of a user's clients
-   * that give no visit count as one visit.
+   * Identifies one presence session of the user in the room, such as a browser tab, across reconnects. All of a user's
+   * clients that give no presence session count as one presence session.
    */
-  readonly visit?: string | undefined
+  readonly presenceSession?: string | undefined
   /**
    * The JSON object that represents this user in the room's member list, as a latin1 string (one character per byte).
    */
@@ -67,7 +67,7 @@ export interface Membership {
 export interface Poll {
   readonly type: 'poll'
   readonly subscriber: Subscriber
-  readonly database: string
+  readonly tenant: string
   /**
    * The names of the channels to read: at least one, without duplicates. Patterns are included in the form that
    * `patternName` gives.
@@ -175,15 +175,15 @@ export interface DeliveredMessage extends MessageBody {
 
 /**
  * Why a subscriber has missed messages: they were evicted, the cursor names an origin that this cluster does not know,
- * or the cursor comes from another kind of log.
+ * the cursor comes from another kind of log, or the cluster has lost its quorum and perhaps acknowledged messages.
  */
-export type GapReason = 'evicted' | 'unknown_origin' | 'other_log'
+export type GapReason = 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost'
 
 /**
  * The answer to a poll, or a batch for a stream. Many subscribers may share one answer, and its encoding is cached, so
  * it must not be modified.
  */
-export interface Answer {
+export interface Delivery {
   readonly messages: readonly DeliveredMessage[]
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
@@ -194,9 +194,9 @@ export interface Answer {
 export type Effect =
   /** Send a message to these peers. The shell encodes it once, and writes it to each peer's link. */
   | { readonly type: 'send'; readonly to: readonly NodeId[]; readonly message: PeerMessage }
-  | { readonly type: 'answer'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }
+  | { readonly type: 'answer'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
   /** Send new messages to open streams. After `refreshCursors`, the answer has no messages and only a new cursor. */
-  | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly answer: Answer }
+  | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
   /** The subscriber has caught up, and its stream is now live at this cursor. */
   | {
       readonly type: 'subscribed'

@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import { Quota } from '../core/channels/quota.js'
 import { BusError, displaced, shareHint } from '../core/errors.js'
-import type { Answer, Effect, From, Membership } from '../core/step.js'
+import type { Delivery, Effect, From, Membership } from '../core/step.js'
 import { type Output, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
 import type { NodeHandle, ResultHandler } from './bus.js'
@@ -29,7 +29,7 @@ export interface Format {
    * Encodes a batch of messages, preceded by a gap event if the subscriber has missed some. `at` is the subscriber's
    * cursor before this batch.
    */
-  answer(answer: Answer, at: string): Output
+  answer(delivery: Delivery, at: string): Output
   /** Encodes a heartbeat. `moved` is true if the cursor differs from the last one that the subscriber was sent. */
   heartbeat(cursor: string, moved: boolean): Output
 }
@@ -68,7 +68,8 @@ const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: 
  * How messages reach a stream.
  * - `paging`: the stream asks the engine for one page of messages after another, until it has them all.
  * - `live`: the engine pushes each new message.
- * - `blocked`: the client reads too slowly, so messages are skipped. The stream returns to `paging` when there is room.
+ * - `blocked`: the client reads too slowly, so messages are skipped. The stream returns to `paging` when there is
+ *   capacity.
  */
 type Flow = 'paging' | 'live' | 'blocked'
 
@@ -110,7 +111,7 @@ export class Stream implements ResultHandler {
   watch: DirectoryWatch | undefined
   readonly request: HttpRequest
   /** Copied from the request, because a new token or a reload may change it there while the stream is counted. */
-  readonly payer: string | undefined
+  readonly principal: string | undefined
   readonly transport: StreamTransport
   /**
    * A connection can carry several subscriptions, each with its own `Stream`. For such a stream, this is the stream
@@ -134,7 +135,7 @@ export class Stream implements ResultHandler {
     this.#counts = transport.counts
     this.#streams = streams
     this.request = request
-    this.payer = request.memoryPayer
+    this.principal = request.memoryPrincipal
     this.transport = transport
     this.parent = parent
     if (parent) {
@@ -171,14 +172,14 @@ export class Stream implements ResultHandler {
   }
 
   /**
-   * The client's current identity. A renewed token may replace it, but never changes the subject, on which the quotas
+   * The client's current identity. A renewed token may replace it, but never changes the user, on which the quotas
    * depend.
    */
   get identity(): Identity {
     return this.request.identity
   }
 
-  /** True if a subscription of this connection has made its client a member of a room. */
+  /** True if a subscription of this connection has made its client a member of a capacity. */
   get hasMember(): boolean {
     return this.probedMs !== undefined
   }
@@ -233,15 +234,15 @@ export class Stream implements ResultHandler {
         this.#streams.resumeSoon(this)
         break
       case 'answer':
-        this.#takePage(effect.answer)
+        this.#takePage(effect.delivery)
         this.#streams.resumeSoon(this)
         break
       case 'push':
-        if (this.socket.writableNeedDrain) this.#skip(effect.answer)
+        if (this.socket.writableNeedDrain) this.#skip(effect.delivery)
         else if (this.#streams.isBacklogged(this)) {
-          this.#skip(effect.answer)
+          this.#skip(effect.delivery)
           this.#streams.resumeSoon(this)
-        } else if (this.#flow !== 'blocked') this.#deliver(effect.answer)
+        } else if (this.#flow !== 'blocked') this.#deliver(effect.delivery)
         break
       case 'refuse':
         this.end(createErrorResponse(effect.code, effect.reason, effect))
@@ -249,7 +250,7 @@ export class Stream implements ResultHandler {
     }
   }
 
-  /** Reads missed messages if the socket has room for them. */
+  /** Reads missed messages if the socket has capacity for them. */
   resume(): void {
     if (this.isClosed || this.isCurrent || this.channels.length === 0) return
     this.#flow = this.socket.writableNeedDrain ? 'blocked' : 'paging'
@@ -306,18 +307,18 @@ export class Stream implements ResultHandler {
     bus.step({
       type: 'poll',
       subscriber: this,
-      database: this.request.database,
+      tenant: this.request.tenant,
       channels: this.channels,
       memberships: this.memberships,
       from: this.#cursor === undefined ? this.#from : { cursor: this.#cursor },
       limit: options.pollLimitMax,
       bytes: options.pageBytes,
-      waitMs: options.heartbeatMs,
+      waitMs: options.heartbeatIntervalMs,
       isStream: true,
     })
   }
 
-  #takePage(page: Answer): void {
+  #takePage(page: Delivery): void {
     this.#tellStarted()
     // Another subscription on the same connection may have filled the socket since this page was requested.
     if (page.messages.length > 0 && this.socket.writableNeedDrain) this.#flow = 'blocked'
@@ -345,27 +346,27 @@ export class Stream implements ResultHandler {
     this.transport.caughtUp(this.#resumeText)
   }
 
-  #deliver(answer: Answer): void {
-    if (answer.messages.length === 0 && !answer.gap) this.heartbeat(answer.cursor)
+  #deliver(delivery: Delivery): void {
+    if (delivery.messages.length === 0 && !delivery.gap) this.heartbeat(delivery.cursor)
     else {
-      if (answer.gap) this.request.reportGap(answer.gap, this.channels)
-      this.write(this.#format.answer(answer, this.#resumeText))
-      this.#counts.delivered += answer.messages.length
-      this.#cursor = answer.cursor
+      if (delivery.gap) this.request.reportGap(delivery.gap, this.channels)
+      this.write(this.#format.answer(delivery, this.#resumeText))
+      this.#counts.delivered += delivery.messages.length
+      this.#cursor = delivery.cursor
     }
   }
 
-  #skip(answer: Answer): void {
+  #skip(delivery: Delivery): void {
     this.#flow = 'blocked'
-    this.skippedBytes += sizeOf(answer)
+    this.skippedBytes += sizeOf(delivery)
   }
 }
 
 const expired = new BusError('unauthorized', 'the token has expired')
 
 /**
- * The number of connections that are checked or ended before other work gets a turn. Thousands of tokens may expire in the
- * same second.
+ * The number of streams that are checked or ended before other work gets a turn. Thousands of tokens may expire in the
+ * same second, and one connection may carry a thousand subscriptions.
  */
 const checkedMax = 32
 
@@ -389,14 +390,14 @@ export class Streams {
   readonly #quota: Quota<Stream>
   /** Streams for which a call of `resume` is waiting in the work queue. */
   readonly #resuming = new Set<Stream>()
-  /** Streams whose catching up is postponed, because their payer has too much unread data on its connections. */
+  /** Streams whose catching up is postponed, because their principal has too much unread data on its connections. */
   readonly #postponed = new Set<Stream>()
   #timer: NodeJS.Timeout | undefined
 
   constructor(private readonly context: BusContext) {
     this.bus = context.bus
     this.options = context.options
-    this.#quota = new Quota(context.options.streamsMax, context.options)
+    this.#quota = new Quota(context.options.maxStreamingConnections, context.options)
   }
 
   /** One stream for each connection. The child streams of a connection's individual subscriptions are left out. */
@@ -423,21 +424,23 @@ export class Streams {
     return counts
   }
 
-  /** How many more streams any database may open. */
-  get room(): number {
-    return this.#quota.leastRoom
+  /** How many more streams any tenant may open. */
+  get capacity(): number {
+    return this.#quota.leastCapacity
   }
 
-  /** Throws BusError if this database or this subject has too many streams. */
-  checkRoom({ database, memoryPayer: payer }: HttpRequest): void {
-    if (!this.#quota.admits(database, 1, payer))
-      throw new BusError('overloaded', `too many streams are open; ${shareHint}`, { limit: 'streams' })
+  /** Throws BusError if this tenant or this user has too many streams. */
+  checkCapacity({ tenant, memoryPrincipal: principal }: HttpRequest): void {
+    if (!this.#quota.admits(tenant, 1, principal))
+      throw new BusError('overloaded', `too many streaming connections are open; ${shareHint}`, {
+        limit: 'streaming_connections',
+      })
   }
 
-  /** Registers a stream. Throws BusError if its database or subject already has too many streams. */
+  /** Registers a stream. Throws BusError if its tenant or user already has too many streams. */
   add(stream: Stream): void {
     if (!stream.parent) {
-      this.checkRoom(stream.request)
+      this.checkCapacity(stream.request)
       this.#count(stream, 1)
       this.#opened++
       for (const other of this.#quota.takeBack()) other.settle({ type: 'refuse', subscriber: other, ...displaced })
@@ -445,7 +448,7 @@ export class Streams {
     this.#all.add(stream)
     // Randomize the first heartbeat, so that streams that were opened together do not all send heartbeats at the same
     // moment.
-    stream.writtenMs = this.nowMs - Math.floor(Math.random() * this.options.heartbeatMs * 0.2)
+    stream.writtenMs = this.nowMs - Math.floor(Math.random() * this.options.heartbeatIntervalMs * 0.2)
     this.#timer ??= setInterval(() => this.check(performance.now()), this.options.streamCheckMs).unref()
   }
 
@@ -459,17 +462,17 @@ export class Streams {
   }
 
   #count(stream: Stream, count: 1 | -1): void {
-    const { request, payer, transport } = stream
-    this.#quota.add(request.database, count, payer)
-    if (count > 0) this.#quota.holdings.hold(payer, stream)
-    else this.#quota.holdings.release(payer, stream)
+    const { request, principal, transport } = stream
+    this.#quota.add(request.tenant, count, principal)
+    if (count > 0) this.#quota.holdings.hold(principal, stream)
+    else this.#quota.holdings.release(principal, stream)
     transport.counts.open += count
   }
 
-  /** True if this stream's payer has too many unread bytes, summed over all of its connections. */
+  /** True if this stream's principal has too many unread bytes, summed over all of its connections. */
   isBacklogged({ request }: Stream): boolean {
     const { connections } = this.context
-    return connections.unsent.used > 0 && connections.isBacklogged(request.payer)
+    return connections.unsent.used > 0 && connections.isBacklogged(request.principal)
   }
 
   /** Lets the stream read one page of missed messages soon. Other work runs between two pages. */
@@ -480,7 +483,7 @@ export class Streams {
       this.#resuming.delete(stream)
       if (!this.isBacklogged(stream)) stream.resume()
       else if (!stream.isClosed) this.#postponed.add(stream)
-    }, stream.request.payer)
+    }, stream.request.principal)
   }
 
   check(ms: number): void {
@@ -496,47 +499,41 @@ export class Streams {
       else if (this.#hasExpired(stream) || this.#isStale(stream) || this.#isIdle(stream))
         due.add(stream.parent ?? stream)
     }
-    const connections = [...due]
-    for (let at = 0; at < connections.length; at += checkedMax) {
-      const attend = (): void => this.#attend(connections.slice(at, at + checkedMax))
-      if (at === 0) attend()
-      else workQueue.defer(attend)
-    }
+    const streams = [...due].flatMap(({ family }) => family)
+    this.#attend(streams.slice(0, checkedMax))
+    for (let at = checkedMax; at < streams.length; at += checkedMax)
+      workQueue.defer(() => this.#attend(streams.slice(at, at + checkedMax)))
     for (const stream of this.#postponed) this.resumeSoon(stream)
     this.#postponed.clear()
   }
 
   /**
-   * Sends pings and heartbeats to the streams of these connections, or ends them. Each stream's state is tested again,
-   * because it may have changed while this work was queued.
+   * Sends pings and heartbeats to these streams, or ends them. Each stream's state is tested again, because it may have
+   * changed while this work was queued.
    */
-  #attend(connections: readonly Stream[]): void {
+  #attend(streams: readonly Stream[]): void {
+    // Send a heartbeat early if it can share a packet with a ping or another heartbeat, because an idle connection
+    // costs little besides its system calls. Pings are spread evenly, so heartbeats stay spread after a broadcast, too.
+    const idle = new Set(
+      streams.filter((stream) => this.#isIdle(stream, earlyShare * this.options.heartbeatIntervalMs)),
+    )
     const current: Stream[] = []
-    const corked: Socket[] = []
-    for (const connection of connections) {
-      if (connection.isClosed) continue
-      if (this.#hasExpired(connection)) {
-        connection.request.reportAccess('connected', undefined, expired)
-        connection.end(toErrorResponse(expired))
-      } else if (this.#isStale(connection)) void this.#recheck(connection)
-      if (connection.isClosed) continue
-      // Send a heartbeat early if it can share a packet with a ping or another heartbeat, because an idle connection
-      // costs little besides its system calls. Pings are spread evenly, so heartbeats stay spread after a broadcast, too.
-      const idle = connection.family.filter((stream) => this.#isIdle(stream, earlyShare * this.options.heartbeatMs))
-      if (idle.length > 0) {
-        connection.socket.cork()
-        corked.push(connection.socket)
-      }
-      connection.watch?.attend(this.nowMs)
-      for (const stream of idle) {
-        stream.probedMs &&= this.nowMs
-        stream.transport.checkClient?.()
-        if (stream.isCurrent) current.push(stream)
-        else stream.heartbeat()
-      }
+    for (const { socket } of idle) socket.cork()
+    for (const stream of streams) {
+      if (stream.isClosed) continue
+      stream.watch?.attend(this.nowMs)
+      if (this.#hasExpired(stream)) {
+        stream.request.reportAccess('connected', undefined, expired)
+        stream.end(toErrorResponse(expired))
+      } else if (this.#isStale(stream)) void this.#recheck(stream)
+      if (stream.isClosed || !idle.has(stream)) continue
+      stream.probedMs &&= this.nowMs
+      stream.transport.checkClient?.()
+      if (stream.isCurrent) current.push(stream)
+      else stream.heartbeat()
     }
     if (current.length > 0) this.bus.step({ type: 'refreshCursors', subscribers: current })
-    for (const socket of corked) socket.uncork()
+    for (const { socket } of idle) socket.uncork()
   }
 
   /** Ends all streams, also those without a subscription. */
@@ -574,7 +571,9 @@ export class Streams {
 
   /** True if the stream needs a heartbeat before the next check, or within `earlyMs` after it. */
   #isIdle({ writtenMs, probedMs }: Stream, earlyMs = 0): boolean {
-    return (probedMs ?? writtenMs) <= this.nowMs + earlyMs - this.options.heartbeatMs + this.options.streamCheckMs
+    return (
+      (probedMs ?? writtenMs) <= this.nowMs + earlyMs - this.options.heartbeatIntervalMs + this.options.streamCheckMs
+    )
   }
 
   #isStale({ parent, checkedMs }: Stream): boolean {
@@ -592,7 +591,7 @@ export class Streams {
   }
 }
 
-const sizeOf = ({ messages }: Answer): number =>
+const sizeOf = ({ messages }: Delivery): number =>
   messages.reduce((size, { head, tail }) => size + head.length + tail.length, 0)
 
 /** Reads `now`, `earliest`, `last`, `last:N`, `last:Ns` or a cursor. Throws BusError for an invalid N. */

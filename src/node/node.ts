@@ -23,7 +23,7 @@ import type { NodeId } from '../core/log/node-id.js'
 import type { Report } from '../core/report.js'
 import type { Status } from '../core/status.js'
 import type { Input, Membership } from '../core/step.js'
-import type { NodeHandle, Standing } from '../http/bus.js'
+import type { Health, NodeHandle } from '../http/bus.js'
 import { parseTrytondUrl, TrytondAuthenticator } from '../protocols/tryton/authenticator.js'
 import { createBridges, type DatabaseBridge } from '../protocols/tryton/database-bridge.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
@@ -56,8 +56,8 @@ export interface NodeStatus extends Status {
    * A short hash of the secret that this node uses with its peers. Operators compare it between nodes while they rotate
    * the secret.
    */
-  readonly secretFingerprint?: string
-  readonly minMembers?: number
+  readonly secret_fingerprint?: string
+  readonly quorum?: number
 }
 
 export interface NodeParts {
@@ -177,8 +177,8 @@ export class NodeRuntime implements NodeHandle {
     return this.#engine?.serves === true && this.#parts.siblings?.unready?.code !== 'not_ready'
   }
 
-  get standing(): Standing {
-    return this.#parts.siblings?.standing ?? this.monitor.standing
+  get health(): Health {
+    return this.#parts.siblings?.health ?? this.monitor.health
   }
 
   get draining(): boolean {
@@ -215,16 +215,16 @@ export class NodeRuntime implements NodeHandle {
         failover_shortfall: shortfall,
       },
       ...(lastingSkew && { skew: lastingSkew }),
-      minMembers: this.config.options.minMembers,
-      nodeInternals: this.http.server.usesInternals,
+      quorum: this.config.options.quorum,
+      node_internals: this.http.server.usesInternals,
       ...(warnings.length > 0 && { warnings }),
-      ...(secretFingerprint && { secretFingerprint }),
+      ...(secretFingerprint && { secret_fingerprint: secretFingerprint }),
       ...(feeds.length > 0 && { feeds }),
     }
   }
 
-  countJoins(database: string, memberships: readonly Membership[]): number {
-    return this.#engine?.countJoins(database, memberships, clock.now()) ?? 0
+  countJoins(tenant: string, memberships: readonly Membership[]): number {
+    return this.#engine?.countJoins(tenant, memberships, clock.now()) ?? 0
   }
 
   report(report: Report): void {

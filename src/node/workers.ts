@@ -223,7 +223,7 @@ export class Workers implements Siblings {
    * changed, the worker is sent that first.
    */
   #tell(moves?: ReadonlyMap<SupervisedProcess, Moves>): void {
-    const { http, config, standing } = this.node
+    const { http, config, health } = this.node
     const { unready } = http.admin
     const reporting = this.#reporting
     const workers = reporting.map(({ worker: { name, pid = 0 }, report: { status, traffic }, ready }) => ({
@@ -237,9 +237,9 @@ export class Workers implements Siblings {
     const ready = !unready && workers.some(({ ready }) => ready)
     const reports = [...reporting.map(({ report }) => report), ...(this.#past ? [this.#past] : [])]
     const own = http.snapshot()
-    // The main process serves no clients, so it adds no room. Its memory counts, as it does in `memory_bytes`.
+    // The main process serves no clients, so it adds no capacity. Its memory counts, as it does in `memory_bytes`.
     const maxima = { memory: own.traffic.maxima['memory'] ?? missing() }
-    const traffic = { ...own.traffic, room: 0, reached: [], maxima }
+    const traffic = { ...own.traffic, capacity: 0, reached: [], maxima }
     const total = reports.reduce(plusWorker, { ...own, traffic })
     const node = { ...total, status: { ...total.status, ready, workers } }
     this.wholeNode = node
@@ -247,7 +247,7 @@ export class Workers implements Siblings {
     for (const { worker } of reporting) {
       this.#configure(worker)
       const move = moves?.get(worker) ?? {}
-      worker.send({ node, unready, standing, keys: config.remoteKeys?.known, move } satisfies PrimaryMessage)
+      worker.send({ node, unready, health, keys: config.remoteKeys?.known, move } satisfies PrimaryMessage)
     }
   }
 }

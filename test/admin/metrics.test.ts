@@ -3,7 +3,7 @@ import { parse } from 'yaml'
 import { families, Metrics, type Snapshot } from '../../src/admin/metrics.js'
 import { Histogram } from '../../src/core/results.js'
 import type { Status } from '../../src/core/status.js'
-import type { Answer } from '../../src/core/step.js'
+import type { Delivery } from '../../src/core/step.js'
 import { readText } from '../support/paths.js'
 import { TestServer } from '../support/test-server.js'
 
@@ -21,10 +21,10 @@ const member = (name: string, state: Status['members'][number]['state'], lag: nu
   self: name === 'a',
   state,
   ready: true,
-  inView: state === 'alive',
+  in_view: state === 'alive',
   lag,
   subscribers: 0,
-  heardMs: 0,
+  heard_ms: 0,
   unheard: [],
 })
 
@@ -42,8 +42,9 @@ const snapshot: Snapshot = {
       committed: 9,
       delivered: 100,
       delivered_to_streams: 60,
-      gaps: 3,
-      gaps_unknown_origin: 1,
+      gaps: 7,
+      gaps_data_lost: 4,
+      gaps_unknown_cursor: 1,
       views: 2,
       duplicates: 4,
     },
@@ -73,7 +74,7 @@ const snapshot: Snapshot = {
     connections: 12,
     subscribers: 9,
     polls: 0,
-    room: 0,
+    capacity: 0,
     reached: [],
     maxima: {},
     streams: { sse: 3, ws: 4 },
@@ -103,16 +104,17 @@ test('all counters are exported under stable names', async (t) => {
     ['carillon_publish_duration_seconds_sum', 20.0032],
     ['carillon_publish_duration_seconds_count', 3],
     ['carillon_delivery_lag_seconds_count', 1],
-    ['carillon_log_messages', 8],
+    ['carillon_retained_messages', 8],
     ['carillon_retained_bytes', 800],
     ['carillon_gaps_total{reason="evicted"}', 2],
-    ['carillon_gaps_total{reason="unknown_origin"}', 1],
+    ['carillon_gaps_total{reason="unknown_cursor"}', 1],
+    ['carillon_gaps_total{reason="data_lost"}', 4],
     ['carillon_duplicates_dropped_total', 4],
     ['carillon_slow_consumer_disconnects_total', 6],
     ['carillon_replication_lag_messages{peer="b"}', 7],
     ['carillon_cluster_members{state="alive"}', 2],
     ['carillon_cluster_members{state="down"}', 1],
-    ['carillon_view_is_majority', 1],
+    ['carillon_has_quorum', 1],
     ['carillon_view_changes_total', 2],
     ['carillon_http_refused_total{code="bad_json"}', 2],
     ['carillon_limits_reached_total{limit="publish_rate"}', 9],
@@ -190,8 +192,8 @@ test('they are well-formed', (t) => {
 test('GET /metrics', async (t) => {
   const server = await TestServer.set(t)
   await server.post('/main/bus/poll', '{')
-  const answer: Answer = { messages: [], cursor: 'c' }
-  server.bus.answer(answer)
+  const delivery: Delivery = { messages: [], cursor: 'c' }
+  server.bus.answer(delivery)
   const reply = await server.ask('GET', '/metrics')
   t.equal(reply.status, 200)
   t.match(reply.headers.get('content-type'), /^text\/plain; version=0\.0\.4/)

@@ -1,19 +1,25 @@
 // What a stream writes to its client for each result of the engine, above all while the socket is full. A real socket
 // cannot be made full at a chosen moment, so these tests use a stand-in.
 import { type Test, test } from 'tap'
-import type { Answer, Effect, From } from '../../src/core/step.js'
+import type { Delivery, Effect, From } from '../../src/core/step.js'
 import { httpDefaults } from '../../src/http/limits.js'
 import { formatFrom, Stream, Streams } from '../../src/http/stream.js'
 import { FakeBus } from '../support/fake-bus.js'
 
 const open = (t: Test, from: From) => {
   const [bus, written, deferred] = [new FakeBus(), [] as string[], [] as (() => void)[]]
-  const socket = { writableNeedDrain: false, writableLength: 0, write: (text: string) => written.push(text) }
+  const socket = {
+    writableNeedDrain: false,
+    writableLength: 0,
+    write: (text: string) => written.push(text),
+    cork() {},
+    uncork() {},
+  }
   const connections = { unsent: { used: 0 }, isBacklogged: () => true }
   const workQueue = { defer: (work: () => void) => deferred.push(work) }
   const context = { bus, options: httpDefaults, connections, workQueue, counters: { events: { add() {} } } }
   const streams = new Streams(context as never)
-  const request = { context, database: 'main', identity: {}, connection: { socket, countUnsent() {} }, reportGap() {} }
+  const request = { context, tenant: 'main', identity: {}, connection: { socket, countUnsent() {} }, reportGap() {} }
   const stream = new Stream(streams, request as never, {
     counts: streams.countsOf('test'),
     format: {
@@ -28,9 +34,9 @@ const open = (t: Test, from: From) => {
   t.teardown(() => stream.close())
   stream.follow({ channels: ['a'] } as never, from)
   /** Passes a result whose only message, if its type has messages, has the id `cursor`. */
-  const give = (type: Effect['type'], cursor: string, more: Partial<Answer> = {}): void => {
-    const answer = { messages: [{ id: cursor, head: '', tail: '' }], cursor, ...more }
-    stream.settle({ type, cursor, channels: ['a'], answer } as never)
+  const give = (type: Effect['type'], cursor: string, more: Partial<Delivery> = {}): void => {
+    const delivery = { messages: [{ id: cursor, head: '', tail: '' }], cursor, ...more }
+    stream.settle({ type, cursor, channels: ['a'], delivery } as never)
   }
   /** Runs the deferred work, and returns the positions from which the stream has asked so far. */
   const asked = (): string[] => {
@@ -41,7 +47,7 @@ const open = (t: Test, from: From) => {
     socket.writableNeedDrain = false
     stream.drained()
   }
-  return { stream, streams, socket, connections, written, give, asked, drain }
+  return { stream, streams, bus, socket, connections, written, give, asked, drain }
 }
 
 test('a client is told once where it starts, and once that it has caught up', (t) => {
@@ -116,5 +122,21 @@ test('a deferred stream goes on from the engine’s cursor, unless it has closed
   stream.write('late')
   t.strictSame(asked(), ['now', '2'])
   t.strictSame(written, ['started 1'])
+  t.end()
+})
+
+test('the heartbeats of a connection with many subscriptions are sent in slices', (t) => {
+  const { stream, streams, bus, asked } = open(t, 'now')
+  const children = Array.from({ length: 100 }, () => new Stream(streams, stream.request, stream.transport, stream))
+  for (const child of children) {
+    streams.add(child)
+    child.settle({ type: 'subscribed', cursor: '1', channels: ['a'] } as never)
+  }
+  const sizes: number[] = []
+  bus.step = (input) => void (input.type === 'refreshCursors' && sizes.push(input.subscribers.length))
+  streams.check(streams.nowMs + httpDefaults.heartbeatIntervalMs)
+  t.strictSame(sizes, [31], 'the first slice also has the stream of the connection')
+  asked()
+  t.strictSame(sizes, [31, 32, 32, 5])
   t.end()
 })

@@ -29,18 +29,18 @@ const openGuarded = (t: Test, options: Partial<HttpOptions> = {}) => {
 test('each user pays for its own memory, and a backend or a client of an open node has no budget', async (t) => {
   const [guarded, open] = [openGuarded(t), openPort(t)]
   for (const who of [ann, bo, backend]) await guarded.connect().send(publish(who), poll(who))
-  const payers = ['main\0ann', 'main\0bo', undefined]
+  const principals = ['main\0ann', 'main\0bo', undefined]
   t.strictSame(
-    guarded.bus.publishes.map(({ payer }) => payer),
-    payers,
+    guarded.bus.publishes.map(({ principal }) => principal),
+    principals,
   )
   t.strictSame(
-    guarded.bus.polls.map(({ subscriber }) => subscriber.payer),
-    payers,
+    guarded.bus.polls.map(({ subscriber }) => subscriber.principal),
+    principals,
   )
   await open.connect().send(publish())
   t.strictSame(
-    open.bus.publishes.map(({ payer }) => payer),
+    open.bus.publishes.map(({ principal }) => principal),
     [undefined],
   )
 })
@@ -65,7 +65,7 @@ test('the access log names each channel of a batch once, and the user of a refus
   t.strictSame(
     bus.reports
       .filter(({ event }) => event === 'access')
-      .map(({ detail = {} }) => ['subject', 'action', 'database', 'channels'].map((name) => detail[name]).join(' ')),
+      .map(({ detail = {} }) => ['user', 'action', 'tenant', 'channels'].map((name) => detail[name]).join(' ')),
     ['ann publish main a', 'bo publish shop ', 'ann subscribe main a'],
   )
 })
@@ -73,7 +73,7 @@ test('the access log names each channel of a batch once, and the user of a refus
 test('an outvoted node sends a client to another node only if it does not recognize its token', async (t) => {
   const { bus, connect } = openGuarded(t)
   const [unknown, redirect] = [bearer('unknown'), 'X-Carillon-Redirect: 1']
-  bus.standing = { isOutvoted: true }
+  bus.health = { hasAuthMismatch: true }
   const cases = [
     [publish(unknown), / 503 .*Retry-After/s],
     [publish(unknown, redirect), / 503 .*X-Accel-Redirect/s],
@@ -87,7 +87,7 @@ test('an outvoted node sends a client to another node only if it does not recogn
 
 test('an outvoted node refuses a revoked token itself, because no other node would accept it', async (t) => {
   const { bus, connect, guard } = openGuarded(t)
-  bus.standing = { isOutvoted: true }
+  bus.health = { hasAuthMismatch: true }
   t.capture(guard, 'admit', () => {
     throw refusing(anonymous, invalidToken('the token was revoked'))
   })
@@ -138,16 +138,16 @@ test("a revocation ends its user's polls, but not a publish that may be stored a
   bus.outcome = () => undefined
   const sockets = await Promise.all([poll(ann), publish(ann), poll(bo)].map((request) => connect().send(request)))
   guard.confirm = () => Promise.reject(new BusError('unauthorized', 'revoked'))
-  const subjects = new Set(['ann'])
+  const users = new Set(['ann'])
   bus.reports.length = 0
-  server.confirmUsers(subjects)
+  server.confirmUsers(users)
   await rest()
   t.strictSame(
     sockets.map(({ statuses }) => statuses),
     [[401], [], []],
   )
   t.match(bus.reports[0], { event: 'access', detail: { action: 'connected', reason: 'revoked' } })
-  t.equal(subjects.size, 0)
+  t.equal(users.size, 0)
 })
 
 test('a batch that has lost a race for a key is told which of its messages are stored', async (t) => {
@@ -155,9 +155,9 @@ test('a batch that has lost a race for a key is told which of its messages are s
   bus.outcome = () => ({
     ok: true,
     ids: ['c1', ''],
-    copies: 1,
+    replicas: 1,
     duplicates: [false, false],
-    faults: [{ index: 1, code: 'key_conflict', message: 'taken' }],
+    errors: [{ index: 1, code: 'key_conflict', message: 'taken' }],
   })
   const messages = Array(2).fill({ channel: 'a', message: {} })
   const { text } = await connect().send(post('/main/bus/publish', { messages }))

@@ -136,12 +136,12 @@ test('pipelined requests are answered in order, and a large response arrives who
 test('an event stream has no chunks for a client that wants its connection closed', async (t) => {
   const { node, port } = await startProgram(t)
   const path = '/push/main/bus/events?channel=a'
-  const [closing, lasting] = await Promise.all(
+  const [closing, lastValue] = await Promise.all(
     ['close', 'keep-alive'].map((connection) => send({ port, path, headers: { connection } })),
   )
   t.equal(closing?.headers['transfer-encoding'], undefined)
-  t.equal(lasting?.headers['transfer-encoding'], 'chunked')
-  lasting?.destroy()
+  t.equal(lastValue?.headers['transfer-encoding'], 'chunked')
+  lastValue?.destroy()
   t.match((await Promise.all([textOf(closing as IncomingMessage), node.close()]))[0], /event: end/)
 })
 
@@ -241,9 +241,9 @@ test('a session whose user has changed makes the client connect again', async (t
 
 test('claims that differ at every lookup do not keep a WebSocket from working', async (t) => {
   let calls = 0
-  const rights = { subscribe: ['news', 'presence:*'], publish: '*' }
+  const permissions = { subscribe: ['news', 'presence:*'], publish: '*' }
   for (const differing of [() => ({ sub: `guest-${calls++}` }), () => ({ sub: 'ann', info: { seen: calls++ } })]) {
-    const { server, url } = await startProgram(t, { authenticate: () => ({ ...rights, ...differing() }) })
+    const { server, url } = await startProgram(t, { authenticate: () => ({ ...permissions, ...differing() }) })
     let sockets = 0
     server.on('connection', () => sockets++)
     const bus = open(t, { servers: [url], token: 'session-1', discover: false })

@@ -16,10 +16,10 @@ const setUp = () => {
     clock.ms += ms
   }
   const request = (name: string, isAbandoned: boolean) => ({ isAbandoned, shed: work(`-${name}`, 0) })
-  const add = (payer: string, name: string, { ms = 1, isAbandoned = false } = {}): void =>
-    payer === 'new'
+  const add = (principal: string, name: string, { ms = 1, isAbandoned = false } = {}): void =>
+    principal === 'new'
       ? queue.deferConnection(work(name, ms), request(name, isAbandoned))
-      : queue.defer(work(name, ms), payer, request(name, isAbandoned))
+      : queue.defer(work(name, ms), principal, request(name, isAbandoned))
   const drain = async (): Promise<string> => {
     while (queue.isBusy) await nextTurn()
     return log.splice(0).join(' ')
@@ -52,7 +52,7 @@ test('work that is no request is never shed', async (t) => {
   t.equal(await drain(), 'page')
 })
 
-test('only the payer that wants more than its share is shed', async (t) => {
+test('only the principal that wants more than its share is shed', async (t) => {
   const { add, drain, queue, log, clock } = setUp()
   for (let i = 0; i < 3000; i++) add('heavy', 'heavy')
   for (let nextMs = 0; queue.isBusy; await nextTurn())
@@ -64,7 +64,7 @@ test('only the payer that wants more than its share is shed', async (t) => {
   t.notMatch(await drain(), '-light')
 })
 
-test('during overload, new requests are rejected while their payer has an old one waiting', async (t) => {
+test('during overload, new requests are rejected while their principal has an old one waiting', async (t) => {
   const { add, drain, queue, clock, overload } = setUp()
   add('ann', 'a')
   clock.ms += targetMs
@@ -120,17 +120,18 @@ test('pings and deliveries get most of the time beside a thousand users, but not
   compare(t, order.lastIndexOf('ping'), '>', 390)
 })
 
-test('the queue leaves turns empty while connections are being accepted, for half of the time at most', async (t) => {
+test('the queue leaves turns empty while connections are being accepted, however long those turns take', async (t) => {
   const { add, drain, queue, log, clock } = setUp()
   for (let i = 0; i < 100; i++) add('ann', 'a')
   const counts: number[] = []
-  for (const hasAccepted of [true, true, true, true, true, false]) {
+  const empty = Array<number>(sheddingLimits.emptyTurnsMax).fill(0)
+  for (const hasAccepted of [...empty.map(() => true), true, true, false]) {
     if (hasAccepted) queue.accepted()
-    clock.ms += 5
+    clock.ms += 15
     await nextTurn()
     counts.push(log.splice(0).length)
   }
-  t.strictSame(counts, [0, 0, 0, 20, 0, 10])
+  t.strictSame(counts, [...empty, 20, 0, 20])
   await drain()
 })
 

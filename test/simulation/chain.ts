@@ -1,5 +1,5 @@
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { Answer } from '../../src/core/step.js'
+import type { Delivery } from '../../src/core/step.js'
 import { type Attempt, precedes, type Truth, type Vector, vectorOf } from './model.js'
 import { Violation } from './violation.js'
 
@@ -39,11 +39,11 @@ export interface RunFacts {
   readonly lossTime: () => number
   /** The members that had died by then. */
   readonly former: ReadonlySet<NodeId>
-  /** True if other databases have messages. Their old floors count for all channels. */
+  /** True if other tenants have messages. Their old floors count for all channels. */
   readonly isShared: boolean
   readonly nowMs: () => number
   readonly retentionMs: number
-  readonly minMembers: number
+  readonly quorum: number
   /** Can it be that anything was evicted? */
   readonly evicts: () => boolean
   /** May this origin be forgotten early, since many others have said something later? */
@@ -114,31 +114,32 @@ export class Chain {
     this.#basedMs = atMs
   }
 
-  accept(answer: Answer, { taken, cursor, by, atMs, kept, tip }: Taken): void {
+  accept(delivery: Delivery, { taken, cursor, by, atMs, kept, tip }: Taken): void {
     this.answers++
     const { vector, time, reported, horizon } = vectorOf(cursor)
-    if (this.#based && !answer.gap && horizon > Math.max(time, this.#horizon))
+    if (this.#based && !delivery.gap && horizon > Math.max(time, this.#horizon))
       this.#fail('gap', 'passes losses of forgotten origins without a gap')
     for (const [origin, seq] of reported)
-      if (this.#based && !answer.gap && seq > (this.#reported.get(origin) ?? 0))
+      if (this.#based && !delivery.gap && seq > (this.#reported.get(origin) ?? 0))
         this.#fail('gap', `passes losses of ${origin} without a gap`)
-    const given = answer.messages
+    const given = delivery.messages
       .slice(0, taken)
       .map((delivered) => ({ delivered, attempt: this.#facts.truth.of(delivered) }))
-    if (answer.gap) this.#gap(answer.gap.reason, atMs, kept)
-    if (answer.gap && kept) this.#noteEvicted(vector, kept)
+    if (delivery.gap) this.#gap(delivery.gap.reason, atMs, kept)
+    if (delivery.gap && kept) this.#noteEvicted(vector, kept)
     const fresh = new Set(given.map(({ attempt }) => attempt))
     for (const { delivered, attempt } of given) {
       if (!this.#channels.has(delivered.channel) || attempt.payload.channel !== delivered.channel)
         this.#fail('C2', `${attempt} on ${delivered.channel}`)
       // After a restart of all nodes with clocks that were set back, the cursor says that its gap is about to come.
       const hasGap = this.gaps > 0 || cursor.includes('~~')
-      if (this.#facts.minMembers > 1 && !hasGap && this.#last && precedes(attempt, this.#last))
+      if (this.#facts.quorum > 1 && !hasGap && this.#last && precedes(attempt, this.#last))
         this.#fail('majority', `is given ${attempt} after ${this.#last}, without a gap`)
-      this.#give(attempt, delivered.late, answer.gap !== undefined)
+      this.#give(attempt, delivered.late, delivery.gap !== undefined)
     }
-    this.#grow(vector, fresh, answer.gap !== undefined)
-    if (this.#based && !answer.gap && answer.messages.length === 0 && !answer.more) this.#forgotten(vector, by, atMs)
+    this.#grow(vector, fresh, delivery.gap !== undefined)
+    if (this.#based && !delivery.gap && delivery.messages.length === 0 && !delivery.more)
+      this.#forgotten(vector, by, atMs)
     this.#reported = reported
     this.#horizon = horizon
     this.cursor = cursor
@@ -175,16 +176,16 @@ export class Chain {
    */
   #gap(reason: string, atMs: number, kept: ReadonlySet<Attempt> = new Set()): void {
     this.gaps++
-    if (reason === 'unknown_origin') this.#unknownGaps++
+    if (reason === 'unknown_cursor') this.#unknownGaps++
     this.#gapMs = atMs
     const { truth, mayLose, splitSince, isCrowdedOut } = this.#facts
     if (!this.#based) return
     // A borrowed cursor may owe its subscriber a gap from before.
     const sinceMs = this.cursor?.includes('~~') ? 0 : this.#basedMs
-    if (reason === 'unknown_origin' && mayLose(sinceMs)) return
+    if (reason === 'unknown_cursor' && mayLose(sinceMs)) return
     // An observer served it the former cluster for a moment. The new one cannot know whether that was all.
     if (
-      reason === 'unknown_origin' &&
+      reason === 'unknown_cursor' &&
       [...this.#vector.keys()].some((id) => this.#facts.former.has(id)) &&
       this.#unknownGaps === 1
     )
@@ -258,7 +259,7 @@ export class Chain {
   /** A majority drops what a node accepted while it was cut off. Then nobody may ever get it, or be told that it is stored. */
   #isDropped(attempt: Attempt): boolean {
     const isKnown = attempt.seen || attempt.shownBy.size > 0 || attempt.states.length > 0
-    attempt.refused ||= this.#facts.minMembers > 1 && !isKnown
+    attempt.refused ||= this.#facts.quorum > 1 && !isKnown
     return attempt.refused
   }
 
@@ -374,7 +375,7 @@ export class Chain {
       if (!isMine || this.seen.has(attempt) || this.#excused(attempt)) continue
       if (attempt.states.some((members) => members.some((id) => alive.has(id))))
         this.#fail('forgotten', `was never given ${attempt}, nor told of a gap`)
-      if (this.#facts.minMembers > 1 && Number.isFinite(attempt.acknowledgedMs))
+      if (this.#facts.quorum > 1 && Number.isFinite(attempt.acknowledgedMs))
         this.#fail('majority', `was never given ${attempt}, which was acknowledged, nor told of a gap`)
       if (attempt.acknowledgedMs <= this.#facts.amnesiaMs())
         this.#fail('restart', `was never given ${attempt}, which died with all members, nor told of a gap`)

@@ -28,19 +28,20 @@ const outage = (seed: number, away: number, forMs: number): string | undefined =
     done: (_, effect) => {
       if (effect.type !== 'published') return
       waiting.delete(effect.publisher)
-      if (!effect.outcome.ok || effect.outcome.copies !== hosts.length) refusals++
+      if (!effect.outcome.ok || effect.outcome.replicas !== hosts.length) refusals++
     },
   }
   const pass = (ms: number): void => {
     for (const end = schedule.nowMs + ms; schedule.nowMs < end; schedule.run(schedule.nowMs + publishEveryMs))
-      for (const life of world.lives) {
+      for (const incarnation of world.incarnations) {
         const publisher = {}
         waiting.add(publisher)
         const messages = [message('a', schedule.nowMs)]
-        world.input(life, { type: 'publish', publisher, messages, ack: 'all', minCopies: 1 })
+        world.input(incarnation, { type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 })
       }
   }
-  const views = (): string => world.lives.map((life) => life.engine.status(life.now(schedule.nowMs)).view.id).join()
+  const views = (): string =>
+    world.incarnations.map((incarnation) => incarnation.engine.status(incarnation.now(schedule.nowMs)).view.id).join()
   const cut = (by: 1 | -1): void => {
     for (const host of hosts.filter(({ index }) => index !== away)) {
       const node = hosts[away] ?? host
@@ -62,7 +63,7 @@ const outage = (seed: number, away: number, forMs: number): string | undefined =
   if (late > 0) return `${late} of ${sent.length} publishes still wait`
   pass(5000)
   if (views() !== before) return `views changed from ${before} to ${views()}`
-  return refusals > 0 ? `${refusals} publishes were refused or had too few copies` : undefined
+  return refusals > 0 ? `${refusals} publishes were refused or had too few replicas` : undefined
 }
 
 for (const forMs of [1200, 1600])

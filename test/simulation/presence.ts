@@ -1,16 +1,16 @@
-import { joinPresenceName, leaseDatabaseOf } from '../../src/core/channels/names.js'
+import { joinPresenceName, leaseTenantOf } from '../../src/core/channels/names.js'
 import { parseCursor } from '../../src/core/log/cursor.js'
 import { coreDefaults } from '../../src/core/options.js'
-import type { Answer, Membership } from '../../src/core/step.js'
+import type { Delivery, Membership } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
-import type { Host, Life } from './life.js'
+import type { Host, Incarnation } from './incarnation.js'
 import { Request } from './request.js'
 import { Subscription } from './subscription.js'
 import type { Views } from './views.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'
 
-const database = 'presence'
+const tenant = 'presence'
 const channel = 'presence:room'
 const never = Number.NEGATIVE_INFINITY
 const notYet = Number.POSITIVE_INFINITY
@@ -33,7 +33,7 @@ interface Update {
   /** When a node last confirmed the update or a repeat of it. */
   storedMs: number
   /** That node, if it was cut off from some member then. The update dies with it, until its tab sends it again. */
-  keeper: Life | undefined
+  keeper: Incarnation | undefined
 }
 
 interface Listed {
@@ -48,10 +48,12 @@ class Tab {
   /** Since when a node has served it without a break, and when one last did. */
   servedSinceMs = notYet
   servedMs = never
-  /** When each of its visits ends at the latest, as `docs/presence.md` promises. The last is the current one. */
-  readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Life }[] = []
+  /**
+   * When each of its presence sessions ends at the latest, as `docs/presence.md` promises. The last is the current one.
+   */
+  readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Incarnation }[] = []
   isOpen = true
-  #life: Life | undefined
+  #incarnation: Incarnation | undefined
   #published = 0
   #isPublishing = false
   #update: Update | undefined
@@ -65,17 +67,17 @@ class Tab {
     this.#connect()
   }
 
-  get #visit(): string {
+  get #presenceSession(): string {
     return `${this.name}-${this.ends.length}`
   }
 
   get #memberships(): readonly Membership[] {
-    return [{ channel, id: this.id, visit: this.#visit, entry: JSON.stringify({ id: this.id }) }]
+    return [{ channel, id: this.id, presenceSession: this.#presenceSession, entry: JSON.stringify({ id: this.id }) }]
   }
 
   /** A client with polls just stops, as a phone does that loses its network. */
   close(): void {
-    this.#endVisit()
+    this.#endPresenceSession()
     this.isOpen = false
     this.subscription?.cut()
   }
@@ -83,7 +85,7 @@ class Tab {
   /** Calls `room.close()`. A proxy may hide from the node that the connection has ended. */
   leave(): void {
     const { world, prng, timeoutMs } = this.presence
-    const name = joinPresenceName(channel, this.id, this.#visit, 'left')
+    const name = joinPresenceName(channel, this.id, this.#presenceSession, 'left')
     const hiddenMs = prng.chance(0.4) ? prng.between(0, timeoutMs) : 0
     const end = { closedMs: world.nowMs + hiddenMs, isNoticed: false, leftMs: notYet }
     this.ends.push(end)
@@ -98,9 +100,9 @@ class Tab {
 
   reload(): void {
     if (!this.isOpen || !this.subscription) return
-    // A visit that ends before the node has written its first lease is never listed.
+    // A presence session that ends before the node has written its first lease is never listed.
     if (this.presence.world.nowMs - this.servedSinceMs < 2 * checkMs) this.servedMs = never
-    this.#endVisit()
+    this.#endPresenceSession()
     this.#update = undefined
     this.#again(this.subscription, this.presence.prng.between(0, 3000))
   }
@@ -118,7 +120,7 @@ class Tab {
   }
 
   /** Remembers the member's latest update from any tab, and repeats it if a list shows an older state, as the client library does. */
-  #read({ messages }: Answer): void {
+  #read({ messages }: Delivery): void {
     const [update, list] = [this.#update, messages.at(-1)]
     const own = list && (JSON.parse(`{${list.tail}`).members as readonly Listed[]).find(({ id }) => id === this.id)
     if (!own || !this.isOpen || this.#isPublishing) return
@@ -135,9 +137,9 @@ class Tab {
     })
   }
 
-  #endVisit(): void {
+  #endPresenceSession(): void {
     const { isCalm, world } = this.presence
-    const isNoticed = this.subscription !== undefined && this.#life !== undefined && isCalm
+    const isNoticed = this.subscription !== undefined && this.#incarnation !== undefined && isCalm
     this.ends.push({ closedMs: world.nowMs, isNoticed, leftMs: notYet })
   }
 
@@ -145,34 +147,34 @@ class Tab {
   #publish(
     name: string,
     tail: string,
-    confirmed: (version: number, keeper: Life | undefined) => void,
+    confirmed: (version: number, keeper: Incarnation | undefined) => void,
     number = this.#published++,
   ): void {
     const { world, prng, timeoutMs } = this.presence
-    const claim = { subject: this.id, key: this.name, settled: number }
-    const message = { database: leaseDatabaseOf(database), channel: name, head: '', tail, ttlMs: 2 * timeoutMs }
-    let accepter: Life | undefined
+    const dedupKey = { user: this.id, key: this.name, ackedBelow: number }
+    const message = { tenant: leaseTenantOf(tenant), channel: name, head: '', tail, ttlMs: 2 * timeoutMs }
+    let accepter: Incarnation | undefined
     this.#isPublishing = true
     new Request(world, {
       host: prng.pick(world.hosts),
-      patienceMs: silenceMs,
+      waitLimitMs: silenceMs,
       deadlineMs: notYet,
       lost: 0.05,
       input: (publisher) => ({
         type: 'publish',
         publisher,
-        messages: [{ ...message, claim, number }],
+        messages: [{ ...message, dedupKey, number }],
         ack: 'all',
-        minCopies: 1,
+        minReplicas: 1,
       }),
-      emitted: (life) => {
-        accepter = life
+      emitted: (incarnation) => {
+        accepter = incarnation
       },
       got: (result) => {
         if (typeof result === 'object' && result.type === 'published' && result.outcome.ok) {
-          const { ids, copies } = result.outcome
+          const { ids, replicas } = result.outcome
           this.#isPublishing = false
-          confirmed(parseCursor(ids[0] ?? '', 1000)?.time ?? 0, copies < world.members.length ? accepter : undefined)
+          confirmed(parseCursor(ids[0] ?? '', 1000)?.time ?? 0, replicas < world.members.length ? accepter : undefined)
         } else world.schedule.after(100, () => this.#publish(name, tail, confirmed, number))
       },
     })
@@ -180,10 +182,10 @@ class Tab {
 
   /** Is called a few times a second. */
   check(): void {
-    const life = this.#life
-    if (!life || !this.subscription || !this.isOpen) return
+    const incarnation = this.#incarnation
+    if (!incarnation || !this.subscription || !this.isOpen) return
     const { nowMs } = this.presence.world
-    if (life.alive && life.engine.ready && life.host.pausedUntilMs <= nowMs) this.#served()
+    if (incarnation.alive && incarnation.engine.ready && incarnation.host.pausedUntilMs <= nowMs) this.#served()
     else if (nowMs - this.servedMs > silenceMs) this.#again(this.subscription, 0)
   }
 
@@ -197,7 +199,7 @@ class Tab {
     if (!old || old !== this.subscription) return
     old.cut()
     this.subscription = undefined
-    this.#life = undefined
+    this.#incarnation = undefined
     this.presence.world.schedule.after(pauseMs, () => this.#connect())
   }
 
@@ -211,21 +213,21 @@ class Tab {
     }
     const subscription: Subscription = new Subscription(world, prng, {
       host,
-      database,
+      tenant,
       channels: [channel],
       memberships: this.#memberships,
       limit: 10,
       from: () => ({ last: 1 }),
       emitted: () => {},
-      placed: (_, life) => {
-        if (this.subscription === subscription) this.#life = life
+      placed: (_, incarnation) => {
+        if (this.subscription === subscription) this.#incarnation = incarnation
         this.#served()
       },
-      got: (answer) => this.#read(answer),
+      got: (delivery) => this.#read(delivery),
       ended: () => this.#again(subscription, prng.between(10, 300)),
     })
     this.subscription = subscription
-    world.schedule.after(silenceMs, () => this.#life ?? this.#again(subscription, 0))
+    world.schedule.after(silenceMs, () => this.#incarnation ?? this.#again(subscription, 0))
   }
 
   #poll(host: Host): void {
@@ -233,7 +235,7 @@ class Tab {
     const memberships = this.#memberships
     const poll = {
       type: 'poll',
-      database,
+      tenant,
       channels: [channel],
       memberships,
       from: { last: 1 },
@@ -242,13 +244,13 @@ class Tab {
     } as const
     new Request(world, {
       host,
-      patienceMs: silenceMs,
+      waitLimitMs: silenceMs,
       deadlineMs: 0,
       lost: 0,
       input: (subscriber) => ({ ...poll, subscriber }),
       emitted: (_, { type }) => type === 'answer' && this.#served(),
       got: (result) => {
-        if (typeof result === 'object' && result.type === 'answer') this.#read(result.answer)
+        if (typeof result === 'object' && result.type === 'answer') this.#read(result.delivery)
         world.schedule.after(prng.between(10, 600), () => this.#connect())
       },
     })
@@ -276,7 +278,7 @@ class Watcher {
     }
     const subscription: Subscription = new Subscription(world, prng, {
       host: prng.pick(world.hosts),
-      database,
+      tenant,
       channels: [channel],
       limit: 10,
       from: () => ({ last: 1 }),
@@ -286,10 +288,10 @@ class Watcher {
         this.sinceMs = world.nowMs
         this.members = []
       },
-      got: (answer) => {
+      got: (delivery) => {
         this.sinceMs = Math.min(this.sinceMs, world.nowMs)
-        if (answer.gap && answer.gap.oldest === undefined) this.members = []
-        this.#take(answer)
+        if (delivery.gap && delivery.gap.oldest === undefined) this.members = []
+        this.#take(delivery)
       },
       ended: again,
     })
@@ -297,7 +299,7 @@ class Watcher {
     world.schedule.after(prng.between(5000, 40_000), again)
   }
 
-  #take({ messages }: Answer): void {
+  #take({ messages }: Delivery): void {
     for (const { tail, late } of messages) {
       if (late) throw new Violation('presence', `a late list is delivered: ${tail}`)
       const members: readonly Listed[] = JSON.parse(`{${tail}`).members
@@ -365,8 +367,8 @@ export class Presence {
     else this.#troubles.push({ fromMs: nowMs - checkMs, toMs: nowMs })
   }
 
-  died(life: Life): void {
-    for (const { subscription } of [...this.#tabs, ...this.#watchers]) subscription?.died(life)
+  died(incarnation: Incarnation): void {
+    for (const { subscription } of [...this.#tabs, ...this.#watchers]) subscription?.died(incarnation)
   }
 
   addUpdate(id: string): Update {
@@ -404,26 +406,31 @@ export class Presence {
     return this.#tabs.find((tab) => tab.id === id && stays(tab))
   }
 
-  #isWell(life: Life): boolean {
+  #isWell(incarnation: Incarnation): boolean {
     const { world, views } = this
-    if (!life.engine.ready || life.host.pausedUntilMs > world.nowMs || life.resumedMs > world.nowMs - checkMs)
+    if (
+      !incarnation.engine.ready ||
+      incarnation.host.pausedUntilMs > world.nowMs ||
+      incarnation.resumedMs > world.nowMs - checkMs
+    )
       return false
-    if (!life.host.isObserver) return views.of(life).members.length === world.members.length
-    return life.engine.status(life.now(world.nowMs)).observer?.isCaughtUp === true
+    if (!incarnation.host.isObserver) return views.of(incarnation).members.length === world.members.length
+    return incarnation.engine.status(incarnation.now(world.nowMs)).observer?.caught_up === true
   }
 
   #check(): void {
     const { world, views } = this
-    const { nowMs, lives, hosts } = world
+    const { nowMs, incarnations, hosts } = world
     world.schedule.after(checkMs, () => this.#check())
     for (const tab of this.#tabs) tab.check()
     for (const { id } of this.#tabs) {
       const sinceMs = this.#holderOf(id)?.servedSinceMs
       this.#heldSince.set(id, sinceMs === undefined ? notYet : Math.min(sinceMs, this.#heldSince.get(id) ?? notYet))
     }
-    const isUp = hosts.every(({ life, abandoned }) => life || abandoned)
+    const isUp = hosts.every(({ incarnation, abandoned }) => incarnation || abandoned)
     const isCut = hosts.some((from) => hosts.some((to) => from !== to && world.network.blocked(from, to)))
-    if (isCut || !isUp || !views.reach.isWhole || !lives.every((life) => this.#isWell(life))) this.troubled()
+    if (isCut || !isUp || !views.reach.isWhole || !incarnations.every((incarnation) => this.#isWell(incarnation)))
+      this.troubled()
     if (!this.isCalm) return
     for (const watcher of this.#watchers) if (watcher.sinceMs < nowMs - 1000) this.#judge(watcher.members)
   }
@@ -469,14 +476,14 @@ export class Presence {
    * True if all nodes that held a publish may have died: the whole cluster, or a node that confirmed the publish while
    * the others were cut off, paused or down.
    */
-  isLost(keeper: Life | undefined, confirmedMs: number): boolean {
+  isLost(keeper: Incarnation | undefined, confirmedMs: number): boolean {
     if (this.views.amnesiaMs > confirmedMs - checkMs) return true
-    return keeper?.alive === false && this.views.haveAllCopiesDied(keeper, confirmedMs)
+    return keeper?.alive === false && this.views.haveAllReplicasDied(keeper, confirmedMs)
   }
 
   #judgeState({ id, state }: Listed): void {
     const updates = this.#updates.get(id) ?? []
-    // An update whose only copies have died counts again as soon as a tab has repeated it.
+    // An update whose only replicas have died counts again as soon as a tab has repeated it.
     const latest = updates.findLast(
       ({ storedMs, keeper }) => storedMs < this.world.nowMs - announceMs && !this.isLost(keeper, storedMs),
     )

@@ -6,7 +6,16 @@ import type { Entry, OriginLog } from '../../src/core/log/record-store.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
-import type { Answer, DeliveredMessage, Effect, From, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
+import type {
+  DeliveredMessage,
+  Delivery,
+  Effect,
+  From,
+  Outcome,
+  Poll,
+  Publish,
+  Subscriber,
+} from '../../src/core/step.js'
 import { toByteString } from '../../src/json/latin1.js'
 import { headText } from '../../src/protocols/subscribing.js'
 import { Deferrals } from './deferrals.js'
@@ -23,11 +32,11 @@ const toDigest = (text: string): number =>
 
 /** For ASCII texts. */
 export const message = (channel: string, text: unknown, { key, digest = '', ...more }: MessageFields = {}): Owned => ({
-  database: 'main',
+  tenant: 'main',
   channel,
   head: '',
   tail: `"text":${JSON.stringify(text)}}`,
-  ...(key !== undefined && { claim: { subject: '', key, digest: toDigest(digest) } }),
+  ...(key !== undefined && { dedupKey: { user: '', key, digest: toDigest(digest) } }),
   ...more,
 })
 
@@ -40,7 +49,7 @@ export const messageText = (message: DeliveredMessage): string => {
   return `${headText(message).slice(length)}${message.tail}`
 }
 
-export const textsOf = ({ messages }: Answer): unknown[] =>
+export const textsOf = ({ messages }: Delivery): unknown[] =>
   messages.map((message) => JSON.parse(messageText(message)).text)
 
 let made = 0
@@ -100,7 +109,7 @@ export class SingleNode {
   publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): Outcome | undefined {
     const publisher = {}
     const list = Array.isArray(messages) ? messages : [messages]
-    this.step({ type: 'publish', publisher, messages: list, ack: 'all', minCopies: 1, ...more })
+    this.step({ type: 'publish', publisher, messages: list, ack: 'all', minReplicas: 1, ...more })
     return this.outcomeOf(publisher)
   }
 
@@ -111,7 +120,7 @@ export class SingleNode {
 
   poll(from: From, channels: readonly string[], more: Partial<Poll> = {}): PollResult {
     const subscriber: Subscriber = {}
-    this.step({ type: 'poll', subscriber, database: 'main', channels, from, limit: 100, waitMs: 60_000, ...more })
+    this.step({ type: 'poll', subscriber, tenant: 'main', channels, from, limit: 100, waitMs: 60_000, ...more })
     this.resume()
     return new PollResult(this, more.subscriber ?? subscriber)
   }
@@ -132,11 +141,11 @@ export class PollResult {
     readonly subscriber: Subscriber,
   ) {}
 
-  get answer(): Answer | undefined {
+  get delivery(): Delivery | undefined {
     const effect = this.node.effects.find(
       (each) => each.type === 'answer' && each.subscribers.includes(this.subscriber),
     )
-    return effect?.type === 'answer' ? effect.answer : undefined
+    return effect?.type === 'answer' ? effect.delivery : undefined
   }
 
   get refusal(): string | undefined {
@@ -145,10 +154,10 @@ export class PollResult {
   }
 
   get texts(): unknown[] {
-    return this.answer ? textsOf(this.answer) : []
+    return this.delivery ? textsOf(this.delivery) : []
   }
 
   get cursor(): string {
-    return this.answer?.cursor ?? ''
+    return this.delivery?.cursor ?? ''
   }
 }

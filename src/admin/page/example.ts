@@ -11,7 +11,7 @@ import { storedToken } from './token.js'
 /** Base URL of the node that served this page. A proxy may add a path. */
 const home = new URL('.', location.href).href.replace(/\/+$/, '')
 const query = new URLSearchParams(location.search)
-const database = query.get('database') ?? 'main'
+const tenant = query.get('tenant') ?? 'main'
 const channel = query.get('channel') ?? 'chat'
 const token = storedToken()
 
@@ -124,7 +124,7 @@ class Person {
     const avatar = el('span', { class: 'avatar', 'aria-hidden': 'true' }, name.charAt(0))
     const title = el('div', { class: 'grow' }, el('h3', {}, name), this.#state)
     const head = el('div', { class: 'person-head' }, avatar, title, this.#stop)
-    this.#client = connect({ servers: [server], database, ...(token && { token }) })
+    this.#client = connect({ servers: [server], tenant, ...(token && { token }) })
     this.#company = new Company(this.#client, name)
     text.addEventListener('input', () => this.#company.signal())
     const parts = [head, this.#messages, this.#company.root, form]
@@ -237,7 +237,7 @@ const startMs = performance.now()
  * Creates the two chat users once their nodes are known. Ann uses the node that served the page, and Ben the first
  * other node that is ready.
  */
-const seatPeople = (): void => {
+const addPeople = (): void => {
   const [first, ...others] = poller.sources
   if (people.length > 0 || !first?.report) return
   const second = others.find(({ report }) => report?.status.ready)
@@ -253,7 +253,7 @@ const poller: Poller = new Poller(
   browserPorts(() => token),
   home,
   () => {
-    seatPeople()
+    addPeople()
     showChildren(elementById('nodes'), createModel(poller).nodes.map(drawNode))
     if (people.length > 0 || !poller.listening.refused) return
     const advice = 'This cluster needs a token. Enter it on the status page in this tab, then come back.'
@@ -277,7 +277,7 @@ auto.addEventListener('click', () => {
 const escaped = (text: string): string =>
   JSON.stringify(text).slice(1, -1).replaceAll("'", "\\'").replaceAll('<', '\\u003c')
 
-const inDatabase = database === 'main' ? '' : `, database: '${escaped(database)}'`
+const inTenant = tenant === 'main' ? '' : `, tenant: '${escaped(tenant)}'`
 const source = `<!doctype html>
 <title>Chat</title>
 <ol></ol>
@@ -285,7 +285,7 @@ const source = `<!doctype html>
 <script type="module">
   import { connect } from '${home}/carillon.js'
 
-  const bus = connect({ servers: ['${home}']${inDatabase} })
+  const bus = connect({ servers: ['${home}']${inTenant} })
   const [list, form, input] = document.querySelectorAll('ol, form, input')
 
   bus.subscribe('${escaped(channel)}', (event) => {

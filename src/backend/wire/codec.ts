@@ -5,7 +5,7 @@
 // `Links` calls `encode` and `Link` calls `decode`. Decoding validates the type and size of every field and never
 // throws, so the core only has to check what depends on the state of the cluster.
 import { Packr, Unpackr } from 'msgpackr'
-import { type Code, type MessageFault, refusalCodes, refusalLimits } from '../../core/errors.js'
+import { type Code, type MessageError, refusalCodes, refusalLimits } from '../../core/errors.js'
 import { lastSeqOf, lastTimeOf } from '../../core/log/block.js'
 import {
   type ClockTimes,
@@ -19,11 +19,11 @@ import {
   isOfObserver,
   type KnownMember,
   type LinkMessage,
+  type MemberHeartbeat,
   type MemberState,
   type NodeInfo,
   type ObserverState,
   type PagePart,
-  type Pulse,
   type RecordBatch,
   type Roster,
   type RosterNode,
@@ -65,7 +65,7 @@ const idBytes = 6144
 /** The messages that are sent as MessagePack. */
 type PackedMessage = Exclude<LinkMessage, RecordBatch>
 
-const pulse = struct<Pulse>({ member: nodeId, counter: count })
+const memberHeartbeat = struct<MemberHeartbeat>({ member: nodeId, counter: count })
 const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, latestMs: clock })
 const deadEnds = list(struct<DeadEnd>({ id: nodeId, seq: count, after: logEnds }), originsMax)
 const knownMember = { id: nodeId, name: text(512), address: text(512), url: text(2048) }
@@ -73,15 +73,15 @@ const member = struct<KnownMember>(knownMember)
 
 export const nodeInfo = struct<NodeInfo>({
   version: text(64),
-  uptimeSeconds: count,
+  uptime_seconds: count,
   subscribers: count,
   polls: count,
-  room: count,
+  capacity: count,
   processes: count,
   weight: count,
-  publishedPerSecond: count,
-  deliveredPerSecond: count,
-  catchUp: text(256),
+  published_per_second: count,
+  delivered_per_second: count,
+  catch_up: text(256),
   settings: list(count, settingsMax),
   removed: list(nodeId, nodesMax),
 })
@@ -108,30 +108,30 @@ const ack: Field<Forward['ack']> = oneOf('all', 'local')
 type AcceptedOutcome = Extract<Outcome, { ok: true }>
 type RefusedOutcome = Extract<Outcome, { ok: false }>
 
-const accepted = struct<Omit<AcceptedOutcome, 'ok' | 'faults'>>({
+const accepted = struct<Omit<AcceptedOutcome, 'ok' | 'errors'>>({
   ids: list(text(idBytes), messagesMax),
-  copies: count,
+  replicas: count,
   duplicates: list(flag, messagesMax),
 })
-const refused = struct<Omit<Required<RefusedOutcome>, 'ok' | 'faults'>>({
+const refused = struct<Omit<Required<RefusedOutcome>, 'ok' | 'errors'>>({
   code: oneOf(...refusalCodes),
   reason: text(1024),
   unknown: flag,
   limit: oneOf(...refusalLimits),
 })
-const faults = list(
-  struct<MessageFault>({ index: count, code: oneOf<Code[]>(...refusalCodes), message: text(1024) }),
+const errors = list(
+  struct<MessageError>({ index: count, code: oneOf<Code[]>(...refusalCodes), message: text(1024) }),
   messagesMax,
 )
 
 const outcome: Field<Outcome> = {
   pack: (value) => {
     const rest = value.ok ? accepted.pack(value) : refused.pack({ limit: undefined, ...value })
-    return value.faults ? [value.ok, rest, faults.pack(value.faults)] : [value.ok, rest]
+    return value.errors ? [value.ok, rest, errors.pack(value.errors)] : [value.ok, rest]
   },
   parse: (raw) => {
     const [ok, rest, named] = array(raw, 2, 3)
-    const more = named !== undefined && { faults: faults.parse(named) }
+    const more = named !== undefined && { errors: errors.parse(named) }
     return flag.parse(ok)
       ? { ok: true, ...accepted.parse(rest), ...more }
       : { ok: false, ...refused.parse(rest), ...more }
@@ -142,7 +142,7 @@ const ids = list(nodeId, nodesMax)
 const ascending = where(ids, 'members in order', ascends)
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
 const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), originsMax)
-const floors = list(struct<Floor>({ database: name, channel: name, seq: count }), floorsMax)
+const floors = list(struct<Floor>({ tenant: name, channel: name, seq: count }), floorsMax)
 
 const clockTimes = struct<ClockTimes>({ wallMs: clock, clusterMs: clock })
 
@@ -173,14 +173,14 @@ const batchHeadBytes = 96
  *
  *   tag | ballot | proposer | length of the row | row | first | number of blocks | the blocks of `packRecords`
  */
-const encodeBatch = ({ view, row, first, records }: RecordBatch): Uint8Array => {
+const encodeBatch = ({ view, ackVector, first, records }: RecordBatch): Uint8Array => {
   const blocks = packRecords(records, first - 1)
   const writer = new BinaryWriter(blocks.reduce((sum, { length }) => sum + length, batchHeadBytes))
   writer.integer(batchTag)
   writer.integer(view.ballot)
   writer.text(view.proposer)
-  writer.integer(row.length)
-  for (const seq of row) writer.integer(seq)
+  writer.integer(ackVector.length)
+  for (const seq of ackVector) writer.integer(seq)
   writer.integer(first)
   writer.integer(blocks.length)
   for (const block of blocks) writer.block(block)
@@ -191,13 +191,13 @@ const parseBatch = (bytes: Uint8Array): RecordBatch => {
   const reader = new BinaryReader(parseBlock(bytes))
   if (reader.integer() !== batchTag) throw badFrame('expected a batch')
   const view = { ballot: reader.integer(), proposer: nodeId.parse(reader.text(64)) }
-  const row: number[] = []
-  for (let left = reader.integer(nodesMax); left > 0; left--) row.push(reader.integer())
+  const ackVector: number[] = []
+  for (let left = reader.integer(nodesMax); left > 0; left--) ackVector.push(reader.integer())
   const first = reader.integer()
   const blocks: Buffer[] = []
   for (let left = reader.integer(2); left > 0; left--) blocks.push(reader.block())
   if (!reader.isAtEnd) throw badFrame('bytes after the end')
-  return { type: 'batch', view, row, first, records: parseConsecutive(blocks, first) }
+  return { type: 'batch', view, ackVector, first, records: parseConsecutive(blocks, first) }
 }
 
 const purpose: Field<Fetch['purpose']> = oneOf('join', 'sync', 'follow')
@@ -260,6 +260,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         ready: flag,
         expired: logEnds,
         horizon: count,
+        lossHorizon: count,
         forgotten: logEnds,
         accepted: viewId,
         closed,
@@ -284,6 +285,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         ready: flag,
         forget: logEnds,
         horizon: count,
+        lossHorizon: count,
         returned: logEnds,
         ends: deadEnds,
         closed,
@@ -316,12 +318,13 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
     where(
       shape<'following'>({
         stream: count,
-        pulse,
+        memberHeartbeat,
         committed: logEnds,
         lost: list(count, originsMax),
         time: count,
         forgotten: logEnds,
         horizon: count,
+        lossHorizon: count,
         deadEnds,
         clocks,
         members: list(member, nodesMax),
@@ -331,7 +334,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       ({ committed, lost }) => committed.length === lost.length,
     ),
   ],
-  committed: [16, shape<'committed'>({ pulse, before: logEnds, runs: list(run, runsMax) })],
+  committed: [16, shape<'committed'>({ memberHeartbeat, before: logEnds, runs: list(run, runsMax) })],
   unfollowed: [17, shape<'unfollowed'>({ ready: flag })],
   forward: [
     18,
@@ -340,7 +343,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       number: count,
       ageMs: wholeMs,
       ack,
-      minCopies: count,
+      minReplicas: count,
       messages: messageList(messagesMax),
       more: flag,
     }),
@@ -367,7 +370,7 @@ const pack = (message: PackedMessage): unknown[] => [
 ]
 
 const parse = (raw: unknown): LinkMessage => {
-  const [tag, ...fields] = array(raw, 1, 16)
+  const [tag, ...fields] = array(raw, 1, 17)
   const type = types.get(Number(count.parse(tag)))
   if (type === undefined) throw badFrame('an unknown message')
   return { type, ...findBodyCodec(type).parse(fields) } as LinkMessage

@@ -35,13 +35,14 @@ export class Discovery {
     for (const server of pool.toProbe)
       this.#ask({ server, token: '' }, '/readyz', (_, failure) => failure ?? pool.worked(server))
     pool.toProbe.clear()
-    for (const exchange of this.#open.values()) exchange.limitMs = isIdle ? idleTimeoutMs : answerMs * network.patience
+    for (const exchange of this.#open.values())
+      exchange.limitMs = isIdle ? idleTimeoutMs : answerMs * network.timeoutMultiplier
     const isWanted = feed.lacksList || (isPublishing && feed.server === undefined)
     if (!options.discover || !isWanted || !network.isDue(this.#nextMs)) return
     const token = this.tokens.get()
     if (token === undefined) return
     // Vary the interval by ±50 %, so that many clients do not send their requests at the same moment.
-    this.#nextMs = now.ms + options.checkMs * (0.5 + network.random())
+    this.#nextMs = now.ms + options.pingIntervalMs * (0.5 + network.random())
     const server = feed.server ?? pool.pick(now.ms)
     // A node with access control reveals the list only if the client's URL is the node's own, and not a proxy's.
     this.#ask({ server, token }, `/cluster?server=${encodeURIComponent(server)}`, (text, failure) => {

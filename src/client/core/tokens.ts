@@ -28,7 +28,7 @@ const decodeClaims = (token: string): { readonly exp?: unknown; readonly iat?: u
  * wrong, so the result never exceeds the token's total lifetime (`exp - iat`). If the token seems to have expired
  * already, that total lifetime is returned.
  */
-const computeLifeMs = (token: string, wallMs: number): number => {
+const computeLifetimeMs = (token: string, wallMs: number): number => {
   const { exp, iat } = decodeClaims(token)
   const wholeMs = (Number(exp) - Number(iat)) * 1000
   const times = [Number(exp) * 1000 - wallMs, wholeMs].filter((ms) => ms > 0)
@@ -38,7 +38,7 @@ const computeLifeMs = (token: string, wallMs: number): number => {
 /** Keeps one token for all requests, and gets the next one from the user's function. */
 export class Tokens {
   /** Why no token is available, if the application's token function has failed. */
-  why = ''
+  reason = ''
   /** How many calls of the application's token function have been started. This count also numbers the calls. */
   calls = 0
   /** The number of the latest call of the token function that has returned or failed. */
@@ -121,15 +121,15 @@ export class Tokens {
   #isCalling(): boolean {
     const { network } = this
     if (this.#returnByMs !== undefined && network.isDue(this.#returnByMs))
-      this.failed(this.calls, `it has not returned within ${network.options.attemptMs / 1000} s`)
+      this.failed(this.calls, `it has not returned within ${network.options.attemptTimeoutMs / 1000} s`)
     return this.#returnByMs !== undefined
   }
 
   #call(): void {
     const { network } = this
-    const { attemptMs } = network.options
+    const { attemptTimeoutMs } = network.options
     if (this.#isCalling() || !network.isDue(this.#retryMs)) return
-    this.#returnByMs = network.now.ms + attemptMs
+    this.#returnByMs = network.now.ms + attemptTimeoutMs
     network.isDue(this.#returnByMs)
     network.effects.push({ type: 'getToken', call: ++this.calls, isRefused: this.#isRefused })
   }
@@ -143,16 +143,16 @@ export class Tokens {
       this.failed(call, 'it must return the token as text without spaces')
       return
     }
-    const lifeMs = computeLifeMs(token, wall)
+    const lifetimeMs = computeLifetimeMs(token, wall)
     this.#token = token
     this.#givenBy = call
-    this.#expiresMs = ms + lifeMs
-    this.#refreshMs = ms + Math.max(refreshMinMs, lifeMs - Math.min(marginMaxMs, lifeMs / 4))
+    this.#expiresMs = ms + lifetimeMs
+    this.#refreshMs = ms + Math.max(refreshMinMs, lifetimeMs - Math.min(marginMaxMs, lifetimeMs / 4))
     this.settled = Math.max(this.settled, call)
     this.#isRefused = this.calls < this.#promised
     if (call === this.calls || this.settled >= this.#promised) this.#returnByMs = undefined
     this.#failures = 0
-    this.why = ''
+    this.reason = ''
   }
 
   /**
@@ -164,9 +164,9 @@ export class Tokens {
     if (call !== this.calls || this.#returnByMs === undefined) return
     this.#returnByMs = undefined
     this.settled = call
-    this.why = `the token function failed: ${messageOf(cause)}`
+    this.reason = `the token function failed: ${messageOf(cause)}`
     if (this.#failures === 0)
-      network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.why, { cause }) })
+      network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.reason, { cause }) })
     this.#retryMs = network.now.ms + network.backoffMs(this.#failures++)
   }
 }

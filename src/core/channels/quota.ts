@@ -1,13 +1,13 @@
-// How clients share a limit. The rule is the same everywhere: when room is scarce, whoever holds most gives way.
+// How clients share a limit. The rule is the same everywhere: when capacity is scarce, whoever holds most gives way.
 //
-// `SharedLimit` divides a limit among databases or addresses. `Quota` adds the users (payers): it refuses those who
-// hold much, and takes back from the largest payer what a smaller one needs. `Headroom` is for queues, from which
+// `SharedLimit` divides a limit among tenants or addresses. `Quota` adds the users (principals): it refuses those who
+// hold much, and takes back from the largest principal what a smaller one needs. `Headroom` is for queues, from which
 // nothing can be taken back. docs/limits.md lists what each of them guards.
 
 export const shareLimits = {
   /** A user who holds at most this fraction of a limit holds little. Nothing is ever taken back from such a user. */
   little: 0.005,
-  /** While room is scarce, a user may hold this fraction of what is still free. */
+  /** While capacity is scarce, a user may hold this fraction of what is still free. */
   ofFree: 0.25,
   /**
    * A user gives way only if it holds this many times as much as the user who asks, and as the average user. Otherwise
@@ -21,9 +21,9 @@ export const shareLimits = {
 }
 
 /**
- * A limit that several groups share. A group is a database, an address or a payer. Each group may use the fraction
- * `share` of what the others have not taken. So some room always remains for the next group, while a single group can
- * use nearly the whole limit.
+ * A limit that several groups share. A group is a tenant, an address or a principal. Each group may use the fraction
+ * `share` of what the others have not taken. So some capacity always remains for the next group, while a single group
+ * can use nearly the whole limit.
  */
 export class SharedLimit {
   used = 0
@@ -35,17 +35,17 @@ export class SharedLimit {
     readonly share: number,
   ) {}
 
-  /** The room of the group that uses most, which is the first to be refused. */
-  get leastRoom(): number {
-    return this.#roomBeside([...this.#byGroup.values()].reduce((a, b) => Math.max(a, b), 0))
+  /** The capacity of the group that uses most, which is the first to be refused. */
+  get leastCapacity(): number {
+    return this.#capacityBeside([...this.#byGroup.values()].reduce((a, b) => Math.max(a, b), 0))
   }
 
   /** Returns how much more this group may use. */
-  roomFor(group: string): number {
-    return this.#roomBeside(this.usedBy(group))
+  capacityFor(group: string): number {
+    return this.#capacityBeside(this.usedBy(group))
   }
 
-  #roomBeside(own: number): number {
+  #capacityBeside(own: number): number {
     return Math.ceil((own + this.max - this.used) * this.share) - own
   }
 
@@ -63,147 +63,149 @@ export class SharedLimit {
   }
 }
 
-/** The items that are charged to one payer, oldest first, and how much of each quota those items use. */
+/** The items that are charged to one principal, oldest first, and how much of each quota those items use. */
 interface Held<Item> {
   items: Set<Item> | undefined
   readonly amounts: number[]
 }
 
 /**
- * What each payer holds. Trusted clients have no payer, and are not listed. Quotas that count the same items share one
+ * What each principal holds. Trusted clients have no principal, and are not listed. Quotas that count the same items share one
  * instance, because a map for each quota would cost a long poll a tenth more time in cache misses.
  */
 export class Holdings<Item> {
-  readonly #byPayer = new Map<string | undefined, Held<Item>>()
+  readonly #byPrincipal = new Map<string | undefined, Held<Item>>()
   readonly #zeros: number[] = []
 
-  /** Makes room for the amounts of one more quota, and returns their index. Nothing may be held yet. */
+  /** Makes space for the amounts of one more quota, and returns their index. Nothing may be held yet. */
   addColumn(): number {
     return this.#zeros.push(0) - 1
   }
 
-  get payers(): readonly (string | undefined)[] {
-    return [...this.#byPayer.keys()]
+  get principals(): readonly (string | undefined)[] {
+    return [...this.#byPrincipal.keys()]
   }
 
-  /** Returns a payer's items, or undefined if it has none. */
-  get(payer: string | undefined): ReadonlySet<Item> | undefined {
-    return this.#byPayer.get(payer)?.items
+  /** Returns a principal's items, or undefined if it has none. */
+  get(principal: string | undefined): ReadonlySet<Item> | undefined {
+    return this.#byPrincipal.get(principal)?.items
   }
 
-  amountOf(payer: string | undefined, column: number): number {
-    return this.#byPayer.get(payer)?.amounts[column] ?? 0
+  amountOf(principal: string | undefined, column: number): number {
+    return this.#byPrincipal.get(principal)?.amounts[column] ?? 0
   }
 
-  /** Changes one amount of a payer, and returns the result. */
-  add(payer: string, column: number, amount: number): number {
-    const held = this.#open(payer)
+  /** Changes one amount of a principal, and returns the result. */
+  add(principal: string, column: number, amount: number): number {
+    const held = this.#open(principal)
     const sum = (held.amounts[column] as number) + amount
     held.amounts[column] = sum
-    if (sum === 0) this.#closeIfEmpty(payer, held)
+    if (sum === 0) this.#closeIfEmpty(principal, held)
     return sum
   }
 
-  hold(payer: string | undefined, item: Item): void {
-    if (payer === undefined) return
-    const held = this.#open(payer)
+  hold(principal: string | undefined, item: Item): void {
+    if (principal === undefined) return
+    const held = this.#open(principal)
     held.items = (held.items ?? new Set()).add(item)
   }
 
-  release(payer: string | undefined, item: Item): void {
-    const held = this.#byPayer.get(payer)
+  release(principal: string | undefined, item: Item): void {
+    const held = this.#byPrincipal.get(principal)
     if (!held?.items?.delete(item) || held.items.size > 0) return
     held.items = undefined
-    this.#closeIfEmpty(payer, held)
+    this.#closeIfEmpty(principal, held)
   }
 
-  #open(payer: string): Held<Item> {
-    const known = this.#byPayer.get(payer)
+  #open(principal: string): Held<Item> {
+    const known = this.#byPrincipal.get(principal)
     const held = known ?? { items: undefined, amounts: this.#zeros.slice() }
-    if (!known) this.#byPayer.set(payer, held)
+    if (!known) this.#byPrincipal.set(principal, held)
     return held
   }
 
-  #closeIfEmpty(payer: string | undefined, { items, amounts }: Held<Item>): void {
-    if (!items && amounts.every((amount) => amount === 0)) this.#byPayer.delete(payer)
+  #closeIfEmpty(principal: string | undefined, { items, amounts }: Held<Item>): void {
+    if (!items && amounts.every((amount) => amount === 0)) this.#byPrincipal.delete(principal)
   }
 }
 
 /**
- * A limit that databases and their users share. The caller asks `admits`, counts what it allocates, and then ends the
+ * A limit that tenants and their users share. The caller asks `admits`, counts what it allocates, and then ends the
  * items that `takeBack` yields. In this order, nothing vanishes while a request is being handled, and nobody loses
  * anything for a request that fails for another reason.
  */
 export class Quota<Item> extends SharedLimit {
   readonly #column: number
-  /** The number of payers that hold anything, and what they hold together. */
-  readonly #payers = { count: 0, used: 0 }
-  /** The few payers who hold more than a little, each with its database. A full node searches only these. */
+  /** The number of principals that hold anything, and what they hold together. */
+  readonly #principals = { count: 0, used: 0 }
+  /** The few principals who hold more than a little, each with its tenant. A full node searches only these. */
   readonly #large = new Map<string, string>()
-  /** Set if a request was admitted at the expense of `payer`, who must give way until only `level` is used. */
-  debt: { readonly payer: string; readonly level: number } | undefined
+  /** Set if a request was admitted at the expense of `principal`, who must give way until only `level` is used. */
+  debt: { readonly principal: string; readonly level: number } | undefined
 
   constructor(
     max: number,
-    { databaseShare }: { readonly databaseShare: number },
+    { maxTenantShare }: { readonly maxTenantShare: number },
     /** What can be taken back. */
     readonly holdings = new Holdings<Item>(),
     private readonly reserve = shareLimits.narrowReserve,
   ) {
-    super(max, databaseShare / 100)
+    super(max, maxTenantShare / 100)
     this.#column = holdings.addColumn()
   }
 
-  heldBy(payer: string | undefined): number {
-    return this.holdings.amountOf(payer, this.#column)
+  heldBy(principal: string | undefined): number {
+    return this.holdings.amountOf(principal, this.#column)
   }
 
-  /** Adds `amount` to the usage of a database, and `charged` to that of a payer. Negative amounts release them. */
-  override add(database: string, amount: number, payer?: string, charged = amount): void {
-    super.add(database, amount)
-    if (payer === undefined) return
-    const held = this.holdings.add(payer, this.#column, charged)
-    this.#payers.used += charged
-    this.#payers.count += Number(held > 0) - Number(held > charged)
-    if (held > this.max * shareLimits.little) this.#large.set(payer, database)
-    else if (this.#large.size > 0) this.#large.delete(payer)
+  /** Adds `amount` to the usage of a tenant, and `charged` to that of a principal. Negative amounts release them. */
+  override add(tenant: string, amount: number, principal?: string, charged = amount): void {
+    super.add(tenant, amount)
+    if (principal === undefined) return
+    const held = this.holdings.add(principal, this.#column, charged)
+    this.#principals.used += charged
+    this.#principals.count += Number(held > 0) - Number(held > charged)
+    if (held > this.max * shareLimits.little) this.#large.set(principal, tenant)
+    else if (this.#large.size > 0) this.#large.delete(principal)
   }
 
-  /** True if `add` may be called with these arguments, because there is room, or because a larger payer gives way. */
-  admits(database: string, amount: number, payer?: string, charged = amount): boolean {
-    const room = this.roomFor(database)
-    const isScarce = room - amount < Math.floor(this.max * this.share * this.reserve)
+  /**
+   * True if `add` may be called with these arguments, because there is capacity, or because a larger principal gives way.
+   */
+  admits(tenant: string, amount: number, principal?: string, charged = amount): boolean {
+    const capacity = this.capacityFor(tenant)
+    const isScarce = capacity - amount < Math.floor(this.max * this.share * this.reserve)
     if (!isScarce) return true
-    const own = charged + this.heldBy(payer)
-    if (amount <= room && (payer === undefined || isModest(own, room, this.max))) return true
-    const largest = this.#findLargest(database, own)
-    if (largest !== undefined) this.debt ??= { payer: largest, level: Math.min(this.used, this.max) }
+    const own = charged + this.heldBy(principal)
+    if (amount <= capacity && (principal === undefined || isModest(own, capacity, this.max))) return true
+    const largest = this.#findLargest(tenant, own)
+    if (largest !== undefined) this.debt ??= { principal: largest, level: Math.min(this.used, this.max) }
     return largest !== undefined
   }
 
-  /** Returns the payer who must give way to a user of this database who wants to hold `own`, if there is one. */
-  #findLargest(database: string, own: number): string | undefined {
-    const payers = this.#payers
+  /** Returns the principal who must give way to a user of this tenant who wants to hold `own`, if there is one. */
+  #findLargest(tenant: string, own: number): string | undefined {
+    const principals = this.#principals
     let largest: string | undefined
     let most = own * shareLimits.excess
-    for (const [payer, home] of this.#large) {
-      const held = this.heldBy(payer)
-      // A database that has used up its share must not grow at the expense of a smaller database.
-      if (held <= most || !this.holdings.get(payer) || (home !== database && held <= this.usedBy(database))) continue
-      largest = payer
+    for (const [principal, home] of this.#large) {
+      const held = this.heldBy(principal)
+      // A tenant that has used up its share must not grow at the expense of a smaller tenant.
+      if (held <= most || !this.holdings.get(principal) || (home !== tenant && held <= this.usedBy(tenant))) continue
+      largest = principal
       most = held
     }
-    const averageOfOthers = (payers.used - most) / Math.max(1, payers.count - 1)
+    const averageOfOthers = (principals.used - most) / Math.max(1, principals.count - 1)
     return most > averageOfOthers * shareLimits.excess ? largest : undefined
   }
 
-  /** Yields the oldest items of the payer who has to give way. The caller must end each before it takes the next. */
+  /** Yields the oldest items of the principal who has to give way. The caller must end each before it takes the next. */
   *takeBack(): Generator<Item> {
-    const { payer, level = 0 } = this.debt ?? {}
+    const { principal, level = 0 } = this.debt ?? {}
     this.debt = undefined
-    for (const item of this.holdings.get(payer) ?? []) {
+    for (const item of this.holdings.get(principal) ?? []) {
       if (this.used <= level) return
-      this.holdings.release(payer, item)
+      this.holdings.release(principal, item)
       yield item
     }
   }
@@ -211,28 +213,28 @@ export class Quota<Item> extends SharedLimit {
 
 /**
  * Keeps the last part of a queue for users who add little to it. A queue empties by itself, so it is enough to count
- * what each user has added since room became scarce, and a queue with room costs no accounting.
+ * what each user has added since capacity became scarce, and a queue with capacity costs no accounting.
  */
 export class Headroom {
   readonly #added = new Map<string | undefined, number>()
 
   constructor(private readonly max: number) {}
 
-  /** Returns true, and charges the payer, if it may add `amount` to a queue that holds `used`. */
-  take(payer: string | undefined, amount: number, used: number): boolean {
-    const room = this.max - used
-    if (amount > room) return false
-    if (room >= this.max * shareLimits.wideReserve) {
+  /** Returns true, and charges the principal, if it may add `amount` to a queue that holds `used`. */
+  take(principal: string | undefined, amount: number, used: number): boolean {
+    const capacity = this.max - used
+    if (amount > capacity) return false
+    if (capacity >= this.max * shareLimits.wideReserve) {
       if (this.#added.size > 0) this.#added.clear()
       return true
     }
-    const own = amount + (this.#added.get(payer) ?? 0)
-    if (!isModest(own, room, this.max)) return false
-    if (payer !== undefined) this.#added.set(payer, own)
+    const own = amount + (this.#added.get(principal) ?? 0)
+    if (!isModest(own, capacity, this.max)) return false
+    if (principal !== undefined) this.#added.set(principal, own)
     return true
   }
 }
 
-/** True if a user may hold `own` of a limit although only `room` is left of it. */
-const isModest = (own: number, room: number, max: number): boolean =>
-  own <= Math.max(1, max * shareLimits.little, room * shareLimits.ofFree)
+/** True if a user may hold `own` of a limit although only `capacity` is left of it. */
+const isModest = (own: number, capacity: number, max: number): boolean =>
+  own <= Math.max(1, max * shareLimits.little, capacity * shareLimits.ofFree)

@@ -1,11 +1,11 @@
-// Memory accounting: what channels, subscribers and messages cost, and whether there is room for more. Stores and
-// presence ask here before they keep anything for a client. `quota.ts` has the rule by which databases and users
-// (payers) share each limit.
-import { overBudget, overQuota, type Refusal } from '../errors.js'
+// Memory accounting: what channels, subscribers and messages cost, and whether there is capacity for more. Stores and
+// presence ask here before they keep anything for a client. `quota.ts` has the rule by which tenants and users
+// (principals) share each limit.
+import { overQuota, overUserQuota, type Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
 import type { Channel, WaitingSubscription } from './channel.js'
-import { ClaimBudget } from './claim-budget.js'
+import { DedupQuota } from './dedup-quota.js'
 import { Eviction } from './eviction.js'
 import { Headroom, Holdings, Quota, shareLimits } from './quota.js'
 import { Revocations } from './revocations.js'
@@ -32,7 +32,7 @@ export const costs = {
 } as const
 
 /**
- * The fraction of `memoryBytes` for retained messages, beyond which some are evicted. It is fixed, so that
+ * The fraction of `maxMemory` for retained messages, beyond which some are evicted. It is fixed, so that
  * messages and subscribers never compete for memory.
  */
 const messageShare = 0.25
@@ -41,34 +41,34 @@ const messageShare = 0.25
 const keptFree = { memory: 0.4, channels: 0.2 }
 
 /**
- * The memory budgets for idempotency keys and for producers, as fractions of `memoryBytes`. They come on top of
- * `memoryBytes`, not out of it. Half of this memory lies outside the heap.
+ * The memory budgets for idempotency keys and for producers, as fractions of `maxMemory`. They come on top of
+ * `maxMemory`, not out of it. Half of this memory lies outside the heap.
  */
-const claimShares = { keys: 0.25, producers: 0.1 }
+const dedupShares = { keys: 0.25, producers: 0.1 }
 
 /**
  * The maximum number of channel subscriptions of one user. It bounds the work for a publish, which visits all affected
  * subscriptions without yielding.
  */
-export const subscriptionsPerPayer = 250_000
+export const subscriptionsPerPrincipal = 250_000
 
 /**
- * The fraction of its memory and of its connections that a node does not offer as room for subscribers. Clients differ
- * in what they need, so a node refuses some of them before it has quite reached these limits.
+ * The fraction of its memory and of its connections that a node does not offer as capacity for subscribers. Clients
+ * differ in what they need, so a node refuses some of them before it has quite reached these limits.
  */
-export const roomMargin = 0.05
+export const capacityMargin = 0.05
 
 /** What the node can take back from a user: a waiting poll or stream, or a pattern. */
 export type Holding = WaitingSubscription | Channel
 
 /**
- * Tracks the memory that a node holds for clients, and decides whether there is room for more. On JetStream, all
- * databases share one instance.
+ * Tracks the memory that a node holds for clients, and decides whether there is capacity for more. On JetStream, all
+ * tenants share one instance.
  */
 export class Usage {
   readonly channels: Quota<never>
   readonly subscriptions: Quota<Holding>
-  readonly budgets: { readonly keys: ClaimBudget; readonly producers: ClaimBudget }
+  readonly budgets: { readonly keys: DedupQuota; readonly producers: DedupQuota }
   /** The heap memory of channels and subscribers, in bytes. */
   readonly memory: Quota<Holding>
   readonly eviction: Eviction
@@ -78,68 +78,70 @@ export class Usage {
   /**
    * Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited.
    */
-  readonly upkeep = new Holdings<Channel>()
+  readonly maintenance = new Holdings<Channel>()
   /** Shares the bytes of the messages that wait for confirmation. */
   readonly unconfirmed: Headroom
 
   constructor(options: CoreOptions) {
-    const memoryBytes = options.memoryBytes || Number.POSITIVE_INFINITY
-    const createBudget = (kind: keyof typeof claimShares): ClaimBudget =>
-      new ClaimBudget(kind, Math.min(options.keysMax, Math.floor((memoryBytes * claimShares[kind]) / costs.key)))
+    const maxMemory = options.maxMemory || Number.POSITIVE_INFINITY
+    const createBudget = (kind: keyof typeof dedupShares): DedupQuota =>
+      new DedupQuota(kind, Math.min(options.keysMax, Math.floor((maxMemory * dedupShares[kind]) / costs.key)))
     this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
     this.subscribers = new Quota(options.subscribersMax, options, this.holdings)
     this.subscriptions = new Quota(options.subscriptionsMax, options, this.holdings)
-    this.memory = new Quota(memoryBytes * (1 - messageShare), options, this.holdings, shareLimits.wideReserve)
-    this.channels = new Quota(options.channelsMax, options)
+    this.memory = new Quota(maxMemory * (1 - messageShare), options, this.holdings, shareLimits.wideReserve)
+    this.channels = new Quota(options.maxChannels, options)
     this.unconfirmed = new Headroom(options.unacknowledgedBytes)
-    this.revocations = new Revocations(memoryBytes)
-    this.eviction = new Eviction(options, memoryBytes * messageShare, [
+    this.revocations = new Revocations(maxMemory)
+    this.eviction = new Eviction(options, maxMemory * messageShare, [
       { limit: this.memory, unitBytes: 1, free: keptFree.memory },
       { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },
     ])
   }
 
-  /** An estimate of how many more subscribers of any database fit into the memory, for load balancing. */
-  get memoryRoom(): number {
+  /** An estimate of how many more subscribers of any tenant fit into the memory, for load balancing. */
+  get memoryCapacity(): number {
     const { memory } = this
-    const bytes = Number.isFinite(memory.max) ? memory.leastRoom - memory.max * roomMargin : memory.max
+    const bytes = Number.isFinite(memory.max) ? memory.leastCapacity - memory.max * capacityMargin : memory.max
     return Math.floor(bytes / (costs.subscriber + costs.channel))
   }
 
   /**
-   * Returns a refusal unless `payer` may take `amount` more of a limit. Its status is 429 if only this user is refused,
+   * Returns a refusal unless `principal` may take `amount` more of a limit. Its status is 429 if only this user is refused,
    * and 503 if the node is full. See `Quota.add` for `charged`.
    */
-  check(limit: QuotaName, database: string, amount: number, payer?: string, charged = amount): Refusal | undefined {
-    if (this[limit].admits(database, amount, payer, charged)) return undefined
-    if (amount > this[limit].roomFor(database)) return overQuota(limit)
-    return overBudget(`the node is short of ${limit}, and this subject holds much: use fewer channels, or wait`)
+  check(limit: QuotaName, tenant: string, amount: number, principal?: string, charged = amount): Refusal | undefined {
+    if (this[limit].admits(tenant, amount, principal, charged)) return undefined
+    if (amount > this[limit].capacityFor(tenant)) return overQuota(limit)
+    return overUserQuota(`the node is short of ${limit}, and this user holds much: use fewer channels, or wait`)
   }
 
   /**
    * Returns a refusal if a limit forbids this subscriber to wait on this many channels, or undefined if it may wait.
    */
-  checkSubscriber({ payer, headBytes = 0 }: Subscriber, database: string, channels: number): Refusal | undefined {
-    if (this.subscriptions.heldBy(payer) + channels > subscriptionsPerPayer)
-      return overBudget(`a subject follows at most ${subscriptionsPerPayer} channels at a node: give each user a sub`)
+  checkSubscriber({ principal, headBytes = 0 }: Subscriber, tenant: string, channels: number): Refusal | undefined {
+    if (this.subscriptions.heldBy(principal) + channels > subscriptionsPerPrincipal)
+      return overUserQuota(
+        `a user follows at most ${subscriptionsPerPrincipal} channels at a node: give each user a sub`,
+      )
     const bytes = costs.subscriber + channels * costs.subscription
     return (
-      this.check('subscribers', database, 1, payer) ??
-      this.check('subscriptions', database, channels, payer) ??
-      this.check('memory', database, bytes, payer, bytes + headBytes + channels * costs.channel)
+      this.check('subscribers', tenant, 1, principal) ??
+      this.check('subscriptions', tenant, channels, principal) ??
+      this.check('memory', tenant, bytes, principal, bytes + headBytes + channels * costs.channel)
     )
   }
 
   /** Updates all counts for a subscriber: `count` is 1 when it starts to wait, and -1 when it stops. */
   countSubscriber(subscription: WaitingSubscription, count: 1 | -1): void {
-    const { channels, payer } = subscription
-    const database = channels[0]?.database ?? ''
+    const { channels, principal } = subscription
+    const tenant = channels[0]?.tenant ?? ''
     const bytes = bytesOf(subscription) + channels.length * costs.subscription
-    this.subscribers.add(database, count, payer)
-    this.subscriptions.add(database, count * channels.length, payer)
-    this.memory.add(database, count * bytes, payer, count * chargeOf(subscription))
-    if (count > 0) this.holdings.hold(payer, subscription)
-    else this.holdings.release(payer, subscription)
+    this.subscribers.add(tenant, count, principal)
+    this.subscriptions.add(tenant, count * channels.length, principal)
+    this.memory.add(tenant, count * bytes, principal, count * chargeOf(subscription))
+    if (count > 0) this.holdings.hold(principal, subscription)
+    else this.holdings.release(principal, subscription)
   }
 }
 
@@ -152,6 +154,6 @@ export type QuotaName = 'memory' | 'channels' | 'subscribers' | 'subscriptions'
 const bytesOf = ({ subscriber, ahead }: WaitingSubscription): number =>
   costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
 
-/** Returns the memory that a subscriber's payer is charged. It includes the channels, which may exist only for it. */
+/** Returns the memory that a subscriber's principal is charged. It includes the channels, which may exist only for it. */
 export const chargeOf = (subscription: WaitingSubscription): number =>
   bytesOf(subscription) + subscription.channels.length * (costs.subscription + costs.channel)

@@ -125,10 +125,10 @@ export class PeerState {
   }
 }
 
-/** Gossip stops passing on the state of a node that has been silent for this many times `suspectMs`. */
-const gossipLives = 3
+/** Gossip stops passing on the state of a node that has been silent for this many times `suspectTimeoutMs`. */
+const gossipSuspectTimeouts = 3
 /**
- * When the table of peers is full, a peer without a link that has been silent for this long makes room for a new one.
+ * When the table of peers is full, a peer without a link that has been silent for this long makes space for a new one.
  */
 const forgetMs = 60_000
 
@@ -141,7 +141,7 @@ export class FailureDetector {
    */
   readonly #links = new Set<NodeId>()
   /**
-   * Nodes that an operator has removed, but that this node has never heard of. The roster of `--min-members` may still
+   * Nodes that an operator has removed, but that this node has never heard of. The roster of `--quorum` may still
    * list them.
    */
   readonly #removedUnknown = new Set<NodeId>()
@@ -155,20 +155,21 @@ export class FailureDetector {
 
   /** False if the peer is unknown, has been replaced by a restart, or shows no sign of life. */
   isAlive(peer: PeerState | undefined, nowMs: number): boolean {
-    return peer !== undefined && !peer.superseded && this.showsLife(peer, nowMs)
+    return peer !== undefined && !peer.superseded && this.isRunning(peer, nowMs)
   }
 
   /** False if the peer has announced that it stops, refuses connections, or has been silent for `silenceMs`. */
-  showsLife(peer: PeerState, nowMs: number, silenceMs = this.options.suspectMs): boolean {
+  isRunning(peer: PeerState, nowMs: number, silenceMs = this.options.suspectTimeoutMs): boolean {
     return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
   }
 
   /**
-   * True if the node with this id will not return: it has left, was removed, or has been silent for `--gone-timeout`.
+   * True if the node with this id will not return: it has left, was removed, or has been silent for
+   * `--dead-node-timeout`.
    */
   isGone(id: NodeId, nowMs: number): boolean {
     const peer = this.#peers.get(id)
-    if (!peer) return this.#removedUnknown.has(id) || this.silentMs(id, nowMs) >= this.options.goneMs
+    if (!peer) return this.#removedUnknown.has(id) || this.silentMs(id, nowMs) >= this.options.deadNodeTimeoutMs
     return peer.state.leaving || this.isForgotten(peer, nowMs)
   }
 
@@ -177,7 +178,7 @@ export class FailureDetector {
     return Math.floor(nowMs - (this.#peers.get(id)?.aliveMs ?? this.#silentSinceMs.get(id) ?? nowMs))
   }
 
-  /** Starts `--gone-timeout` for the nodes of the roster that this node has never heard from. */
+  /** Starts `--dead-node-timeout` for the nodes of the roster that this node has never heard from. */
   noteRoster({ nodes }: Roster, nowMs: number): void {
     for (const { id, silentMs } of nodes)
       if (id !== this.self && !this.#peers.has(id) && !this.#silentSinceMs.has(id))
@@ -190,7 +191,7 @@ export class FailureDetector {
    */
   isForgotten(peer: PeerState, nowMs: number): boolean {
     const isOver = nowMs - peer.aliveMs >= shownMs(peer.state.leaving, this.options)
-    return peer.isRemoved || (isOver && !this.showsLife(peer, nowMs))
+    return peer.isRemoved || (isOver && !this.isRunning(peer, nowMs))
   }
 
   /** Marks the peers that an operator has removed at any node. A peer that is still alive is not removed. */
@@ -273,7 +274,7 @@ export class FailureDetector {
       if (state.id === this.self) continue
       const known = this.#peers.get(state.id)
       if (known) known.update(state, nowMs)
-      else if (this.#makeRoom(nowMs)) this.#admit(new PeerState(state, nowMs), nowMs)
+      else if (this.#makeSpace(nowMs)) this.#admit(new PeerState(state, nowMs), nowMs)
     }
     this.#countHearers()
     return this.#judgeNames(nowMs)
@@ -291,17 +292,17 @@ export class FailureDetector {
    * peer is chosen (a live one first, then a ready one, then the newest), and the others are marked as superseded.
    */
   #judgeNames(nowMs: number) {
-    const holders = new Map<string, PeerState>()
+    const owners = new Map<string, PeerState>()
     for (const peer of this.#peers.values()) {
-      const holder = holders.get(peer.state.name)
-      if (!holder || this.#outranks(peer, holder, nowMs)) holders.set(peer.state.name, peer)
+      const owner = owners.get(peer.state.name)
+      if (!owner || this.#outranks(peer, owner, nowMs)) owners.set(peer.state.name, peer)
     }
     const fresh: PeerState[] = []
     const replaced: PeerState[] = []
     for (const peer of this.#peers.values()) {
       // A peer is superseded if another peer has won its name, or if it has this node's own name. In the latter case it
       // is either an earlier run of this node, or a duplicate, and then one of the two will stop.
-      const superseded = peer.state.name === this.options.name || holders.get(peer.state.name) !== peer
+      const superseded = peer.state.name === this.options.name || owners.get(peer.state.name) !== peer
       if (superseded && !peer.superseded && !peer.isNew) replaced.push(peer)
       else if (!superseded && (peer.superseded || peer.isNew)) fresh.push(peer)
       peer.superseded = superseded
@@ -316,15 +317,15 @@ export class FailureDetector {
    * previous run.
    */
   #outranks(a: PeerState, b: PeerState, nowMs: number): boolean {
-    const [aLives, bLives] = [a, b].map((peer) => this.showsLife(peer, nowMs))
-    if (aLives !== bLives) return aLives === true
+    const [isFirstAlive, isSecondAlive] = [a, b].map((peer) => this.isRunning(peer, nowMs))
+    if (isFirstAlive !== isSecondAlive) return isFirstAlive === true
     // If both peers are dead, the one that has the name now keeps it. Their `ready` flags mean nothing, since a crashed
     // node's last state still says ready.
-    if (!aLives && a.superseded !== b.superseded) return b.superseded
-    return aLives && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
+    if (!isFirstAlive && a.superseded !== b.superseded) return b.superseded
+    return isFirstAlive && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
   }
 
-  #makeRoom(nowMs: number): boolean {
+  #makeSpace(nowMs: number): boolean {
     if (this.#peers.size < this.options.membersMax) return true
     for (const peer of this.#peers.values()) {
       if (peer.linked || (!peer.superseded && nowMs - peer.aliveMs < forgetMs)) continue
@@ -340,7 +341,7 @@ export class FailureDetector {
 
   /** Returns the states of the peers that were alive recently, which this node passes on in its heartbeats. */
   gossip(nowMs: number): MemberState[] {
-    const recentMs = nowMs - gossipLives * this.options.suspectMs
+    const recentMs = nowMs - gossipSuspectTimeouts * this.options.suspectTimeoutMs
     return [...this.#peers.values()]
       .filter((peer) => !peer.superseded && !peer.isRemoved && peer.aliveMs > recentMs)
       .map((peer) => peer.state)
@@ -352,7 +353,7 @@ export class FailureDetector {
   }
 
   #hears(peer: PeerState, nowMs: number): boolean {
-    return peer.linked && nowMs - peer.heardMs < this.options.suspectMs
+    return peer.linked && nowMs - peer.heardMs < this.options.suspectTimeoutMs
   }
 
   /**
@@ -377,7 +378,7 @@ export class FailureDetector {
 
   /** True if the direct link to the peer has been silent for half of the suspect timeout. */
   #isQuiet(peer: PeerState, nowMs: number): boolean {
-    return nowMs - peer.heardMs > this.options.suspectMs / 2
+    return nowMs - peer.heardMs > this.options.suspectTimeoutMs / 2
   }
 
   /**
@@ -389,7 +390,7 @@ export class FailureDetector {
     if (!this.direct(peer, nowMs)) return this.via(peer, nowMs)
     const quiet = this.#isQuiet(peer, nowMs)
     if (quiet) peer.quietMs = nowMs
-    if (!quiet && nowMs - peer.detouredMs > this.options.suspectMs / 2) return undefined
+    if (!quiet && nowMs - peer.detouredMs > this.options.suspectTimeoutMs / 2) return undefined
     const other = this.via(peer, nowMs)
     return other && !this.#isQuiet(other, nowMs) ? other : undefined
   }
@@ -404,7 +405,8 @@ export class FailureDetector {
     if (direct) peer.detouredMs = Number.NEGATIVE_INFINITY
     // Record the detour, unless this node has recently found the direct link silent and relayed its own messages. The
     // peer would then be relaying only in response to that, which says nothing about the link.
-    else if (nowMs - peer.quietMs > 2 * this.options.suspectMs && !this.#isQuiet(peer, nowMs)) peer.detouredMs = nowMs
+    else if (nowMs - peer.quietMs > 2 * this.options.suspectTimeoutMs && !this.#isQuiet(peer, nowMs))
+      peer.detouredMs = nowMs
   }
 
   /** Returns those of the given members whose route has changed since the last call. */
@@ -433,7 +435,7 @@ export class FailureDetector {
   /**
    * True if a node outside this view may still be running. Such a node could return with old records, and its clients
    * could bring their cursors to this node. A silent node may merely be cut off, so it counts as running until
-   * `--gone-timeout` has passed.
+   * `--dead-node-timeout` has passed.
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {
     for (const { superseded, refused, id } of this.#peers.values())

@@ -2,63 +2,63 @@
 // stream.
 //
 // `StreamHistory` shares the page fetches fairly among users. A `HistoryRead` decides which pages one answer needs. It
-// follows the same rules as the rings: `SeenClaims` recognizes duplicates, and `Findings` keeps only the newest
+// follows the same rules as the rings: `SeenDedupKeys` recognizes duplicates, and `Findings` keeps only the newest
 // messages of a channel where a retention rule or `last:N` says so.
 
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
 import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
 import { createRetentionLookup } from '../channels/retention.js'
-import { onChannels } from '../delivery/answer-builder.js'
+import { onChannels } from '../delivery/delivery-builder.js'
 import type { ReadPosition } from '../delivery/read-position.js'
 import type { LogContext } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
 import {
-  type DatabaseEvent,
   type PageRange,
   type StreamDescription,
   type StreamMessage,
   type StreamPage,
+  type TenantEvent,
   unseenFrom,
 } from '../jetstream-messages.js'
 import { withReported } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
 import type { Owned } from '../log/record.js'
-import type { Answer, GapReason, Poll, Subscriber } from '../step.js'
-import { endOf, placeOf, type StreamLog, seqAfter } from './stream-log.js'
+import type { Delivery, GapReason, Poll, Subscriber } from '../step.js'
+import { endOf, offsetOf, type StreamLog, seqAfter } from './stream-log.js'
 
-/** The state of the JetStream log that all open databases of a node share. */
+/** The state of the JetStream log that all open tenants of a node share. */
 export interface SharedState {
   readonly now: Now
   readonly away: Refusal | undefined
-  /** The refusal that all clients get while a starting node loads the databases of the other nodes. */
+  /** The refusal that all clients get while a starting node loads the tenants of the other nodes. */
   readonly loading: Refusal | undefined
-  /** The size of the messages of all databases that are queued or wait to be stored. */
+  /** The size of the messages of all tenants that are queued or wait to be stored. */
   readonly unconfirmed: { bytes: number }
   readonly counters: { stream_fetches: number; stream_restarts: number; stream_holes: number }
   /**
-   * Returns a unique id for a request to JetStream. Ids are counted for the whole node, so that a reopened database
+   * Returns a unique id for a request to JetStream. Ids are counted for the whole node, so that a reopened tenant
    * cannot reuse one.
    */
   takeNumber(): number
   /**
-   * True if this node is the one that publishes the presence member lists of this database. As a side effect, it opens
-   * the database's stream of presence leases if necessary.
+   * True if this node is the one that publishes the presence member lists of this tenant. As a side effect, it opens
+   * the tenant's stream of presence leases if necessary.
    */
-  announces(database: string): boolean
+  announces(tenant: string): boolean
   /** How long a node that has loaded the presence leases waits before it publishes member lists. */
   readonly takeoverMs: number
   /**
-   * True if other nodes have this database open, but none of them is up to date on its presence leases. That happens
+   * True if other nodes have this tenant open, but none of them is up to date on its presence leases. That happens
    * just after a leader election in NATS.
    */
-  isInterrupted(database: string): boolean
+  isInterrupted(tenant: string): boolean
   /** Counts a new stream against this user's limit. Returns a refusal if the limit is reached. */
-  chargeStream(database: string, payer: string | undefined): Refusal | undefined
+  chargeStream(tenant: string, principal: string | undefined): Refusal | undefined
 }
 
-/** The parts of a `StreamDatabase` that its history and its stream reader use. */
-export interface DatabaseContext {
+/** The parts of a `StreamTenant` that its history and its stream reader use. */
+export interface TenantContext {
   readonly name: string
   readonly context: LogContext
   readonly shared: SharedState
@@ -67,7 +67,7 @@ export interface DatabaseContext {
 }
 
 export const historyLimits = {
-  /** The most pages of one database that are fetched from NATS at the same time. Each user gets at most one of them. */
+  /** The most pages of one tenant that are fetched from NATS at the same time. Each user gets at most one of them. */
   pages: 4,
   /**
    * A read of old messages that has made progress is answered after at most this long, even if it is incomplete. The
@@ -91,7 +91,7 @@ export const historyLimits = {
 const busy = overloaded('history', 'too many reads of old messages wait for JetStream: try again')
 
 /**
- * Serves the subscribers of one database that need messages older than this node keeps. Subscribers with the same
+ * Serves the subscribers of one tenant that need messages older than this node keeps. Subscribers with the same
  * request share one read, because thousands may fall behind together.
  */
 export class StreamHistory {
@@ -99,15 +99,15 @@ export class StreamHistory {
   readonly #reads = new Map<string, HistoryRead>()
   readonly #bySubscriber = new WeakMap<Subscriber, HistoryRead>()
   /** The page requests in flight, by request id. Each is answered with a page or with a failure. */
-  readonly #pages = new Map<number, Readonly<{ read: HistoryRead; payer: string | undefined; until: number }>>()
+  readonly #pages = new Map<number, Readonly<{ read: HistoryRead; principal: string | undefined; until: number }>>()
 
-  constructor(readonly database: DatabaseContext) {}
+  constructor(readonly tenant: TenantContext) {}
 
   read(poll: Poll, start: ReadPosition): void {
     const key = JSON.stringify([poll.from, poll.limit, poll.bytes, poll.isStream, poll.lenientMs, poll.channels])
-    const read = this.#reads.get(key) ?? new HistoryRead(key, poll, start, this.database)
+    const read = this.#reads.get(key) ?? new HistoryRead(key, poll, start, this.tenant)
     read.polls.set(poll.subscriber, poll)
-    read.tip = this.database.log.origin.committed
+    read.tip = this.tenant.log.origin.committed
     this.#reads.set(key, read)
     this.#bySubscriber.set(poll.subscriber, read)
     this.#fetch([read])
@@ -120,30 +120,30 @@ export class StreamHistory {
 
   /** Requests the next page for each of these reads, as far as the limits on concurrent pages allow. */
   #fetch(reads: Iterable<HistoryRead>): void {
-    const { name, context, shared } = this.database
+    const { name, context, shared } = this.tenant
     for (const read of reads) {
       if (this.#pages.size >= historyLimits.pages) return
       const pages = [...this.#pages.values()]
       if (pages.some((page) => page.read === read)) continue
-      for (const { payer } of read.polls.keys()) {
-        if (payer !== undefined && pages.some((page) => page.payer === payer)) continue
+      for (const { principal } of read.polls.keys()) {
+        if (principal !== undefined && pages.some((page) => page.principal === principal)) continue
         const fetch = shared.takeNumber()
         const { range } = read
-        this.#pages.set(fetch, { read, payer, until: range.until })
+        this.#pages.set(fetch, { read, principal, until: range.until })
         shared.counters.stream_fetches++
-        context.results.emit({ type: 'log', request: { type: 'fetch', database: name, fetch, ...range } })
+        context.results.emit({ type: 'log', request: { type: 'fetch', tenant: name, fetch, ...range } })
         break
       }
     }
   }
 
-  heard(event: DatabaseEvent): void {
+  heard(event: TenantEvent): void {
     if (event.type !== 'fetched' && event.type !== 'fetch_failed') return
     const { read, until = 0 } = this.#pages.get(event.fetch) ?? {}
     this.#pages.delete(event.fetch)
     if (read?.polls.size) {
       if (event.type === 'fetch_failed') this.#end(read, unreadable(event.reason))
-      else if (event.page.stream.id !== this.database.log.origin.id || event.page.stream.last < until)
+      else if (event.page.stream.id !== this.tenant.log.origin.id || event.page.stream.last < until)
         this.#end(read, unreadable('the servers have another or a shorter stream than this node has read'))
       else if (!read.take(event.page)) this.#end(read)
       else if (this.#reads.delete(read.key)) this.#reads.set(read.key, read)
@@ -152,7 +152,7 @@ export class StreamHistory {
   }
 
   tick(): void {
-    const { nowMs } = this.database.context.results
+    const { nowMs } = this.tenant.context.results
     for (const read of this.#reads.values()) {
       if (nowMs < read.pageMs + historyLimits.waitMs) continue
       const [fetch] = [...this.#pages].find(([, page]) => page.read === read) ?? []
@@ -168,18 +168,18 @@ export class StreamHistory {
   }
 
   #end(read: HistoryRead, refusal?: Refusal): void {
-    const { results } = this.database.context
-    const { subscribers } = this.database.log.store
+    const { results } = this.tenant.context
+    const { subscribers } = this.tenant.log.store
     const polls = new Map(read.polls)
     const { isStream } = read.poll
     read.polls.clear()
     this.#reads.delete(read.key)
-    const answer = refusal ? undefined : read.makeAnswer()
+    const delivery = refusal ? undefined : read.makeDelivery()
     for (const [subscriber, poll] of polls)
       if (refusal) subscribers.reject(poll, refusal)
-      else if (!answer) subscribers.poll(read.continueInRings(poll))
+      else if (!delivery) subscribers.poll(read.continueInRings(poll))
       else if (!isStream) subscribers.cancel(subscriber)
-    if (answer) results.answer([...polls.keys()], answer, isStream)
+    if (delivery) results.answer([...polls.keys()], delivery, isStream)
   }
 }
 
@@ -200,38 +200,38 @@ class HistoryRead {
   /** When the read began or got its latest page. */
   pageMs: number
   readonly #beganMs: number
-  readonly #firstPlace: number
+  readonly #firstOffset: number
   /** Set for `from=last:N`: `count` is N, and the messages are counted backwards from the log position `upTo`. */
   readonly #last: { readonly count: number; readonly upTo: number } | undefined
   readonly #globs: readonly Glob[]
   readonly #found: Findings
-  readonly #claims = new SeenClaims()
-  /** The window that is being read: the log positions above `#low` and up to `#high`. It is read up to `#place`. */
+  readonly #dedupKeys = new SeenDedupKeys()
+  /** The window that is being read: the log positions above `#low` and up to `#high`. It is read up to `#offset`. */
   #low = 0
   #high = 0
-  #place = 0
+  #offset = 0
   #next: PageRange['from'] = 0
   #gap: GapReason | undefined
   #isFresh: boolean
-  /** Set if the rings can serve the poll after all: either entirely (`all`), or from `#place` onwards (`rest`). */
+  /** Set if the rings can serve the poll after all: either entirely (`all`), or from `#offset` onwards (`rest`). */
   #inRings: 'all' | 'rest' | undefined
 
   constructor(
     readonly key: string,
     readonly poll: Poll,
     private readonly start: ReadPosition,
-    private readonly database: DatabaseContext,
+    private readonly tenant: TenantContext,
   ) {
-    const { log, context, reader } = database
+    const { log, context, reader } = tenant
     const { last, reported, recentMs } = start
     this.#beganMs = context.results.nowMs
     this.pageMs = this.#beganMs
     this.tip = log.origin.committed
-    this.#firstPlace = Math.max(log.reached(start), endOf(0))
+    this.#firstOffset = Math.max(log.reached(start), endOf(0))
     const count = start.missed ? 0 : (last ?? reported?.time)
     this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
     this.#globs = log.store.channels.findAll(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
-    this.#found = new Findings(poll, database, this.#last?.count)
+    this.#found = new Findings(poll, tenant, this.#last?.count)
     this.#gap = start.missed
     this.#isFresh = start.isFresh || start.missed !== undefined
     const high = this.#last?.upTo ?? Number.POSITIVE_INFINITY
@@ -242,10 +242,11 @@ class HistoryRead {
   /** Starts reading a range (window) of `size` stream messages that ends at the log position `high`. */
   #openWindow(high: number, size: number): void {
     this.#high = high
-    this.#low = size < seqAfter(high) ? Math.max(this.#firstPlace, endOf(seqAfter(high) - 1 - size)) : this.#firstPlace
-    this.#place = this.#low
+    this.#low =
+      size < seqAfter(high) ? Math.max(this.#firstOffset, endOf(seqAfter(high) - 1 - size)) : this.#firstOffset
+    this.#offset = this.#low
     this.#next = seqAfter(this.#low)
-    this.#claims.startAt(this.#next)
+    this.#dedupKeys.startAt(this.#next)
   }
 
   get #end(): number {
@@ -254,9 +255,9 @@ class HistoryRead {
 
   get range(): PageRange {
     const from = this.#next
-    const scans = this.#globs.length > 0 || (typeof from === 'number' && from <= this.#claims.scansUpTo)
+    const scans = this.#globs.length > 0 || (typeof from === 'number' && from <= this.#dedupKeys.scansUpTo)
     const channels = scans ? undefined : [...this.#found.wanted.keys()]
-    const bytes = this.#place === this.#firstPlace ? 2 * this.#found.bytesMax : undefined
+    const bytes = this.#offset === this.#firstOffset ? 2 * this.#found.bytesMax : undefined
     return { from, until: seqAfter(this.#end) - 1, channels, bytes }
   }
 
@@ -271,12 +272,12 @@ class HistoryRead {
    */
   get hasAdvanced(): boolean {
     if (this.poll.lenientMs !== undefined) return this.#found.size > 0
-    return this.#isSearching ? this.#high !== this.#last?.upTo : this.#place > this.#firstPlace
+    return this.#isSearching ? this.#high !== this.#last?.upTo : this.#offset > this.#firstOffset
   }
 
   /** Processes one page of the stream. Like each of its steps below, it returns false if the read ends here. */
   take(page: StreamPage): boolean {
-    this.pageMs = this.database.context.results.nowMs
+    this.pageMs = this.tenant.context.results.nowMs
     const isOpen = this.#last ? this.#searchLast(page) : this.#readForward(page)
     const isOverdue =
       this.pageMs >= this.#beganMs + historyLimits.sliceMs || this.#found.bytes > historyLimits.heldBytes
@@ -290,9 +291,9 @@ class HistoryRead {
     else if (!this.#reportDeleted(page)) return false
     this.#isFresh = false
     if (!this.#readMessages(page)) return false
-    if (this.#found.size === 0) this.tip = this.database.log.origin.committed
+    if (this.#found.size === 0) this.tip = this.tenant.log.origin.committed
     this.#leaveRestToRings()
-    return !this.#inRings && this.#place < this.tip
+    return !this.#inRings && this.#offset < this.tip
   }
 
   /** Reads ever earlier windows, until they hold the last N messages. */
@@ -300,15 +301,15 @@ class HistoryRead {
     if (!this.#needsStream(page)) return false
     this.#skipDeleted(page)
     if (!this.#readMessages(page)) return false
-    if (this.#found.size === 0) this.tip = this.database.log.origin.committed
-    if (this.#place < this.#high || this.#widen(page.stream)) return true
+    if (this.#found.size === 0) this.tip = this.tenant.log.origin.committed
+    if (this.#offset < this.#high || this.#widen(page.stream)) return true
     this.#leaveRestToRings()
     return false
   }
 
   /** Checks again whether the stream has more than the rings, because it may have deleted its oldest messages. */
   #needsStream({ stream }: StreamPage): boolean {
-    const start = this.database.log.before(this.poll, stream.first)
+    const start = this.tenant.log.before(this.poll, stream.first)
     this.#gap ??= start?.missed
     if (!start) this.#inRings = 'all'
     return !this.#inRings
@@ -316,47 +317,47 @@ class HistoryRead {
 
   /** A read that has found nothing before the oldest message of the rings continues there. */
   #leaveRestToRings(): void {
-    if (this.#found.size === 0 && this.#place >= this.database.log.keptFrom(this.poll)) this.#inRings = 'rest'
+    if (this.#found.size === 0 && this.#offset >= this.tenant.log.keptFrom(this.poll)) this.#inRings = 'rest'
   }
 
   /** Passes the messages that the stream has deleted before this page, for a subscriber that is not owed them. */
   #skipDeleted({ start }: StreamPage): void {
-    if (endOf(start - 1) > this.#place) this.#place = Math.min(endOf(start - 1), this.#end)
+    if (endOf(start - 1) > this.#offset) this.#offset = Math.min(endOf(start - 1), this.#end)
   }
 
   /** Reports a gap for the messages that the stream has deleted before this page, unless the rings still have them. */
   #reportDeleted({ start }: StreamPage): boolean {
-    const { log } = this.database
-    const place = endOf(start - 1)
-    if (place <= this.#place) return true
+    const { log } = this.tenant
+    const offset = endOf(start - 1)
+    if (offset <= this.#offset) return true
     // A gap always refers to the time before the messages of its answer, so those that were found are sent first.
     if (this.#found.size > 0) return false
-    const to = Math.min(place, Math.max(this.#place, log.keptFrom(this.poll)))
-    if (to > this.#place && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
-    this.#place = to
-    if (to < place) this.#inRings = 'rest'
+    const to = Math.min(offset, Math.max(this.#offset, log.keptFrom(this.poll)))
+    if (to > this.#offset && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
+    this.#offset = to
+    if (to < offset) this.#inRings = 'rest'
     return !this.#inRings
   }
 
   /** Adds the matching messages of a page to the answer. Returns false if the answer is full. */
   #readMessages({ start, end, messages: streamMessages }: StreamPage): boolean {
-    const { results, options } = this.database.context
-    if (typeof this.#next !== 'number') this.#claims.startAt(start)
-    if (streamMessages.length <= end - start) this.#claims.skipOthers(end)
+    const { results, options } = this.tenant.context
+    if (typeof this.#next !== 'number') this.#dedupKeys.startAt(start)
+    if (streamMessages.length <= end - start) this.#dedupKeys.skipOthers(end)
     for (const streamMessage of streamMessages) {
       const { storedMs } = streamMessage
       this.#next = streamMessage.seq
       const messages = streamMessage.seq < seqAfter(this.#end) ? (streamMessage.batch?.messages ?? []) : []
       for (const [i, message] of messages.entries()) {
-        const place = placeOf(streamMessage.seq, i, messages.length)
-        const channels = place > this.#place ? this.#select(message, place, streamMessage) : []
-        if (channels.length > 0 && this.#claims.rewindsFor(message, streamMessage)) {
+        const offset = offsetOf(streamMessage.seq, i, messages.length)
+        const channels = offset > this.#offset ? this.#select(message, offset, streamMessage) : []
+        if (channels.length > 0 && this.#dedupKeys.rewindsFor(message, streamMessage)) {
           this.#next = unseenFrom(streamMessage)
           return true
         }
-        const isNew = !this.#claims.repeats(message, place, streamMessage)
-        if (isNew && channels.length > 0 && !this.#found.add({ message, place, storedMs, channels })) return false
-        this.#place = Math.max(this.#place, place)
+        const isNew = !this.#dedupKeys.repeats(message, offset, streamMessage)
+        if (isNew && channels.length > 0 && !this.#found.add({ message, offset, storedMs, channels })) return false
+        this.#offset = Math.max(this.#offset, offset)
       }
       // Stop partway through the page if pattern matching has taken too much work. The rest of the page is fetched
       // again later, and other clients are served meanwhile.
@@ -364,7 +365,7 @@ class HistoryRead {
       if (streamMessage.seq === end) break
     }
     this.#next = Math.max(start, end + 1)
-    this.#place = Math.max(this.#place, Math.min(endOf(end), this.#end))
+    this.#offset = Math.max(this.#offset, Math.min(endOf(end), this.#end))
     return true
   }
 
@@ -372,52 +373,52 @@ class HistoryRead {
    * Returns the channels of this message that the subscriber follows, or none if the message should be skipped. The
    * subscriber never learns the names of the message's other channels.
    */
-  #select({ channel, ttlMs }: Owned, place: number, { storedMs }: StreamMessage): readonly string[] {
-    const { log, reader, context } = this.database
+  #select({ channel, ttlMs }: Owned, offset: number, { storedMs }: StreamMessage): readonly string[] {
+    const { log, reader, context } = this.tenant
     const names = namesIn(channel)
     context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
     if (ttlMs !== undefined && storedMs + ttlMs <= reader.serverMs) return []
     // Skip old member lists: only a room's current list may be read, and every node keeps that one in memory.
-    if (isPresenceName(channel) && !log.origin.at(place)) return []
+    if (isPresenceName(channel) && !log.origin.at(offset)) return []
     return names.filter((name) => this.#found.wanted.has(name) || this.#globs.some((glob) => glob.matches(name)))
   }
 
   /** Ends a window. If a `from=last` read still needs messages, opens a larger, earlier window and returns true. */
   #widen({ first }: StreamDescription): boolean {
     if (!this.#last || this.#globs.length > 0) return false
-    this.#found.endWindow(this.#low <= Math.max(this.#firstPlace, endOf(first - 1)))
-    if (!this.#isSearching) this.#place = this.#last.upTo
+    this.#found.endWindow(this.#low <= Math.max(this.#firstOffset, endOf(first - 1)))
+    if (!this.#isSearching) this.#offset = this.#last.upTo
     else this.#openWindow(this.#low, (seqAfter(this.#high) - seqAfter(this.#low)) * historyLimits.window.growth)
     return this.#isSearching
   }
 
   /** Builds the answer from the messages found. Returns undefined if the rings should serve the poll instead. */
-  makeAnswer(): Answer | undefined {
-    const { log, context } = this.database
+  makeDelivery(): Delivery | undefined {
+    const { log, context } = this.tenant
     if (this.#inRings) return undefined
-    const cursorAt = (place: number, count = 0, upTo = 0): string =>
-      place < upTo
-        ? withReported(log.idAt(place), { time: count, origins: [log.origin.id], seqs: [upTo] })
-        : log.idAt(place)
+    const cursorAt = (offset: number, count = 0, upTo = 0): string =>
+      offset < upTo
+        ? withReported(log.idAt(offset), { time: count, origins: [log.origin.id], seqs: [upTo] })
+        : log.idAt(offset)
     const { count = 0, upTo = 0 } = this.#last ?? {}
     if (this.#isSearching) {
       const lacking = count - Math.min(...this.#found.wanted.values())
-      return { messages: [], cursor: cursorAt(this.#firstPlace, lacking, this.#high), more: true }
+      return { messages: [], cursor: cursorAt(this.#firstOffset, lacking, this.#high), more: true }
     }
     const page = this.#found.firstPage()
     const isCut = page.length < this.#found.size
-    const place = isCut ? (page.at(-1)?.place ?? 0) : this.#place
-    const messages = page.map(({ message, place, storedMs, channels }) => {
+    const offset = isCut ? (page.at(-1)?.offset ?? 0) : this.#offset
+    const messages = page.map(({ message, offset, storedMs, channels }) => {
       const { channel, head, tail, attributes, publisher } = message
-      const provenance = { publisher, ageMs: this.database.reader.serverMs - storedMs }
-      return onChannels({ channel, head, tail, id: log.idAt(place), late: false, attributes, provenance }, channels)
+      const provenance = { publisher, ageMs: this.tenant.reader.serverMs - storedMs }
+      return onChannels({ channel, head, tail, id: log.idAt(offset), late: false, attributes, provenance }, channels)
     })
     // With a single channel, the cursor need not remember the `last:N` search: all messages after the first one
     // returned are among the last N too, so the next pages simply read forwards.
     const isSingle = this.poll.channels.length === 1 && this.#globs.length === 0
-    const cursor = cursorAt(place, count, isSingle ? 0 : upTo)
-    const answer = context.results.makeAnswer(messages, cursor, this.#gap, messages[0]?.id)
-    return place < this.tip ? { ...answer, more: true } : answer
+    const cursor = cursorAt(offset, count, isSingle ? 0 : upTo)
+    const delivery = context.results.makeDelivery(messages, cursor, this.#gap, messages[0]?.id)
+    return offset < this.tip ? { ...delivery, more: true } : delivery
   }
 
   /**
@@ -425,8 +426,8 @@ class HistoryRead {
    * keeps its original start, so that the in-memory read detects and reports the gap.
    */
   continueInRings(poll: Poll): Poll {
-    const { log, context } = this.database
-    const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: log.idAt(this.#place) }
+    const { log, context } = this.tenant
+    const from = this.#inRings === 'all' || this.#gap ? poll.from : { cursor: log.idAt(this.#offset) }
     return { ...poll, from, waitMs: Math.max(0, this.#beganMs + poll.waitMs - context.results.nowMs) }
   }
 }
@@ -434,7 +435,7 @@ class HistoryRead {
 /** A message for an answer. Newer messages may still replace it on some or all of its channels. */
 interface Found {
   readonly message: Owned
-  readonly place: number
+  readonly offset: number
   readonly storedMs: number
   channels: readonly string[]
 }
@@ -452,12 +453,12 @@ class Findings {
 
   constructor(
     private readonly poll: Poll,
-    private readonly database: DatabaseContext,
+    private readonly tenant: TenantContext,
     private readonly last = 0,
   ) {
     this.wanted = new Map(poll.channels.map((name) => [name, 0]))
-    this.bytesMax = poll.bytes ?? database.context.options.answerBytes
-    this.#retentionOf = createRetentionLookup(database.context.options)
+    this.bytesMax = poll.bytes ?? tenant.context.options.deliveryBytes
+    this.#retentionOf = createRetentionLookup(tenant.context.options)
   }
 
   get size(): number {
@@ -466,10 +467,10 @@ class Findings {
 
   /** Returns how many of a channel's newest messages are wanted, or 0 if all are. */
   #countOf(name: string): number {
-    return this.#retentionOf(this.database.name, name).isState ? 1 : this.last
+    return this.#retentionOf(this.tenant.name, name).isState ? 1 : this.last
   }
 
-  /** Adds a message, and removes those that it replaces. Returns false if the answer has no room for it. */
+  /** Adds a message, and removes those that it replaces. Returns false if the answer has no capacity for it. */
   add(found: Found): boolean {
     const bytes = bytesOf(found.message)
     const isFull = this.size >= this.poll.limit || this.bytes + bytes > this.bytesMax
@@ -482,8 +483,8 @@ class Findings {
       if (count === 0) continue
       const newest = this.#newest.get(name) ?? []
       this.#newest.set(name, newest)
-      const channel = this.database.log.store.channels.find(this.database.name, name)
-      if (channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.place) this.#remove(found, name)
+      const channel = this.tenant.log.store.channels.find(this.tenant.name, name)
+      if (channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.offset) this.#remove(found, name)
       else if (newest.push(found) + (this.wanted.get(name) ?? 0) > count) this.#remove(newest.shift() as Found, name)
     }
     return true
@@ -498,7 +499,7 @@ class Findings {
   endWindow(isEarliest: boolean): void {
     for (const [name, before] of this.wanted) {
       const count = before + (this.#newest.get(name)?.length ?? 0)
-      const isState = this.#newest.has(name) && this.#retentionOf(this.database.name, name).isState
+      const isState = this.#newest.has(name) && this.#retentionOf(this.tenant.name, name).isState
       if (isEarliest || isState || count >= this.last) this.wanted.delete(name)
       else this.wanted.set(name, count)
     }
@@ -508,7 +509,7 @@ class Findings {
   /** Returns the oldest messages, as many as fit into one answer. */
   firstPage(): Found[] {
     let left = this.bytesMax
-    const oldestFirst = [...this.#all].sort((a, b) => a.place - b.place)
+    const oldestFirst = [...this.#all].sort((a, b) => a.offset - b.offset)
     return oldestFirst.filter(({ message }, i) => {
       left -= bytesOf(message)
       return i === 0 || (i < this.poll.limit && left >= 0)
@@ -517,11 +518,11 @@ class Findings {
 }
 
 /** The claims that a read has passed, by which it recognizes duplicates. */
-class SeenClaims {
+class SeenDedupKeys {
   /** Up to this stream sequence number, pages must include all channels, because the read needs their claims. */
   scansUpTo = 0
   /** The log position of the original message of each claim. */
-  readonly #places = new Map<string, number>()
+  readonly #offsets = new Map<string, number>()
   /** The stream sequence numbers from which every claim was seen: on the poll's `own` channels, and on `all`. */
   #knownFrom = { own: 0, all: 0 }
 
@@ -539,22 +540,22 @@ class SeenClaims {
    * True if the read must go back to `unseenFrom(message)`, because it may have missed this message's original. A
    * producer's retry is on the same channel as its original, but an idempotency key may have been used on any channel.
    */
-  rewindsFor({ claim }: Owned, message: StreamMessage): boolean {
+  rewindsFor({ dedupKey }: Owned, message: StreamMessage): boolean {
     const from = unseenFrom(message)
     const { own, all } = this.#knownFrom
-    if (!claim || from >= Math.min(message.seq, claim.digest === undefined ? own : all)) return false
+    if (!dedupKey || from >= Math.min(message.seq, dedupKey.digest === undefined ? own : all)) return false
     this.#knownFrom = { own: Math.min(own, from), all: from }
     this.scansUpTo = message.seq
     return true
   }
 
   /** True if the message's claim was stored earlier, but too late for the publishing node to have seen it. */
-  repeats({ claim, number }: Owned, place: number, message: StreamMessage): boolean {
-    if (!claim) return false
-    const key = `${claim.subject}\0${claim.key}\0${number}`
-    const first = this.#places.get(key) ?? 0
-    if (first < place && first > endOf(unseenFrom(message) - 1)) return true
-    this.#places.set(key, place)
+  repeats({ dedupKey, number }: Owned, offset: number, message: StreamMessage): boolean {
+    if (!dedupKey) return false
+    const key = `${dedupKey.user}\0${dedupKey.key}\0${number}`
+    const first = this.#offsets.get(key) ?? 0
+    if (first < offset && first > endOf(unseenFrom(message) - 1)) return true
+    this.#offsets.set(key, offset)
     return false
   }
 }

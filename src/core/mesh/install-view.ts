@@ -1,5 +1,5 @@
 // The last step of a view (membership) change: every member commits the agreed set of records, in the same order.
-import type { Repeat } from '../channels/claims.js'
+import type { Repeat } from '../channels/dedup-keys.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { toRuns, uncommitted } from '../cluster/staging.js'
 import { ticksPerMs } from '../log/lamport-order.js'
@@ -47,7 +47,7 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   }
   forget(mesh, sync)
   tombstones.begin(members)
-  store.raiseHorizon(sync.horizon, before)
+  store.raiseHorizon(sync.horizon, before, sync.lossHorizon)
   lamport.witness(Math.max(sync.time, sync.horizon))
   lamport.advanceClock(sync.time / ticksPerMs, now.ms)
   own.uncommittedBytes = 0

@@ -128,13 +128,17 @@ export class Proposal {
 
   /**
    * Returns the members that have not answered the proposal in time. A member of the current view that is known to be
-   * alive gets the longer timeout `suspectMs` (rule R9).
+   * alive gets the longer timeout `suspectTimeoutMs` (rule R9).
    */
-  overdue(nowMs: number, { proposeMs, suspectMs }: CoreOptions, isLivingMember: (id: NodeId) => boolean): NodeId[] {
-    if (nowMs - this.startedMs > Math.max(10 * proposeMs, 2 * suspectMs)) return this.silent
+  overdue(
+    nowMs: number,
+    { proposeMs, suspectTimeoutMs }: CoreOptions,
+    isLivingMember: (id: NodeId) => boolean,
+  ): NodeId[] {
+    if (nowMs - this.startedMs > Math.max(10 * proposeMs, 2 * suspectTimeoutMs)) return this.silent
     const waitedMs = nowMs - this.movedMs
     if (waitedMs <= (this.sync ? 3 * proposeMs : proposeMs)) return []
-    return this.silent.filter((id) => waitedMs > suspectMs || !isLivingMember(id))
+    return this.silent.filter((id) => waitedMs > suspectTimeoutMs || !isLivingMember(id))
   }
 
   /**
@@ -190,6 +194,7 @@ export class Proposal {
       // Rule R11: if acknowledged messages may have been lost, set the horizon later than every existing cursor. A
       // cursor that is older than the horizon gets a gap event, so all subscribers learn of the loss.
       horizon: Math.max(this.#horizon(done), roster.hasLoss ? time + 1 : 0),
+      lossHorizon: roster.hasLoss ? time + 1 : Math.max(...states.map(({ lossHorizon }) => lossHorizon)),
       returned: [...forgotten].filter((end) => isInTarget(end) && !done.some(([gone]) => gone === end[0])),
       ends,
       closed: roster.nodes.length > 0 ? this.#closed(wanted) : [],
@@ -217,7 +222,7 @@ export class Proposal {
 
   /**
    * Returns the logs that are "closed", which means cut off at a fixed sequence number (rule R10, only with
-   * `--min-members`). A node that was disconnected may hold records that the majority never received, and these are
+   * `--quorum`). A node that was disconnected may hold records that the majority never received, and these are
    * dropped instead of being delivered late.
    *
    * As in Paxos (Lamport, 1998), the cut-off points come from the latest view that any member has accepted, because

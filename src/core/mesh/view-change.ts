@@ -1,4 +1,4 @@
-// The protocol by which nodes agree on the members of the next view (rule R6). ARCHITECTURE.md has a diagram.
+// The protocol by which nodes agree on the members of the next view (rule R6). The README beside this file has a diagram.
 //
 // It is the flush of virtual synchrony (Birman and Joseph, 1987), with ballots as in Paxos (Lamport, 1998). A proposer
 // sends `propose`; each member freezes and answers with its `state`; the proposer announces in `sync` what all must
@@ -84,7 +84,7 @@ export class ViewChange {
   pausedTooLong = false
   /**
    * Set while this node cannot propose a view because it reaches too few members, or too few voting members. The value
-   * is the number that it reaches, capped at `minMembers - 1`.
+   * is the number that it reaches, capped at `quorum - 1`.
    */
   tooFew: number | undefined
   #accepted: AcceptedView
@@ -163,9 +163,9 @@ export class ViewChange {
 
   get #wanted(): NodeId[] {
     const { catchUp, serves, isCaughtUp, readiness, options, self } = this.#mesh
-    // With `--min-members`, the first view creates a roster, and so founds a cluster. Joining nodes therefore form no
+    // With `--quorum`, the first view creates a roster, and so founds a cluster. Joining nodes therefore form no
     // view among themselves: when they reached their real cluster, it would take them for another one and report a gap.
-    if (options.minMembers > 1 && !isCaughtUp && !readiness.mayFound) return [self]
+    if (options.quorum > 1 && !isCaughtUp && !readiness.mayFound) return [self]
     return this.#targetView.now(this.view, catchUp.currentWith, this.#nowMs, serves)
   }
 
@@ -206,9 +206,9 @@ export class ViewChange {
     // The rank delays this node's proposal, so that older members propose first. Use no delay if this node was away and
     // the members are unchanged, because then no other node knows that a new view is needed.
     const rank = wasAway && !differs ? 0 : this.#rankAmong(want)
-    const patience = (differs ? delayMs : dividedMs + this.#changeMs) + rank * rankMs * (1 + this.#attempts)
+    const timeoutMs = (differs ? delayMs : dividedMs + this.#changeMs) + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
-    if (mayPropose && this.#nowMs - this.#differsSinceMs >= patience) this.#propose(want)
+    if (mayPropose && this.#nowMs - this.#differsSinceMs >= timeoutMs) this.#propose(want)
   }
 
   /**
@@ -235,15 +235,15 @@ export class ViewChange {
     const mine = this.promised.proposer === mesh.self
     if (mine && this.#nowMs < this.#retryMs) return
     const want = this.#wanted
-    const patience = mine ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(want) * rankMs
-    if (this.#nowMs - this.#promisedMs < patience) this.fetched()
+    const timeoutMs = mine ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(want) * rankMs
+    if (this.#nowMs - this.#promisedMs < timeoutMs) this.fetched()
     else this.#propose(want)
   }
 
   #propose(members: readonly NodeId[]): void {
     const mesh = this.#mesh
-    if (members.length < mesh.options.minMembers || this.quorumWith(members).awaited.length > 0) {
-      this.tooFew = Math.min(members.length, mesh.options.minMembers - 1)
+    if (members.length < mesh.options.quorum || this.quorumWith(members).awaited.length > 0) {
+      this.tooFew = Math.min(members.length, mesh.options.quorum - 1)
       return
     }
     this.#attempts++
@@ -282,8 +282,8 @@ export class ViewChange {
       return (known?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
     return assessQuorum([{ id: self, name: options.name, view: view.id, roster }, ...others], {
-      minMembers: options.minMembers,
-      isHandedOver: view.members.length >= options.minMembers && view.members.every(staysInView),
+      quorum: options.quorum,
+      isHandedOver: view.members.length >= options.quorum && view.members.every(staysInView),
       isGone: (id) => detector.isGone(id, this.#nowMs),
       silentMs: (id) => detector.silentMs(id, this.#nowMs),
     })
@@ -336,7 +336,7 @@ export class ViewChange {
     const peer = this.#mesh.detector.get(from)
     if (peer && this.#nowMs < peer.excludedUntilMs && this.tooFew === undefined) return true
     const isJoining = !peer?.state.ready && !this.view.members.includes(from)
-    const recentMs = Math.max(this.#nowMs - this.#mesh.options.suspectMs, peer?.lateMs ?? this.#nowMs)
+    const recentMs = Math.max(this.#nowMs - this.#mesh.options.suspectTimeoutMs, peer?.lateMs ?? this.#nowMs)
     return this.view.members.some((id) => {
       const member = this.#mesh.detector.get(id)
       const isLate = member !== undefined && member.lateMs > recentMs
@@ -369,7 +369,7 @@ export class ViewChange {
     // Abandon the proposal if the members' answers show that there is no quorum after all. Unlike gossip, the answers
     // can reveal that absent nodes may have formed a later view.
     if (awaited.length > 0) {
-      this.tooFew = options.minMembers - 1
+      this.tooFew = options.quorum - 1
       this.#abandon(holdMs)
       return
     }
@@ -508,6 +508,7 @@ export class ViewChange {
       ready: isCaughtUp,
       expired: tombstones.expired(this.#mesh.detector, this.view.members, members, now.ms),
       horizon: orderedLog.horizon,
+      lossHorizon: orderedLog.lossHorizon,
       forgotten: tombstones.forgotten,
       ...this.#accepted,
     }

@@ -3,10 +3,10 @@
 // An observer follows one source, which is a member or another observer. It applies the commits of that source, and
 // forwards publishes to it. `Engine` calls this class as it would call `MeshLog`. Members never wait for an observer.
 // An observer shows only committed messages, with the same ids as the members, and refuses clients when it lags by more
-// than `--observer-lag`.
+// than `--max-observer-lag`.
 
 import { ClusterLog } from '../cluster/cluster-log.js'
-import { withoutClaim } from '../cluster/followers.js'
+import { withoutDedupKey } from '../cluster/followers.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import { lastSeqOf } from '../log/block.js'
@@ -19,12 +19,12 @@ import {
   isOfObserver,
   type KnownMember,
   knownMember,
+  type MemberHeartbeat,
   type ObserverMessage,
   type ObserverState,
   type Page,
   type PeerMessage,
   type Pong,
-  type Pulse,
   type SourceClocks,
 } from '../peer-messages.js'
 import { byName, flattenInfo, ownStatus } from '../status.js'
@@ -35,7 +35,7 @@ import { Forwards } from './forwards.js'
 /** After this observer stops following a node, it does not choose that node again for this long. */
 const avoidMs = 200
 /** The maximum number of members whose latest pulse (sign of life) an observer remembers. */
-const pulsesMax = 64
+const heartbeatCountersMax = 64
 /**
  * How often an observer reports its state to the node that it follows, and pings the other nodes that it could follow.
  * The followed node is pinged more often.
@@ -67,7 +67,10 @@ const pauseMs = 1000
  */
 export const collectedMax = 100
 
-const behind: Refusal = { code: 'not_ready', reason: 'this observer is more than --observer-lag behind the members' }
+const behind: Refusal = {
+  code: 'not_ready',
+  reason: 'this observer is more than --max-observer-lag behind the members',
+}
 
 /**
  * The log of an observer. It receives commits from one member or from another observer, and forwards publishes to that
@@ -104,7 +107,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   #collected = { commits: [] as Committed[], records: 0 }
 
   constructor(context: LogContext) {
-    super(context, 2 * context.options.suspectMs)
+    super(context, 2 * context.options.suspectTimeoutMs)
     const { ms, wall } = context.now
     this.#clocks = { clusterMs: wall, viewSinceMs: wall, latestMs: wall }
     this.#clocksMs = ms
@@ -131,8 +134,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     return { clusterMs: clusterMs + ageMs, latestMs: latestMs + ageMs, viewSinceMs }
   }
 
-  pulse(): Pulse {
-    return this.source.pulse ?? { member: this.self, counter: 0 }
+  memberHeartbeat(): MemberHeartbeat {
+    return this.source.memberHeartbeat ?? { member: this.self, counter: 0 }
   }
 
   get clockMs(): number {
@@ -151,11 +154,11 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * When to ping the followed node next. The interval is at most a tenth of `--observer-lag`, because each observer in
-   * a chain adds up to one interval to the measured lag.
+   * When to ping the followed node next. The interval is at most a tenth of `--max-observer-lag`, because each observer
+   * in a chain adds up to one interval to the measured lag.
    */
   get #nextPingMs(): number {
-    return this.#pingedMs + Math.min(this.options.heartbeatMs, this.options.observerLagMs / 10)
+    return this.#pingedMs + Math.min(this.options.heartbeatMs, this.options.maxObserverLagMs / 10)
   }
 
   get currentMs(): number {
@@ -167,7 +170,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   get rank(): number {
-    return this.behindMs > this.options.suspectMs ? 1 : 2 * this.viewMembers.length
+    return this.behindMs > this.options.suspectTimeoutMs ? 1 : 2 * this.viewMembers.length
   }
 
   get #ownState(): ObserverState {
@@ -185,10 +188,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
    * suspended.
    */
   override begin(now: Now): void {
-    const { retentionMs, observerLagMs } = this.options
+    const { retentionMs, maxObserverLagMs } = this.options
     const lostMs = Math.max(now.ms - this.now.ms, now.wall - this.now.wall)
     super.begin(now)
-    if (lostMs > Math.min(retentionMs + pauseMs, observerLagMs)) {
+    if (lostMs > Math.min(retentionMs + pauseMs, maxObserverLagMs)) {
       this.#completeMs = Number.NEGATIVE_INFINITY
       this.#leaveSource()
     }
@@ -196,7 +199,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   #checkLag(): void {
-    this.setUnavailable(this.isCaughtUp && this.behindMs > this.options.observerLagMs ? behind : undefined)
+    this.setUnavailable(this.isCaughtUp && this.behindMs > this.options.maxObserverLagMs ? behind : undefined)
   }
 
   /**
@@ -288,7 +291,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   /** Stages the records of a page. An observer that serves nobody commits them immediately. */
   #takePage(from: NodeId, page: Page): void {
-    const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutClaim) }))
+    const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutDedupKey) }))
     // Stop serving when staging is full, because only an observer that serves nobody may commit a part of its copy.
     if (this.staging.isFull) this.#completeMs = Number.NEGATIVE_INFINITY
     const isCommitting = !this.serves && !this.draining
@@ -347,7 +350,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     }
     this.receiver.streams.clear()
     this.receiver.done()
-    const isNews = this.source.hear(following.pulse, ms)
+    const isNews = this.source.hear(following.memberHeartbeat, ms)
     this.source.isComplete = true
     this.#clocks = following.clocks
     this.#clocksMs = ms
@@ -393,7 +396,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   #commit(message: Committed): void {
     const { ms } = this.now
-    const isNews = this.source.hear(message.pulse, ms)
+    const isNews = this.source.hear(message.memberHeartbeat, ms)
     if (!this.log.take(message, ms)) this.#follow()
     else if (isNews) this.followers.pass(message)
   }
@@ -430,10 +433,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
   status(now: Now): LogState {
     const { self, options, store, forwards, viewMembers, source, staging, serves: ready, refusals } = this
-    const own = { ...knownMember(self, options), ...ownStatus, ready, inView: false, ...this.info }
+    const own = { ...knownMember(self, options), ...ownStatus, ready, in_view: false, ...this.info }
     const behindMs = Math.round(now.ms - this.#completeMs)
-    const state = behindMs > options.suspectMs ? 'suspect' : 'alive'
-    const member = { ...ownStatus, self: false, ready: true, state, heardMs: behindMs } as const
+    const state = behindMs > options.suspectTimeoutMs ? 'suspect' : 'alive'
+    const member = { ...ownStatus, self: false, ready: true, state, heard_ms: behindMs } as const
     const others = viewMembers.map((known) => ({ ...known, ...member }))
     return {
       state: this.draining ? 'draining' : ready ? 'ready' : 'joining',
@@ -441,12 +444,12 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       members: [own, ...others].sort(byName),
       observer: {
         source: viewMembers.find(({ id }) => id === source.id)?.name ?? source.id ?? '',
-        isCaughtUp: source.isComplete,
-        ...(Number.isFinite(behindMs) && { behindMs }),
+        caught_up: source.isComplete,
+        ...(Number.isFinite(behindMs) && { behind_ms: behindMs }),
       },
       observers: this.allObservers.map(flattenInfo),
       ...(refusals.length > 0 && { refusals }),
-      ...(!ready && { catchUp: this.receiver.describe() }),
+      ...(!ready && { catch_up: this.receiver.describe() }),
       log: { kind: 'mesh' },
       counters: {},
       gauges: {
@@ -470,11 +473,11 @@ class FollowedSource {
   readonly #context: LogContext
   readonly candidates = new Map<NodeId, Candidate>()
   /** For each member, the highest counter seen in its pulses (numbered signs of life). */
-  readonly #pulses = new Map<NodeId, number>()
+  readonly #heartbeatCounters = new Map<NodeId, number>()
   id: NodeId | undefined
   /** True once the source has sent everything that this observer lacked at its last request. */
   isComplete = false
-  pulse: Pulse | undefined
+  memberHeartbeat: MemberHeartbeat | undefined
   /**
    * When the followed node last passed on a new sign of life from a member. Initially, it is when that node was chosen.
    */
@@ -485,7 +488,7 @@ class FollowedSource {
   }
 
   get nextMs(): number {
-    if (this.id) return this.#heardMs + this.#context.options.suspectMs
+    if (this.id) return this.#heardMs + this.#context.options.suspectTimeoutMs
     return Math.min(...[...this.candidates.values()].map(({ avoidUntilMs }) => avoidUntilMs))
   }
 
@@ -519,7 +522,7 @@ class FollowedSource {
   choose(nowMs: number): NodeId | undefined {
     const { options, random } = this.#context
     const rankOf = ({ rank, rankedMs }: Candidate): number =>
-      nowMs - rankedMs <= pingOthersMs + options.suspectMs ? rank : 0
+      nowMs - rankedMs <= pingOthersMs + options.suspectTimeoutMs ? rank : 0
     const able = [...this.candidates].filter(([, { avoidUntilMs }]) => avoidUntilMs <= nowMs)
     const top = Math.max(...able.map(([, candidate]) => rankOf(candidate)))
     const best = able.filter(([, candidate]) => rankOf(candidate) === top)
@@ -540,14 +543,14 @@ class FollowedSource {
    * Records a pulse (a member's numbered sign of life). Returns false if that pulse, or a later one, has arrived
    * before.
    */
-  hear(pulse: Pulse, nowMs: number): boolean {
-    const { member, counter } = pulse
-    if (counter <= (this.#pulses.get(member) ?? 0)) return false
-    this.#pulses.delete(member)
-    this.#pulses.set(member, counter)
-    const [oldest] = this.#pulses.keys()
-    if (this.#pulses.size > pulsesMax && oldest) this.#pulses.delete(oldest)
-    this.pulse = pulse
+  hear(memberHeartbeat: MemberHeartbeat, nowMs: number): boolean {
+    const { member, counter } = memberHeartbeat
+    if (counter <= (this.#heartbeatCounters.get(member) ?? 0)) return false
+    this.#heartbeatCounters.delete(member)
+    this.#heartbeatCounters.set(member, counter)
+    const [oldest] = this.#heartbeatCounters.keys()
+    if (this.#heartbeatCounters.size > heartbeatCountersMax && oldest) this.#heartbeatCounters.delete(oldest)
+    this.memberHeartbeat = memberHeartbeat
     this.#heardMs = nowMs
     return true
   }

@@ -4,7 +4,7 @@
 // `Engine` calls this file when a subscriber comes or goes, and several times a second. A user's lease is renewed for
 // as long as any node serves the user, and expires within a bounded time after that, even if that node dies.
 import type { Channel } from '../channels/channel.js'
-import { leaseDatabaseOf, leaseName, siblingName, splitPresenceName } from '../channels/names.js'
+import { leaseName, leaseTenantOf, siblingName, splitPresenceName } from '../channels/names.js'
 import { detachString } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
 import type { CoreOptions } from '../options.js'
@@ -22,18 +22,18 @@ const renewedBelow = 0.75
 export const recoveryMs = 1500
 
 /**
- * One user's visit to one presence room, with the subscribers that the visit has on this node. This node renews the
- * visit's lease.
+ * One user's session to one presence room, with the subscribers that the session has on this node. This node renews the
+ * session's lease.
  */
-interface Seat extends Writer {
+interface LocalSession extends Writer {
   readonly key: string
-  /** The database and the name of the channel that holds the visit's lease. */
-  readonly database: string
+  /** The tenant and the name of the channel that holds the session's lease. */
+  readonly tenant: string
   readonly name: string
   entry: string
   readonly subscribers: Set<Subscriber>
   /**
-   * The latest event that the lease does not reflect yet: a subscriber of the visit has polled or connected
+   * The latest event that the lease does not reflect yet: a subscriber of the session has polled or connected
    * (`asked`), or has disconnected (`closed`). `shortened` means that the shorter lease for a disconnect was sent, and
    * may need to be sent again.
    */
@@ -44,18 +44,18 @@ interface Seat extends Writer {
 
 /**
  * The leases that this node renews. A lease is a message with a time to live, on a channel of its own. It belongs to a
- * visit and not to a node or connection, so it needs no cleanup after a crash, and follows its client to another
+ * session and not to a node or connection, so it needs no cleanup after a crash, and follows its client to another
  * node. If several nodes write it, the last write in the total order counts.
  */
 export class Leases {
-  readonly #seats = new Map<string, Seat>()
-  readonly #bySubscriber = new WeakMap<Subscriber, readonly Seat[]>()
+  readonly #localSessions = new Map<string, LocalSession>()
+  readonly #bySubscriber = new WeakMap<Subscriber, readonly LocalSession[]>()
   #checkedMs = Number.POSITIVE_INFINITY
   #lastPause = { fromMs: 0, recoveredMs: Number.NEGATIVE_INFINITY }
 
   constructor(
     private readonly options: CoreOptions,
-    private readonly find: (database: string, name: string) => Channel | undefined,
+    private readonly find: (tenant: string, name: string) => Channel | undefined,
   ) {}
 
   /**
@@ -76,11 +76,11 @@ export class Leases {
   }
 
   /**
-   * True if a leave has ended the visit of this lease. Leaving is final, even if a renewal of the lease is ordered
+   * True if a leave has ended the session of this lease. Leaving is final, even if a renewal of the lease is ordered
    * after it.
    */
-  hasLeft({ database, name }: Pick<Channel, 'database' | 'name'>): boolean {
-    return (this.find(database, siblingName(name, 'left'))?.ring.length ?? 0) > 0
+  hasLeft({ tenant, name }: Pick<Channel, 'tenant' | 'name'>): boolean {
+    return (this.find(tenant, siblingName(name, 'left'))?.ring.length ?? 0) > 0
   }
 
   /**
@@ -89,8 +89,8 @@ export class Leases {
    * returns a message with that copy's content. Otherwise it returns `message` unchanged.
    */
   keepLaterCopy(message: NewMessage): NewMessage {
-    const { database, channel, tail } = message
-    const record = splitPresenceName(channel)[3] === 'copy' ? this.find(database, channel)?.ring.at(0) : undefined
+    const { tenant, channel, tail } = message
+    const record = splitPresenceName(channel)[3] === 'copy' ? this.find(tenant, channel)?.ring.at(0) : undefined
     const kept = record && readState(record, true)
     // Let the client's state through if it is at least as new as the stored copy, or if the copy was erased when the
     // user left. A returning user may restore any earlier state.
@@ -100,52 +100,52 @@ export class Leases {
 
   /**
    * Called when any node has written this presence lease, or the lease has expired. If this node serves the lease's
-   * visit, it schedules a new check of the lease.
+   * session, it schedules a new check of the lease.
    */
-  changed({ database, name }: Channel): void {
-    const seat = this.#seats.get(`${database}\0${name}`)
-    if (seat) seat.dueMs = 0
+  changed({ tenant, name }: Channel): void {
+    const localSession = this.#localSessions.get(`${tenant}\0${name}`)
+    if (localSession) localSession.dueMs = 0
   }
 
   /**
    * Returns how many of these room memberships are new, meaning that no unexpired lease exists for them and none is
    * about to be written.
    */
-  countJoins(database: string, memberships: readonly Membership[], nowMs: number): number {
+  countJoins(tenant: string, memberships: readonly Membership[], nowMs: number): number {
     return memberships.filter((membership) => {
-      const lease = this.find(leaseDatabaseOf(database), leaseName(membership))
+      const lease = this.find(leaseTenantOf(tenant), leaseName(membership))
       return (lease?.ring.at(0)?.expiresMs ?? lease?.reservedUntilMs ?? 0) <= nowMs
     }).length
   }
 
   /** Records that a subscriber is now a member of the rooms in its poll, and of no others. */
-  hold({ subscriber, database, memberships = [] }: Poll): void {
+  hold({ subscriber, tenant, memberships = [] }: Poll): void {
     this.release(subscriber, true)
     if (memberships.length === 0) return
-    const seats = memberships.map((membership) => this.#openSeat(leaseDatabaseOf(database), membership))
-    this.#bySubscriber.set(subscriber, seats)
-    for (const seat of seats) {
-      seat.subscribers.add(subscriber)
-      this.#note(seat, 'asked')
+    const localSessions = memberships.map((membership) => this.#openLocalSession(leaseTenantOf(tenant), membership))
+    this.#bySubscriber.set(subscriber, localSessions)
+    for (const localSession of localSessions) {
+      localSession.subscribers.add(subscriber)
+      this.#note(localSession, 'asked')
     }
   }
 
-  #openSeat(database: string, membership: Membership): Seat {
+  #openLocalSession(tenant: string, membership: Membership): LocalSession {
     const { entry } = membership
-    const key = detachString(`${database}\0${leaseName(membership)}`)
-    const seat = this.#seats.get(key) ?? {
+    const key = detachString(`${tenant}\0${leaseName(membership)}`)
+    const localSession = this.#localSessions.get(key) ?? {
       key,
-      database: key.slice(0, database.length),
-      name: key.slice(database.length + 1),
+      tenant: key.slice(0, tenant.length),
+      name: key.slice(tenant.length + 1),
       entry,
       subscribers: new Set<Subscriber>(),
       news: undefined,
       dueMs: 0,
       isWriting: false,
     }
-    seat.entry = entry
-    this.#seats.set(key, seat)
-    return seat
+    localSession.entry = entry
+    this.#localSessions.set(key, localSession)
+    return localSession
   }
 
   /**
@@ -153,17 +153,17 @@ export class Leases {
    * false if this node is sending the client to another node.
    */
   release(subscriber: Subscriber, hasLeft: boolean): void {
-    const seats = this.#seats.size > 0 ? this.#bySubscriber.get(subscriber) : undefined
-    if (!seats) return
+    const localSessions = this.#localSessions.size > 0 ? this.#bySubscriber.get(subscriber) : undefined
+    if (!localSessions) return
     this.#bySubscriber.delete(subscriber)
-    for (const seat of seats) {
-      if (seat.subscribers.delete(subscriber) && hasLeft) this.#note(seat, 'closed')
+    for (const localSession of localSessions) {
+      if (localSession.subscribers.delete(subscriber) && hasLeft) this.#note(localSession, 'closed')
     }
   }
 
-  #note(seat: Seat, news: Seat['news']): void {
-    seat.news = news
-    seat.dueMs = 0
+  #note(localSession: LocalSession, news: LocalSession['news']): void {
+    localSession.news = news
+    localSession.dueMs = 0
   }
 
   /** Writes the leases that are due. It is called several times a second while the node is ready. */
@@ -171,41 +171,42 @@ export class Leases {
     if (nowMs - this.#checkedMs > recoveryMs)
       this.#lastPause = { fromMs: this.#checkedMs, recoveredMs: nowMs + recoveryMs }
     this.#checkedMs = nowMs
-    for (const seat of this.#seats.values()) if (seat.dueMs <= nowMs && !seat.isWriting) this.#check(seat, nowMs, out)
+    for (const localSession of this.#localSessions.values())
+      if (localSession.dueMs <= nowMs && !localSession.isWriting) this.#check(localSession, nowMs, out)
   }
 
-  #check(seat: Seat, nowMs: number, out: OwnPublishes): void {
+  #check(localSession: LocalSession, nowMs: number, out: OwnPublishes): void {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
-    const { database, name, subscribers } = seat
-    const news = seat.news === 'shortened' && seat.hasFailed ? 'closed' : seat.news
+    const { tenant, name, subscribers } = localSession
+    const news = localSession.news === 'shortened' && localSession.hasFailed ? 'closed' : localSession.news
     // Remove the subscribers whose polls have been answered. Unlike a disconnect, an answered poll causes no `cancel`
     // input that would remove it.
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
-    const lease = this.find(database, name)?.ring.at(0)
+    const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
     const write = (ttlMs: number): void =>
-      out.add(seat, { database, channel: name, head: '', tail: seat.entry, ttlMs: Math.ceil(ttlMs) })
-    seat.news = undefined
+      out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
+    localSession.news = undefined
     if (this.mayBeOutdated(nowMs)) {
-      if (subscribers.size === 0) this.#seats.delete(seat.key)
-    } else if (this.hasLeft(seat)) {
-      // A leave has ended the visit, although a proxy may still hold its connection open. Overwrite its lease with one
-      // that expires immediately. After a network split, the old lease could otherwise outlast the record that says the
-      // visit has ended.
+      if (subscribers.size === 0) this.#localSessions.delete(localSession.key)
+    } else if (this.hasLeft(localSession)) {
+      // A leave has ended the session, although a proxy may still hold its connection open. Overwrite its lease with
+      // one that expires immediately. After a network split, the old lease could otherwise outlast the record that says
+      // the session has ended.
       if (leftMs > 0) write(1)
-      this.#seats.delete(seat.key)
+      this.#localSessions.delete(localSession.key)
     } else if (subscribers.size > 0 || news === 'asked') {
       const ttlMs = presenceTimeoutMs - this.#requestAgeMs(nowMs)
-      seat.dueMs = nowMs + leftMs - ttlMs * renewedBelow
+      localSession.dueMs = nowMs + leftMs - ttlMs * renewedBelow
       // Rewrite the lease immediately if the user's entry has changed, for instance because a new token carries
       // different `info`. Other members should not have to wait for the next renewal to see it.
-      if (news === 'asked' && lease?.tail !== seat.entry) seat.dueMs = nowMs
-      if (seat.dueMs <= nowMs) write(ttlMs)
+      if (news === 'asked' && lease?.tail !== localSession.entry) localSession.dueMs = nowMs
+      if (localSession.dueMs <= nowMs) write(ttlMs)
     } else if (news === 'closed' && leftMs > presenceGraceMs) {
-      // A disconnect shortens the lease to the grace period instead of ending it. If the visit is still connected to
+      // A disconnect shortens the lease to the grace period instead of ending it. If the session is still connected to
       // another node, that node renews it.
       write(presenceGraceMs)
-      seat.news = 'shortened'
-    } else this.#seats.delete(seat.key)
+      localSession.news = 'shortened'
+    } else this.#localSessions.delete(localSession.key)
   }
 }

@@ -5,9 +5,9 @@ import type { Identity } from '../access/authenticator.js'
 import type { HttpOptions } from '../limits.js'
 
 interface Sender {
-  readonly database: string
+  readonly tenant: string
   readonly identity: Identity
-  readonly payer: string
+  readonly principal: string
 }
 
 /**
@@ -23,31 +23,31 @@ export class Inbound {
 
   /**
    * Returns a function that the caller uses to report how many bytes it currently buffers for this sender. That
-   * function throws BusError if the bytes exceed the sender's quota. Quotas are per database, but per address for a
-   * client without a token subject, because such a client could name any database. `stop` is called if the sender has
+   * function throws BusError if the bytes exceed the sender's quota. Quotas are per tenant, but per address for a
+   * client without a token user, because such a client could name any tenant. `stop` is called if the sender has
    * to give way to another, and must release the bytes.
    */
-  openAccount({ database, identity, payer }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
-    const group = identity.subject === undefined ? `\0${payer}` : database
+  openAccount({ tenant, identity, principal }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
+    const group = identity.user === undefined ? `\0${principal}` : tenant
     const quota = this.#quota
     let held = 0
     return (bytes) => {
-      if (bytes > held && !this.#admits(group, bytes - held, payer))
+      if (bytes > held && !this.#admits(group, bytes - held, principal))
         throw new BusError('overloaded', `too many bodies are being received; ${shareHint}`, { limit: 'inbound_bytes' })
-      quota.add(group, bytes - held, payer)
+      quota.add(group, bytes - held, principal)
       held = bytes
-      if (bytes > 0) quota.holdings.hold(payer, stop)
-      else quota.holdings.release(payer, stop)
+      if (bytes > 0) quota.holdings.hold(principal, stop)
+      else quota.holdings.release(principal, stop)
       for (const stopOther of quota.takeBack()) stopOther(new BusError(displaced.code, displaced.reason, displaced))
     }
   }
 
-  #admits(group: string, bytes: number, payer: string): boolean {
+  #admits(group: string, bytes: number, principal: string): boolean {
     const quota = this.#quota
-    const { batchBytes, headerBytes } = this.options
+    const { maxBatchBytes, maxHeaderBytes } = this.options
     // One request of the largest allowed size must always fit, even if it exceeds the sender's share.
-    if (quota.used + bytes <= quota.max && quota.usedBy(group) + bytes <= batchBytes + headerBytes) return true
-    return quota.admits(group, bytes, payer)
+    if (quota.used + bytes <= quota.max && quota.usedBy(group) + bytes <= maxBatchBytes + maxHeaderBytes) return true
+    return quota.admits(group, bytes, principal)
   }
 }
 

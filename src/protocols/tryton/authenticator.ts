@@ -17,7 +17,7 @@ import { type Credentials, readCredentials, type SessionQuestion, Trytond } from
 
 /** The node's options for checking Tryton sessions. Times are in seconds; `src/config` describes each option. */
 export interface TrytondOptions {
-  readonly authCache: number
+  readonly authCacheTtl: number
   readonly authTimeout: number
   readonly maxSessionChecks: number
 }
@@ -58,7 +58,7 @@ export class TrytondAuthenticator implements Authenticator {
     private readonly isTls: boolean,
     private readonly report: (report: Report) => void,
   ) {
-    this.validMs = options.authCache * 1000
+    this.validMs = options.authCacheTtl * 1000
     this.#trytond = new Trytond(url)
     this.#sessions = new SessionCheck(this.#trytond)
     this.#queue = new FairQueue(options.maxSessionChecks, checksMax)
@@ -66,13 +66,13 @@ export class TrytondAuthenticator implements Authenticator {
   }
 
   admit(caller: AuthRequest): Identity | Promise<Identity> {
-    const { database, right } = caller
+    const { tenant: database, permission } = caller
     const headers = withOwnCookies(caller, this.isTls)
-    if (right === 'admin') throw tokenNeeded()
+    if (permission === 'admin') throw tokenNeeded()
     const credentials = readCredentials(headers)
     // Refuse a database name with a slash, because it would change the path of our request to trytond.
     if (!credentials || database.includes('/')) throw this.#unauthorized(caller)
-    if (right !== 'subscribe' && right !== 'connect')
+    if (permission !== 'subscribe' && permission !== 'connect')
       throw new BusError('forbidden', 'a session of trytond may only read')
     const question = { database, credentials, address: caller.clientAddress, host: headers.host }
     const key = createCacheKey(question)
@@ -111,10 +111,10 @@ export class TrytondAuthenticator implements Authenticator {
   async #awaitVerdict(check: Promise<SessionVerdict>, session: Credentials, caller: AuthRequest): Promise<Identity> {
     const verdict = await check.catch((error) => {
       if (error instanceof BusError) throw error
-      this.#outage.failed(caller.database, error)
+      this.#outage.failed(caller.tenant, error)
       throw new BusError('auth_unavailable', 'trytond cannot be asked about this session')
     })
-    this.#outage.answered(caller.database)
+    this.#outage.answered(caller.tenant)
     if (verdict === 'invalid') this.#adviseOnProxy(caller)
     return this.#identityFor(verdict, session, caller)
   }
@@ -134,7 +134,7 @@ export class TrytondAuthenticator implements Authenticator {
 
   #identityFor(verdict: SessionVerdict, { user }: Credentials, caller: AuthRequest): Identity {
     if (verdict === 'invalid') throw this.#unauthorized(caller)
-    return createIdentity(caller.database, user)
+    return createIdentity(caller.tenant, user)
   }
 
   #unauthorized({ path, headers }: AuthRequest): BusError {
@@ -163,7 +163,7 @@ const createCacheKey = ({ database, credentials, address }: SessionQuestion): st
 const createIdentity = (database: string, user: number): Identity => {
   const own = `user:${user}`
   const reads: Identity['reads'] = (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own]
-  return { reads, publisher: String(user), payer: `${database}\0${user}` }
+  return { reads, publisher: String(user), principal: `${database}\0${user}` }
 }
 
 /** Reports the start and the end of an outage of trytond once each, however many clients are affected. */

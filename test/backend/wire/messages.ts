@@ -1,7 +1,7 @@
 import fc, { type Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
 import {
-  type Claim,
+  type DedupKey,
   type LogEnd,
   Piece,
   type Position,
@@ -41,15 +41,15 @@ const roster = fc.record({
 
 const info = fc.record({
   version: fc.string({ maxLength: 20 }),
-  uptimeSeconds: count,
+  uptime_seconds: count,
   subscribers: count,
   polls: count,
-  room: count,
+  capacity: count,
   processes: count,
   weight: count,
-  publishedPerSecond: count,
-  deliveredPerSecond: count,
-  catchUp: fc.string({ maxLength: 20 }),
+  published_per_second: count,
+  delivered_per_second: count,
+  catch_up: fc.string({ maxLength: 20 }),
   settings: fc.array(small, { maxLength: 16 }),
   removed: ids,
 })
@@ -81,7 +81,7 @@ const content = fc.uint8Array({ maxLength: 300 }).map((bytes) => Buffer.from(byt
 
 const message = fc.record(
   {
-    database: name,
+    tenant: name,
     channel: name,
     head: content,
     tail: content,
@@ -89,15 +89,15 @@ const message = fc.record(
     ttlMs: fc.nat(86_400_000),
     batchRemaining: fc.nat(999),
   },
-  { requiredKeys: ['database', 'channel', 'head', 'tail'] },
+  { requiredKeys: ['tenant', 'channel', 'head', 'tail'] },
 )
 
 /** A record has no claim, a key, a new producer, or the claim of the record before. */
-const claim = fc.record(
-  { subject: text, key: name, digest: fc.nat(2 ** 31 - 1), settled: small, keyCheckedUpTo: small, holdMs: small },
-  { requiredKeys: ['subject', 'key'] },
+const dedupKey = fc.record(
+  { user: text, key: name, digest: fc.nat(2 ** 31 - 1), ackedBelow: small, keyCheckedUpTo: small, holdMs: small },
+  { requiredKeys: ['user', 'key'] },
 )
-const claiming = fc.oneof(fc.constantFrom('none' as const, 'same' as const), claim)
+const withDedupKey = fc.oneof(fc.constantFrom('none' as const, 'same' as const), dedupKey)
 
 /** The channels and payloads of a block of several messages, or none. */
 const further = fc.array(fc.tuple(name, content.filter(Boolean)), { maxLength: 3 })
@@ -105,20 +105,20 @@ const further = fc.array(fc.tuple(name, content.filter(Boolean)), { maxLength: 3
 /** Blocks with rising times and numbers without a hole. */
 const records = (first: number): Arbitrary<StampedBlock[]> =>
   fc
-    .array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), claiming, fc.nat(2), further), { maxLength: 8 })
+    .array(fc.tuple(message, fc.integer({ min: 1, max: 2 ** 40 }), withDedupKey, fc.nat(2), further), { maxLength: 8 })
     .map((list) => {
       let time = 0
       let number = 0
       let seq = first
-      let claim: Claim | undefined
-      return list.map(([some, step, claiming, distance, further]) => {
+      let dedupKey: DedupKey | undefined
+      return list.map(([some, step, withDedupKey, distance, further]) => {
         time += step
         number += distance
-        if (claiming !== 'same') claim = claiming === 'none' ? undefined : claiming
-        const numbering = claim && claim.digest === undefined && { number, ...(distance === 2 && { since: 1 }) }
-        const record = { ...some, seq: seq++, time, ...(claim && { claim }), ...numbering }
+        if (withDedupKey !== 'same') dedupKey = withDedupKey === 'none' ? undefined : withDedupKey
+        const numbering = dedupKey && dedupKey.digest === undefined && { number, ...(distance === 2 && { since: 1 }) }
+        const record = { ...some, seq: seq++, time, ...(dedupKey && { dedupKey }), ...numbering }
         const [[channel] = [], ...rest] = further
-        if (!channel || rest.length === 0 || claim?.digest !== undefined || distance === 2) return record
+        if (!channel || rest.length === 0 || dedupKey?.digest !== undefined || distance === 2) return record
         seq += rest.length
         time += rest.length
         number += rest.length
@@ -133,7 +133,7 @@ const position: Arbitrary<Position> = fc
 
 const run = position.map(({ origins, seqs }) => sharePosition(origins, seqs))
 
-const copies = (after: number): Arbitrary<StampedBlock[]> =>
+const replicas = (after: number): Arbitrary<StampedBlock[]> =>
   fc
     .tuple(
       records(0),
@@ -153,7 +153,7 @@ const copies = (after: number): Arbitrary<StampedBlock[]> =>
       })
     })
 
-const floor: Arbitrary<Floor> = fc.record({ database: name, channel: name, seq: count })
+const floor: Arbitrary<Floor> = fc.record({ tenant: name, channel: name, seq: count })
 
 const part = small.chain((after) =>
   fc.record({
@@ -164,7 +164,7 @@ const part = small.chain((after) =>
     time: fc.constant(2 ** 50),
     lost: count,
     floors: fc.array(floor, { maxLength: 3 }),
-    records: copies(after),
+    records: replicas(after),
   }),
 )
 
@@ -174,7 +174,7 @@ const direct: readonly Arbitrary<Direct>[] = [
     fc.record({
       type: fc.constant('batch'),
       view: viewId,
-      row: fc.array(count, { maxLength: 5 }),
+      ackVector: fc.array(count, { maxLength: 5 }),
       first: fc.constant(first),
       records: records(first),
     }),
@@ -193,6 +193,7 @@ const direct: readonly Arbitrary<Direct>[] = [
       ready: fc.boolean(),
       expired: reaches,
       horizon: count,
+      lossHorizon: count,
       forgotten: reaches,
       accepted: viewId,
       roster,
@@ -213,6 +214,7 @@ const direct: readonly Arbitrary<Direct>[] = [
       ready: fc.boolean(),
       forget: reaches,
       horizon: count,
+      lossHorizon: count,
       returned: reaches,
       roster,
       closed: fc.array(fc.record({ origin: id, seq: count, view: viewId }), { maxLength: 3 }),

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { Channels, upkeepLimits } from '../../../src/core/channels/channels.js'
+import { Channels, maintenanceLimits } from '../../../src/core/channels/channels.js'
 import {
   joinNames,
   joinPresenceName,
-  leaseDatabaseOf,
+  leaseTenantOf,
   type PresenceKind,
   patternName,
 } from '../../../src/core/channels/names.js'
@@ -44,7 +44,7 @@ t.test('an evicted message keeps its key, but not its channels', (t) => {
   const [entry] = origin.append(message(names, 1, { key: 'k', digest: 'd' }), 1, 1, 0)
   orderedLog.advance(entry)
   channels.keep([entry], 0)
-  t.ok(entry.isHolder)
+  t.ok(entry.isDedupRecord)
   t.equal(entry.channel.length, 1)
   t.end()
 })
@@ -69,20 +69,20 @@ t.test('a repeat gets its own id although the clock has jumped between two messa
   const orderedLog = new OrderedLog()
   const origin = orderedLog.add(nodeId(1))
   const channels = new Channels(orderedLog, coreDefaults)
-  const claim = { subject: '', key: 'producer', settled: 0 }
+  const dedupKey = { user: '', key: 'producer', ackedBelow: 0 }
   const [id] = [10, 5000].map((time, number) => {
-    const [entry] = origin.append(message('a', number, { claim, number }), number + 1, time, 0)
+    const [entry] = origin.append(message('a', number, { dedupKey, number }), number + 1, time, 0)
     orderedLog.advance(entry)
     entry.positionSource = orderedLog.positionSourceOf(entry)
     channels.keep([entry], 0)
     return formatId(entry)
   })
-  t.equal(channels.claims.find(message('a', 0, { claim, number: 0 }), 0)?.id, id)
+  t.equal(channels.dedupKeys.find(message('a', 0, { dedupKey, number: 0 }), 0)?.id, id)
   t.end()
 })
 
-t.test('a channel is reserved once, and its first payer pays for as long as it exists', (t) => {
-  const store = new TestStore({ channelsMax: 1, publishTimeoutMs: 100 })
+t.test('a channel is reserved once, and its first principal pays for as long as it exists', (t) => {
+  const store = new TestStore({ maxChannels: 1, publishTimeoutMs: 100 })
   const { memory } = store.usage
   store.reserve(['a'], 'ann')
   store.nowMs += 100
@@ -101,37 +101,37 @@ t.test('an unused channel is kept until its publish times out, and an unused pat
   t.strictSame(store.names, [patternName('*')])
   store.sweep(60_000)
   t.strictSame(store.names, [])
-  t.strictSame([store.usage.holdings.payers, store.usage.upkeep.payers], [[], []])
+  t.strictSame([store.usage.holdings.principals, store.usage.maintenance.principals], [[], []])
   t.end()
 })
 
 t.test('the limits on upkeep apply to patterns and leases, but not to channels or trusted clients', (t) => {
-  const store = new TestStore({ channelsMax: 0 })
+  const store = new TestStore({ maxChannels: 0 })
   const presence = (kind: PresenceKind, count: number) => times(count, (i) => joinPresenceName(`${i}`, 'ann', '', kind))
   const patterns = (count: number) => times(count, (i) => patternName(`${i}:*`))
-  const leases = leaseDatabaseOf('main')
-  t.equal(store.reserve(patterns(upkeepLimits.count + 1), 'ann'), 'budget')
-  t.equal(store.reserve(presence('lease', upkeepLimits.count + 1), 'ann', leases), 'budget')
-  t.equal(store.reserve(times(upkeepLimits.withStates + 1, String), 'ann'), 'channels')
-  t.equal(store.reserve(patterns(upkeepLimits.count + 1)), 'channels')
+  const leases = leaseTenantOf('main')
+  t.equal(store.reserve(patterns(maintenanceLimits.count + 1), 'ann'), 'user_quota')
+  t.equal(store.reserve(presence('lease', maintenanceLimits.count + 1), 'ann', leases), 'user_quota')
+  t.equal(store.reserve(times(maintenanceLimits.withStates + 1, String), 'ann'), 'channels')
+  t.equal(store.reserve(patterns(maintenanceLimits.count + 1)), 'channels')
   t.end()
 })
 
 t.test('only patterns and leases count as upkeep, and only patterns can be taken back', (t) => {
   const store = new TestStore()
-  const { upkeep, holdings } = store.usage
+  const { maintenance, holdings } = store.usage
   store.reserve(['a'], 'ann')
-  store.reserve([joinPresenceName('room', 'ann', '', 'lease')], 'ann', leaseDatabaseOf('main'))
+  store.reserve([joinPresenceName('room', 'ann', '', 'lease')], 'ann', leaseTenantOf('main'))
   store.reserve(['a*', 'b*', 'c*'].map(patternName), 'ann')
-  t.strictSame([upkeep.get('ann')?.size, holdings.get('ann')?.size], [4, 3])
+  t.strictSame([maintenance.get('ann')?.size, holdings.get('ann')?.size], [4, 3])
   t.end()
 })
 
 t.test('new patterns must not overlap too many earlier ones, wherever they sort among them', (t) => {
   const store = new TestStore()
-  const overlapping = times(upkeepLimits.overlappingPatterns, (i) => patternName(`a*${i}`))
+  const overlapping = times(maintenanceLimits.overlappingPatterns, (i) => patternName(`a*${i}`))
   t.equal(store.reserve([...overlapping, patternName('z*')], 'ann'), undefined)
-  t.equal(store.reserve([patternName('ab*')], 'ann'), 'budget')
+  t.equal(store.reserve([patternName('ab*')], 'ann'), 'user_quota')
   t.end()
 })
 
@@ -206,10 +206,10 @@ t.test('a message or a floor from another node wakes the subscribers of its chan
   store.add(blockOn(['a', 'a', 'b1', 'unread']))
   t.strictSame(takeWoken(), ['a', pattern])
   t.strictSame(takeWoken(), [])
-  channels.raise(origin, { database: 'main', channel: 'b', seq: 3 }, 0)
+  channels.raise(origin, { tenant: 'main', channel: 'b', seq: 3 }, 0)
   t.strictSame(takeWoken(), ['b', pattern])
-  channels.raise(origin, { database: 'main', channel: 'b1', seq: 4 }, 0)
-  channels.raise(origin, { database: 'main', channel: 'a', seq: 1 }, 0)
+  channels.raise(origin, { tenant: 'main', channel: 'b1', seq: 4 }, 0)
+  channels.raise(origin, { tenant: 'main', channel: 'a', seq: 1 }, 0)
   t.strictSame([store.floorOf(pattern), origin.highestFloor, channels.size], [4, 4, 4])
   t.end()
 })
@@ -249,7 +249,7 @@ t.test('a late run takes its place among newer messages, and keeps its own publi
 t.test('a run that arrives after its retention time is evicted immediately, and only once', (t) => {
   const store = new TestStore({ retentionCount: 2 })
   store.nowMs = 5000
-  store.add(blockOn(['a', 'a', 'a']), { bornMs: 0 })
+  store.add(blockOn(['a', 'a', 'a']), { acceptedAtMs: 0 })
   t.strictSame([store.timesIn('a'), store.floorOf('a'), store.channels.count], [[], 3, 0])
   t.end()
 })
@@ -285,7 +285,7 @@ t.test('an exception during an eviction is reported, frees the message, and give
     orderedLog.records.onFailure = (each) => failures.push(each)
     store.wait('elsewhere')
     store.add(message('a', 1, evictedUpTo === 0 ? { key: 'k' } : {}))
-    store.add(message('b', 2), { bornMs: 500 })
+    store.add(message('b', 2), { acceptedAtMs: 500 })
     origin.evictedUpTo = evictedUpTo
     channels.floorListener = {
       raised: () => {
@@ -296,7 +296,7 @@ t.test('an exception during an eviction is reported, frees the message, and give
     t.strictSame(failures, [error])
     t.equal(origin.evictedUpTo, Math.max(1, evictedUpTo))
     t.equal(channels.takeDirty()[0]?.name, 'elsewhere')
-    t.strictSame([channels.count, orderedLog.records.count, usage.budgets.keys.holders], [1, 1, 0])
+    t.strictSame([channels.count, orderedLog.records.count, usage.budgets.keys.dedupRecords], [1, 1, 0])
     t.equal(usage.eviction.channels.amount, costs.account + costs.channel + 1, 'only the other channel is charged')
   }
   t.end()
@@ -318,11 +318,11 @@ t.test('a replaced value leaves a floor, unless cursors that lack it get a gap a
   const { origin, other } = store
   const untilMs = 9000
   const names = ['marked', 'own', 'copy']
-  store.add(message('marked', 0, { lasting: { untilMs } }))
+  store.add(message('marked', 0, { lastValue: { untilMs } }))
   origin.evictedUpTo = 1
-  store.add(message('own', 0, { lasting: { untilMs } }))
-  store.add(message('copy', 0, { lasting: { untilMs, original: { origin: other, seq: 1, time: 1 } } }))
-  for (const name of names) store.add(message(name, 1, { lasting: { untilMs } }))
+  store.add(message('own', 0, { lastValue: { untilMs } }))
+  store.add(message('copy', 0, { lastValue: { untilMs, original: { origin: other, seq: 1, time: 1 } } }))
+  for (const name of names) store.add(message(name, 1, { lastValue: { untilMs } }))
   t.strictSame(
     names.map((name) => store.floorOf(name)),
     [undefined, 2, undefined],
@@ -333,12 +333,14 @@ t.test('a replaced value leaves a floor, unless cursors that lack it get a gap a
 t.test('a copy that replaces its original never lowers the floor for all channels', (t) => {
   const store = new TestStore()
   const { origin, other } = store
-  for (const name of ['a', 'b']) store.add(message(name, 0, { lasting: { untilMs: 9000 } }))
+  for (const name of ['a', 'b']) store.add(message(name, 0, { lastValue: { untilMs: 9000 } }))
   for (const [name, seq] of [
     ['b', 2],
     ['a', 1],
   ] as const)
-    store.add(message(name, 0, { lasting: { untilMs: 9000, original: { origin, seq, time: seq } } }), { origin: other })
+    store.add(message(name, 0, { lastValue: { untilMs: 9000, original: { origin, seq, time: seq } } }), {
+      origin: other,
+    })
   t.equal(origin.evictedUpTo, 2)
   t.end()
 })
@@ -355,7 +357,7 @@ t.test('a discarded log loses its records and keys over several steps, and leave
     t.equal(orderedLog.records.count, 7)
     if (isBounded) for (let i = 0; i < 4; i++) store.sweep()
     else channels.removeForgotten(false)
-    t.strictSame([orderedLog.records.count, channels.count, usage.budgets.keys.holders], [0, 0, 0])
+    t.strictSame([orderedLog.records.count, channels.count, usage.budgets.keys.dedupRecords], [0, 0, 0])
     t.strictSame([channels.forgetting.size, store.floorOf('a')], [0, undefined])
     for (let i = 0; i < 2; i++) store.sweep()
     t.strictSame(store.names, [])

@@ -12,17 +12,17 @@ test('a message published on one node is read on every other, in one order', (t)
   const waiting = two.poll('now', ['a'], { waitMs: 60_000 })
   const publisher = one.publish(message('a', 1))
   one.listen()
-  t.match(one.outcomes.get(publisher), { ok: true, copies: 2, duplicates: [false] })
+  t.match(one.outcomes.get(publisher), { ok: true, replicas: 2, duplicates: [false] })
   site.pass(100)
-  const answer = two.answers.get(waiting)
-  t.strictSame(answer && textsOf(answer), [1])
+  const delivery = two.deliveries.get(waiting)
+  t.strictSame(delivery && textsOf(delivery), [1])
   two.publish([message('a', 2), message('b', 3), message('a', 4)])
   two.listen()
   one.listen()
   t.strictSame(one.texts(['a', 'b']), [1, 2, 3, 4])
   const outcome = one.outcomes.get(publisher)
   const id = outcome?.ok ? outcome.ids[0] : ''
-  t.equal(answer?.cursor, id)
+  t.equal(delivery?.cursor, id)
   const next = one.ask({ cursor: id ?? '' }, ['a'], { limit: 1 })
   t.strictSame(next && textsOf(next), [2])
   t.strictSame(
@@ -42,7 +42,7 @@ test('unacknowledgedBytes limits publishes that wait for a stream, and they time
   const engine = new Engine({ options, random: () => 0.5, now, Log: JetStreamLog })
   engine.step({ type: 'log', event: { type: 'connected' } }, now)
   const publish = () =>
-    engine.step({ type: 'publish', publisher: {}, messages: [first], ack: 'all', minCopies: 1 }, now)
+    engine.step({ type: 'publish', publisher: {}, messages: [first], ack: 'all', minReplicas: 1 }, now)
   t.match([publish(), publish()], [{ length: 1, 0: { request: { type: 'open' } } }, { length: 0 }])
   t.equal(engine.status(now).gauges.unacknowledged_bytes, 2 * sizeOf(first))
   t.match(publish(), [{ outcome: { ok: false, code: 'overloaded', limit: 'unacknowledged_bytes' } }])
@@ -52,13 +52,13 @@ test('unacknowledgedBytes limits publishes that wait for a stream, and they time
   t.end()
 })
 
-test('a heartbeat of a stream names a place in its own database', (t) => {
+test('a heartbeat of a stream names a place in its own tenant', (t) => {
   const site = new SimulatedCluster()
   const node = site.start('one')
-  node.publish([message('a', 1, { database: 'other' })])
+  node.publish([message('a', 1, { tenant: 'other' })])
   node.listen()
   const subscriber = node.poll('now', ['a'], { isStream: true, waitMs: 1000 })
-  const other = node.poll('now', ['a'], { isStream: true, waitMs: 1000, database: 'other' })
+  const other = node.poll('now', ['a'], { isStream: true, waitMs: 1000, tenant: 'other' })
   node.listen()
   node.hear({ type: 'refreshCursors', subscribers: [subscriber, other] })
   t.strictSame(
@@ -75,9 +75,9 @@ test('a heartbeat of a stream names a place in its own database', (t) => {
 
 test('a client that leaves before the stream is open does not cancel its publish', (t) => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const client = node.poll('now', ['a'], { waitMs: 1000 })
-  node.hear({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minCopies: 1 })
+  node.hear({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minReplicas: 1 })
   node.hear({ type: 'cancel', subscriber: client })
   node.listen()
   t.match(node.outcomes.get(client), { ok: true })
@@ -85,15 +85,15 @@ test('a client that leaves before the stream is open does not cancel its publish
   t.end()
 })
 
-/** A node whose first publish and poll wait for the stream of a new database. */
+/** A node whose first publish and poll wait for the stream of a new tenant. */
 const waitForStream = () => {
   const site = new SimulatedCluster()
-  const node = site.seat('one')
+  const node = site.simulatedNode('one')
   const publisher = node.publish(message('a', 1))
   const subscriber = node.poll('earliest', ['a'], { waitMs: 60_000 })
   const failToOpen = (): void => {
     node.line.events.length = 0
-    node.hear({ type: 'log', event: { type: 'open_failed', database: 'main', reason: 'no room' } })
+    node.hear({ type: 'log', event: { type: 'open_failed', tenant: 'main', reason: 'no capacity' } })
     node.hear({ type: 'tick' })
   }
   return { site, node, publisher, subscriber, failToOpen }
@@ -104,7 +104,7 @@ test('requests for a new stream outlast its first failure', (t) => {
   failToOpen()
   site.pass(500)
   t.match(node.outcomes.get(publisher), { ok: true })
-  t.equal(node.answers.get(subscriber)?.messages.length, 1)
+  t.equal(node.deliveries.get(subscriber)?.messages.length, 1)
   t.end()
 })
 
@@ -112,7 +112,10 @@ test('requests for a new stream are refused with the reason of its second failur
   const { node, publisher, subscriber, failToOpen } = waitForStream()
   failToOpen()
   failToOpen()
-  t.match([node.outcomes.get(publisher), node.refusals.get(subscriber)], [{ reason: /no room/ }, { reason: /no room/ }])
+  t.match(
+    [node.outcomes.get(publisher), node.refusals.get(subscriber)],
+    [{ reason: /no capacity/ }, { reason: /no capacity/ }],
+  )
   t.end()
 })
 
@@ -143,7 +146,7 @@ test('a reading from a replica that lacks the last message skips nothing', (t) =
   while (two.line.events[0]?.type !== 'reading') two.listen(1)
   two.line.events[0] = { ...two.line.events[0], pending: 0 }
   two.listen()
-  t.match(two.answers.get(subscriber), { messages: [{ channel: 'a' }], gap: undefined })
+  t.match(two.deliveries.get(subscriber), { messages: [{ channel: 'a' }], gap: undefined })
   t.equal(two.engine.status(two.now).counters.stream_holes, 0)
   t.end()
 })

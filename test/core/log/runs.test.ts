@@ -13,14 +13,14 @@ const range = (from: number, end: number): number[] => Array.from({ length: end 
 const batch = (from: number, end: number, more?: MessageFields) => range(from, end).map((n) => message('a', n, more))
 
 const produce = (from: number, end: number) => {
-  const claim = { subject: '', key: 'producer', settled: from }
-  return range(from, end).map((number) => message('a', number, { claim, number }))
+  const dedupKey = { user: '', key: 'producer', ackedBelow: from }
+  return range(from, end).map((number) => message('a', number, { dedupKey, number }))
 }
 
 const codeOf = (outcome: Outcome | undefined) => (outcome?.ok ? 'ok' : outcome?.code)
 const idsOf = (outcome: Outcome | undefined) => (outcome?.ok ? outcome.ids : missing())
 const read = (node: SimulatedNode, from: From = 'earliest', limit = 1000) =>
-  node.answers.get(node.poll(from, ['a'], { limit })) ?? missing()
+  node.deliveries.get(node.poll(from, ['a'], { limit })) ?? missing()
 
 const join = (net: SimulatedNetwork, member: SimulatedNode): SimulatedNode => {
   const joiner = net.add('joiner', { founder: false })
@@ -41,9 +41,9 @@ const plant = <Target extends object>(t: Test, target: Target, name: keyof Targe
   t.teardown(() => Object.assign(target, { [name]: original }))
 }
 
-test('the limits on channels and lasting values count every message of a block', (t) => {
+test('the limits on channels and last values count every message of a block', (t) => {
   const publish = (prefix: string, count: number) => {
-    const node = new SingleNode({ channelsMax: 100, channelRetention: ['value*=newest:1d'] })
+    const node = new SingleNode({ maxChannels: 100, channelRetention: ['value*=newest:1d'] })
     return node.publish([message('a', 0), ...range(0, count).map((n) => message(`${prefix}${n}`, n))])?.ok
   }
   t.equal(publish('plain', 70), true)
@@ -54,14 +54,14 @@ test('the limits on channels and lasting values count every message of a block',
 })
 
 test('the limit on revocations counts every message of a block', (t) => {
-  const node = new SingleNode({ memoryBytes: 100 / revocationLimits.perByte })
-  const ban = (n: number) => toMessage({ kind: 'ban', database: 'main', subject: `${n}`, atMs: 1, untilMs: 2 })
+  const node = new SingleNode({ maxMemory: 100 / revocationLimits.perByte })
+  const ban = (n: number) => toMessage({ kind: 'ban', tenant: 'main', user: `${n}`, atMs: 1, untilMs: 2 })
   t.equal(codeOf(node.publish(range(0, 101).map(ban))), 'bad_request')
   t.equal(codeOf(node.publish(range(0, 100).map(ban))), 'ok')
   t.end()
 })
 
-test('a batch from a node that has not yet heard of a lasting value replaces it, and is kept whole', (t) => {
+test('a batch from a node that has not yet heard of a last value replaces it, and is kept whole', (t) => {
   const net = new SimulatedNetwork()
   const [old = missing()] = net.start(['old'], { channelRetention: ['a=newest:1d'] })
   const withoutRule = join(net, old)
@@ -181,8 +181,8 @@ for (const [where, plantBug] of Object.entries(bugsOnTheWayIn))
     plantBug(t)
     t.equal(codeOf(node.publish(produce(0, 5))), 'internal')
     t.equal(codeOf(node.publish(produce(0, 5))), 'ok')
-    const { answer, texts } = node.poll({ cursor }, ['a'])
-    t.equal(answer?.gap?.reason, 'evicted')
+    const { delivery, texts } = node.poll({ cursor }, ['a'])
+    t.equal(delivery?.gap?.reason, 'evicted')
     t.strictSame(texts, range(0, 5))
     t.strictSame(node.engine.audit(), [])
     t.end()
@@ -206,9 +206,9 @@ test('a run that throws when it is copied gives a gap up to its last record', (t
   const ids = idsOf(a.outcomes.get(a.publish(batch(0, 5))))
   a.publish(batch(5, 8))
   plant(t, Entry.prototype, 'copy')
-  const answer = read(join(net, a), { cursor: ids[3] ?? missing() })
-  t.equal(answer.gap?.reason, 'evicted')
-  t.strictSame(textsOf(answer), range(5, 8))
+  const delivery = read(join(net, a), { cursor: ids[3] ?? missing() })
+  t.equal(delivery.gap?.reason, 'evicted')
+  t.strictSame(textsOf(delivery), range(5, 8))
   t.end()
 })
 

@@ -23,10 +23,10 @@ const record = (net: SimulatedNetwork, seq: number, aheadMs = 0): StampedBlock =
   time: (net.now.wall + aheadMs) * ticksPerMs + seq,
 })
 
-const batch = (node: SimulatedNode, records: readonly StampedBlock[], row: readonly number[]): RecordBatch => {
+const batch = (node: SimulatedNode, records: readonly StampedBlock[], ackVector: readonly number[]): RecordBatch => {
   const [ballot, proposer] = node.engine.status(node.net.now).view.id.split('.')
   const id = { ballot: Number(ballot), proposer: (proposer ?? '') as typeof view.proposer }
-  return { type: 'batch', view: id, row, first: records[0]?.seq ?? 1, records }
+  return { type: 'batch', view: id, ackVector, first: records[0]?.seq ?? 1, records }
 }
 
 test('a frame that breaks the rules is taken not at all, and costs the link', (t) => {
@@ -132,6 +132,7 @@ test('view changes that are not the sender’s to make', (t) => {
     ready: true,
     forget: [],
     horizon: 0,
+    lossHorizon: 0,
     returned: [],
     ends: [],
     closed: [],
@@ -152,6 +153,7 @@ test('view changes that are not the sender’s to make', (t) => {
     ready: true,
     expired: [],
     horizon: 0,
+    lossHorizon: 0,
     forgotten: [],
     accepted: id,
     roster,
@@ -250,7 +252,7 @@ test('an acknowledgement that arrives late does not take back a newer one', (t) 
   net.lose = (from) => from === b
   net.step(a, { type: 'received', from: b.id, message: batch(a, [], [0, 0, 0]) })
   net.pass(500)
-  t.match(a.outcomes.get(publisher), { ok: true, copies: 3 })
+  t.match(a.outcomes.get(publisher), { ok: true, replicas: 3 })
   t.end()
 })
 

@@ -17,8 +17,8 @@ const read = (
   cursor: string,
   channels = ['a'],
 ): { texts: unknown[]; cursor: string; gap: string | undefined } => {
-  const answer = node.answers.get(node.poll({ cursor }, channels))
-  return { texts: answer ? textsOf(answer) : [], cursor: answer?.cursor ?? '', gap: answer?.gap?.reason }
+  const delivery = node.deliveries.get(node.poll({ cursor }, channels))
+  return { texts: delivery ? textsOf(delivery) : [], cursor: delivery?.cursor ?? '', gap: delivery?.gap?.reason }
 }
 
 test('three nodes: published on one, read on another, the same order and ids on all', (t) => {
@@ -28,13 +28,13 @@ test('three nodes: published on one, read on another, the same order and ids on 
   const publishers = [a, b, c, a, b, c].map((node, i) => node.publish(message('a', i)))
   net.pass(20)
   const outcomes = publishers.map((publisher, i) => net.nodes[i % 3]?.outcomes.get(publisher))
-  t.ok(outcomes.every((outcome) => outcome?.ok && outcome.copies === 3))
-  t.ok(b.answers.get(waiting)?.messages.length)
+  t.ok(outcomes.every((outcome) => outcome?.ok && outcome.replicas === 3))
+  t.ok(b.deliveries.get(waiting)?.messages.length)
   t.equal(a.texts().length, 6)
   t.strictSame(b.texts(), a.texts())
   t.strictSame(c.texts(), a.texts())
   const ids = (node: SimulatedNode): string[] =>
-    node.answers.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
+    node.deliveries.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
   t.strictSame(ids(a), ids(b))
   const published = outcomes.map((outcome) => (outcome?.ok ? outcome.ids[0] : ''))
   t.strictSame([...published].sort(), [...ids(c)].sort(), 'a publisher is given the id that subscribers see')
@@ -52,14 +52,14 @@ test('after a kill nothing acknowledged is lost, and the others continue at once
   const next = b.publish(message('a', 2))
   net.until(() => b.outcomes.has(next))
   compare(t, net.ms - killedMs, '<', 500, 'within half a second of virtual time')
-  t.match(b.outcomes.get(next), { ok: true, copies: 2 })
+  t.match(b.outcomes.get(next), { ok: true, replicas: 2 })
   net.pass(5)
   t.strictSame(b.texts(), [1, 2])
   t.strictSame(c.texts(), [1, 2])
   net.kill(b)
   const alone = c.publish(message('a', 3))
   net.until(() => c.outcomes.has(alone))
-  t.match(c.outcomes.get(alone), { ok: true, copies: 1 })
+  t.match(c.outcomes.get(alone), { ok: true, replicas: 1 })
   t.strictSame(c.texts(), [1, 2, 3])
   t.strictSame(broken(net), [])
   t.end()
@@ -74,7 +74,7 @@ test('a node that joins late answers every cursor that others gave', (t) => {
     node.publish(message(i % 3 ? 'a' : 'b', i))
     if (i % 10) continue
     net.pass(5)
-    cursors.push(a.answers.get(a.poll('now', ['a']))?.cursor ?? '')
+    cursors.push(a.deliveries.get(a.poll('now', ['a']))?.cursor ?? '')
   }
   net.pass(20)
   const c = net.add('c', { founder: false })
@@ -90,7 +90,7 @@ test('a node that joins late answers every cursor that others gave', (t) => {
 test('a new node knows what was evicted before it joined', (t) => {
   const net = new SimulatedNetwork()
   const [a] = net.start(['a', 'b'], { retentionCount: 5 }) as [SimulatedNode, SimulatedNode]
-  const start = a.answers.get(a.poll('now', ['a']))?.cursor ?? ''
+  const start = a.deliveries.get(a.poll('now', ['a']))?.cursor ?? ''
   for (let i = 0; i < 20; i++) a.publish(message('a', i))
   net.pass(20)
   const c = net.add('c', { founder: false, retentionCount: 5 })
@@ -106,7 +106,7 @@ test('after a split, each side gets the other’s messages once, marked as late'
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 'before'))
   net.pass(10)
-  const { cursor } = read(a, a.answers.get(a.poll('earliest', ['x']))?.cursor ?? '')
+  const { cursor } = read(a, a.deliveries.get(a.poll('earliest', ['x']))?.cursor ?? '')
   net.cut(a, b)
   net.until(() => a.view === 'a' && b.view === 'b')
   a.publish(message('a', 'left'))
@@ -120,7 +120,7 @@ test('after a split, each side gets the other’s messages once, marked as late'
   net.until(() => a.view === 'ab' && b.view === 'ab')
   t.strictSame(a.texts(), ['before', 'left', 'right'])
   t.strictSame(b.texts(), a.texts())
-  const late = b.answers.get(b.poll({ cursor: right.cursor }, ['a']))
+  const late = b.deliveries.get(b.poll({ cursor: right.cursor }, ['a']))
   t.strictSame(late && textsOf(late), ['left'])
   t.equal(late?.messages[0]?.late, true)
   t.strictSame(read(a, late?.cursor ?? '').texts, [])
@@ -131,7 +131,10 @@ test('after a split, each side gets the other’s messages once, marked as late'
 
 test('an unconfirmed publish has an unknown outcome, and a retry delivers it once', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { publishTimeoutMs: 500, suspectMs: 3000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { publishTimeoutMs: 500, suspectTimeoutMs: 3000 }) as [
+    SimulatedNode,
+    SimulatedNode,
+  ]
   net.cut(a, b)
   const key = { key: 'k', digest: 'd' }
   const publisher = a.publish(message('a', 1, key))
@@ -186,7 +189,7 @@ test('unacknowledgedBytes and queueMax limit unconfirmed messages', (t) => {
 })
 
 for (const limit of ['unacknowledged_bytes', 'publish_queue'])
-  test(`small publishes of one user leave room in ${limit} for the others`, (t) => {
+  test(`small publishes of one user leave capacity in ${limit} for the others`, (t) => {
     const net = new SimulatedNetwork()
     const options = limit === 'publish_queue' ? { queueMax: 100 } : { unacknowledgedBytes: 100_000 }
     const [a, b, c] = net.start(['a', 'b', 'c'], options) as [SimulatedNode, SimulatedNode, SimulatedNode]
@@ -194,7 +197,7 @@ for (const limit of ['unacknowledged_bytes', 'publish_queue'])
     net.kill(c)
     net.until(() => a.state === 'frozen' || b.state === 'frozen')
     const frozen = a.state === 'frozen' ? a : b
-    const publish = (payer: string) => frozen.outcomes.get(frozen.publish(message('a', 1), { payer }))
+    const publish = (principal: string) => frozen.outcomes.get(frozen.publish(message('a', 1), { principal }))
     for (let i = 0; i < 1000; i++) publish('eve')
     t.match(publish('eve'), { limit })
     t.equal(publish('bo'), undefined)
@@ -203,7 +206,7 @@ for (const limit of ['unacknowledged_bytes', 'publish_queue'])
 
 test('unconfirmed messages cannot bring more channels than the memory holds', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { memoryBytes: 100_000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
   const publishers = Array.from({ length: 500 }, (_, i) => a.publish(message(`c${i}`, i)))
   t.match(a.outcomes.get(publishers.at(-1) ?? {}), { ok: false, limit: 'memory' })
@@ -214,13 +217,13 @@ test('unconfirmed messages cannot bring more channels than the memory holds', (t
 
 test('unconfirmed messages without a new channel or key reserve no memory', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { memoryBytes: 100_000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 0))
   net.until(() => a.texts().length === 1)
   net.cut(a, b)
   for (let i = 0; i < 500; i++) a.publish(message('a', i))
   net.pass(100)
-  const publisher = a.publish(message('new', 1, { database: 'other', key: 'k', digest: '' }))
+  const publisher = a.publish(message('new', 1, { tenant: 'other', key: 'k', digest: '' }))
   net.until(() => a.outcomes.has(publisher))
   t.match(a.outcomes.get(publisher), { ok: true })
   t.end()
@@ -250,13 +253,13 @@ test('a publish during a view change waits for the view, as many as queueMax', (
 test('min copies: refused when the view is too small, unknown when it shrinks meanwhile', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  const refused = a.publish(message('a', 1), { minCopies: 4 })
-  t.match(a.outcomes.get(refused), { ok: false, code: 'too_few_copies', unknown: false })
+  const refused = a.publish(message('a', 1), { minReplicas: 4 })
+  t.match(a.outcomes.get(refused), { ok: false, code: 'too_few_replicas', unknown: false })
   net.lose = (_, to) => to === c
-  const doubtful = a.publish(message('a', 2), { minCopies: 3 })
+  const doubtful = a.publish(message('a', 2), { minReplicas: 3 })
   net.kill(c)
   net.until(() => a.outcomes.has(doubtful))
-  t.match(a.outcomes.get(doubtful), { ok: false, code: 'too_few_copies', unknown: true })
+  t.match(a.outcomes.get(doubtful), { ok: false, code: 'too_few_replicas', unknown: true })
   net.until(() => b.view === 'ab')
   t.strictSame(b.texts(), [2], 'it was delivered all the same')
   t.end()
@@ -266,7 +269,7 @@ test('ack local is answered at once', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   const publisher = a.publish(message('a', 1), { ack: 'local' })
-  t.match(a.outcomes.get(publisher), { ok: true, copies: 1 })
+  t.match(a.outcomes.get(publisher), { ok: true, replicas: 1 })
   net.pass(10)
   t.strictSame(b.texts(), [1])
   const outcome = a.outcomes.get(publisher)
@@ -295,7 +298,7 @@ test('a node that leaves confirms messages until the others have a view without 
   const ms = net.ms
   const publisher = a.publish(message('a', 1))
   net.pass(10)
-  t.match([a.outcomes.get(publisher), a.view, c.engine.hasLeft], [{ ok: true, copies: 3 }, 'abc', false])
+  t.match([a.outcomes.get(publisher), a.view, c.engine.hasLeft], [{ ok: true, replicas: 3 }, 'abc', false])
   net.until(() => a.view === 'ab' && b.view === 'ab')
   compare(t, net.ms - ms, '<', 600, 'long before it could be suspected')
   net.pass(50)
@@ -321,10 +324,10 @@ test('a restart is a new life: the old one is replaced, and has no part in views
 
 test('dead origins are forgotten when no cursor can need them', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs: 1000, observerLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { retentionMs: 1000, maxObserverLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 1))
   net.pass(10)
-  const { cursor } = read(a, a.answers.get(a.poll('earliest', ['x']))?.cursor ?? '')
+  const { cursor } = read(a, a.deliveries.get(a.poll('earliest', ['x']))?.cursor ?? '')
   net.kill(b)
   net.pass(30_000)
   t.match(read(a, cursor).cursor, b.id, 'not before a later message: observers need it to read the new cursors')
@@ -334,12 +337,12 @@ test('dead origins are forgotten when no cursor can need them', (t) => {
   net.pass(1500)
   a.publish(message('a', 2))
   net.pass(10)
-  const answer = a.answers.get(a.poll('earliest', ['a']))
-  t.notMatch(answer?.cursor, b.id)
+  const delivery = a.deliveries.get(a.poll('earliest', ['a']))
+  t.notMatch(delivery?.cursor, b.id)
   t.match(cursor, b.id)
   t.strictSame(
     read(a, cursor),
-    { texts: [2], cursor: answer?.cursor, gap: undefined },
+    { texts: [2], cursor: delivery?.cursor, gap: undefined },
     'and cursors that name them still work',
   )
   t.strictSame(broken(net), [])
@@ -425,9 +428,9 @@ test('a lagging node reports no gap to a subscriber that comes from a faster one
   net.until(() => c.engine.ready)
   c.publish(message('a', 1))
   net.pass(10)
-  const { cursor } = read(c, c.answers.get(c.poll('earliest', ['a']))?.cursor ?? '')
+  const { cursor } = read(c, c.deliveries.get(c.poll('earliest', ['a']))?.cursor ?? '')
   t.match(read(a, cursor), { gap: undefined, texts: { length: 0 } })
   net.pass(6000)
-  t.match(read(a, cursor), { gap: 'unknown_origin' }, 'but if it stays unknown')
+  t.match(read(a, cursor), { gap: 'unknown_cursor' }, 'but if it stays unknown')
   t.end()
 })

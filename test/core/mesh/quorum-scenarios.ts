@@ -1,4 +1,4 @@
-// Two faults at once under `--min-members` (rule R11). Each scenario returns what went wrong, or undefined.
+// Two faults at once under `--quorum` (rule R11). Each scenario returns what went wrong, or undefined.
 import { coreDefaults } from '../../../src/core/options.js'
 import { noInfo } from '../../../src/core/status.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -7,13 +7,13 @@ import { read, type Scenario, tipOf } from './scenarios.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 
-const majority = { minMembers: 2 }
-const noticeMs = coreDefaults.suspectMs + 1500
+const majority = { quorum: 2 }
+const noticeMs = coreDefaults.suspectTimeoutMs + 1500
 
 /** Starts a new incarnation that reaches all running nodes except `cutOff`. */
-const restart = (old: SimulatedNode, minMembers = 2, cutOff?: SimulatedNode): SimulatedNode => {
+const restart = (old: SimulatedNode, quorum = 2, cutOff?: SimulatedNode): SimulatedNode => {
   const { net } = old
-  const node = net.add(old.name, { minMembers, founder: false })
+  const node = net.add(old.name, { quorum, founder: false })
   if (cutOff) net.cut(node, cutOff)
   for (const other of net.nodes) net.link(node, other)
   return node
@@ -61,7 +61,13 @@ export const holderDiesToo: Scenario = () => {
     net.until(() => c.engine.ready)
     const first = read(c, cursor)
     if (!first.gap) return 'an acknowledged message is lost without a gap'
+    if (first.gap !== 'data_lost') return `the gap has the reason ${first.gap}`
     if (read(c, first.cursor).gap) return 'the gap is reported twice'
+    const newcomer = net.add('d', { ...majority, founder: false })
+    for (const other of net.nodes) net.link(newcomer, other)
+    net.until(() => newcomer.engine.ready)
+    const { gap } = read(newcomer, cursor)
+    if (gap !== 'data_lost') return `a node that joins later gives the reason ${gap}`
   }
   return undefined
 }
@@ -78,7 +84,9 @@ export const separateFoundersMeet: Scenario = () => {
   const waiting = newB.poll({ cursor: tipOf(newB) }, ['quiet'], { waitMs: 60_000 })
   for (const other of [newB, newC]) net.mend(a, other)
   net.until(() => newB.view === 'abc')
-  return newB.answers.get(waiting)?.gap ? undefined : 'late messages may follow, but a waiting subscriber gets no gap'
+  return newB.deliveries.get(waiting)?.gap
+    ? undefined
+    : 'late messages may follow, but a waiting subscriber gets no gap'
 }
 
 /** Two clusters of the same size meet, so that neither steps out to copy the other. */
@@ -118,21 +126,21 @@ export const plannedRestartWhileOneIsDown: Scenario = () => {
 export const evenClustersRecover: Scenario = () => {
   for (const names of ['ab', 'abcd']) {
     const net = new SimulatedNetwork()
-    const minMembers = names.length / 2 + 1
-    const nodes = net.start([...names], { minMembers })
+    const quorum = names.length / 2 + 1
+    const nodes = net.start([...names], { quorum })
     const [survivor, crashed] = [nodes.at(-1), nodes[0]] as [SimulatedNode, SimulatedNode]
     const cursor = tipOf(survivor)
-    for (const node of nodes.slice(0, minMembers - 1)) net.kill(node)
+    for (const node of nodes.slice(0, quorum - 1)) net.kill(node)
     net.pass(1000)
-    const node = restart(crashed, minMembers)
+    const node = restart(crashed, quorum)
     net.pass(10_000)
-    if (!node.engine.ready) return `${minMembers} of ${names.length}: ${node.status.unready}`
-    if (read(node, cursor).gap) return `${minMembers} of ${names.length} reports a needless gap`
+    if (!node.engine.ready) return `${quorum} of ${names.length}: ${node.status.unready}`
+    if (read(node, cursor).gap) return `${quorum} of ${names.length} reports a needless gap`
   }
   return undefined
 }
 
-export const removalKeepsMinMembers: Scenario = () => {
+export const removalKeepsQuorum: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
   const cursor = tipOf(a)
@@ -175,7 +183,7 @@ export const droppedRecordMeetsOldView: Scenario = () => {
   net.until(() => net.nodes.every((node) => node.view === 'abc'))
   net.pass(1000)
   const ids = net.nodes.map((node) =>
-    node.answers
+    node.deliveries
       .get(node.poll('earliest', ['a']))
       ?.messages.map(({ id }) => id)
       .join(),

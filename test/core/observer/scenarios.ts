@@ -6,7 +6,7 @@ import { read, type Scenario, tipOf } from '../mesh/scenarios.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 
-const { observerLagMs, suspectMs } = coreDefaults
+const { maxObserverLagMs, suspectTimeoutMs } = coreDefaults
 
 const isolate = (net: SimulatedNetwork, node: SimulatedNode, others: readonly SimulatedNode[]): void => {
   for (const other of others) net.cut(node, other)
@@ -26,7 +26,7 @@ export const sourceIsCutOff: Scenario = () => {
     const publishers = [observer.publish(message('a', 1)), observer.publish(message('a', 2, { key: 'k', digest: 'd' }))]
     net.pass(10)
     if (!isReached) net.cut(source, observer)
-    net.pass(2 * suspectMs + 1000)
+    net.pass(2 * suspectTimeoutMs + 1000)
     if (sourceOf(observer) === source.name) return 'it stays on the smaller side'
     const told = publishers.map((publisher) => observer.outcomes.get(publisher))
     if (!told.every((outcome) => outcome && (outcome.ok || outcome.unknown))) return `it says ${JSON.stringify(told)}`
@@ -48,7 +48,7 @@ export const observersLoseMembers: Scenario = () => {
   net.pass(5000)
   if (!chain.every(({ engine }) => engine.ready)) return 'they are not ready'
   net.cut(member, first)
-  net.pass(observerLagMs + 300)
+  net.pass(maxObserverLagMs + 300)
   for (let seconds = 0; seconds < 20; seconds++, net.pass(1000))
     for (const { engine, name } of chain) if (engine.ready) return `${name} is ready and deaf`
   net.mend(member, first)
@@ -64,7 +64,7 @@ export const linkIsSlow: Scenario = () => {
   net.pass(1000)
   const sinceMs = net.ms
   net.delay = (_, to) => (to === observer ? 2 * (net.ms - sinceMs) : 0)
-  net.pass(1.5 * observerLagMs + 500)
+  net.pass(1.5 * maxObserverLagMs + 500)
   return observer.engine.ready ? 'it is ready, and far behind' : undefined
 }
 
@@ -104,9 +104,9 @@ export const restartBeforeFirstCursorMoves: Scenario = () => {
     cursors.map((cursor) => ({ node, subscriber: node.poll({ cursor }, ['a'], { waitMs: 30_000 }) })),
   )
   net.pass(1500)
-  const answers = polls.map(({ node, subscriber }) => node.answers.get(subscriber))
-  if (!answers.every((answer) => answer?.gap)) return 'a message is missing without a gap'
-  const cursor = answers[0]?.cursor ?? ''
+  const deliveries = polls.map(({ node, subscriber }) => node.deliveries.get(subscriber))
+  if (!deliveries.every((delivery) => delivery?.gap)) return 'a message is missing without a gap'
+  const cursor = deliveries[0]?.cursor ?? ''
   if (read(again, cursor).gap) return 'the gap is reported twice'
   net.kill(again)
   net.pass(10_000)
@@ -129,9 +129,9 @@ export const cursorVisitsOldObserver: Scenario = () => {
   const [again] = net.start(['a']) as Three
   again.publish(message('a', 'new'))
   for (const node of [again, observer, again, again]) {
-    const answer = node.answers.get(node.poll({ cursor }, ['a']))
-    if (answer?.gap) return undefined
-    cursor = answer?.cursor ?? ''
+    const delivery = node.deliveries.get(node.poll({ cursor }, ['a']))
+    if (delivery?.gap) return undefined
+    cursor = delivery?.cursor ?? ''
     net.pass(1000)
   }
   return 'a message is missing without a gap'
@@ -151,7 +151,7 @@ export const observerMissesRestart: Scenario = () => {
   net.pass(100)
   net.link(a, net.add('b', { ...options, founder: false }))
   for (; observer.engine.ready; net.pass(100)) if (read(observer, tipOf(a)).gap) return 'a gap where nothing is missing'
-  net.pass(2 * observerLagMs)
+  net.pass(2 * maxObserverLagMs)
   return tipOf(a).includes(b.id) ? 'the dead node is never forgotten' : undefined
 }
 
@@ -170,7 +170,7 @@ export const observerMissesQuietRestart: Scenario = () => {
   return undefined
 }
 
-const majority = { minMembers: 2 }
+const majority = { quorum: 2 }
 
 export const memberIsCutOff: Scenario = () => {
   const net = new SimulatedNetwork()
@@ -180,18 +180,20 @@ export const memberIsCutOff: Scenario = () => {
   net.offer(observer, b)
   isolate(net, c, [a, b])
   const alone = [c.publish(message('a', 'alone')), c.publish(message('a', 'local'), { ack: 'local' })]
-  net.pass(suspectMs + 1500)
+  net.pass(suspectTimeoutMs + 1500)
   a.publish(message('a', 'majority'))
   net.pass(1000)
-  if (!/--min-members/.test(JSON.stringify(c.reports)) || c.engine.ready) return 'it is ready alone'
+  if (!/--quorum/.test(JSON.stringify(c.reports)) || c.engine.ready) return 'it is ready alone'
   if (observer.texts().length !== 1) return 'its observer stays with it'
   const cursor = tipOf(a)
   for (const other of [a, b]) net.mend(c, other)
   net.until(() => c.engine.ready)
   net.pass(1000)
   if (alone.some((publisher) => c.outcomes.get(publisher)?.ok !== false)) return 'it has acknowledged alone'
-  const after = [a, b, c, observer].map((node) => node.answers.get(node.poll({ cursor }, ['a'])))
-  return after.every((answer) => answer && !answer.gap && answer.messages.length === 0) ? undefined : 'late, or a gap'
+  const after = [a, b, c, observer].map((node) => node.deliveries.get(node.poll({ cursor }, ['a'])))
+  return after.every((delivery) => delivery && !delivery.gap && delivery.messages.length === 0)
+    ? undefined
+    : 'late, or a gap'
 }
 
 /** A member returns with a record that is dropped. Of the others, only one has delivered a later message so far. */
@@ -201,14 +203,14 @@ export const memberReturnsDuringPublish: Scenario = () => {
   const [a, b, c] = members as Three
   isolate(net, c, [a, b])
   c.publish(message('a', 'alone'))
-  net.pass(suspectMs + 1500)
+  net.pass(suspectTimeoutMs + 1500)
   net.lose = (from, to, sent) => from === b && to === a && sent.type === 'batch'
   a.publish(message('a', 'majority'))
   net.until(() => b.texts().length === 1)
   for (const other of [a, b]) net.mend(c, other)
   net.until(() => members.every(({ view }) => view === 'abc'))
   net.pass(100)
-  const ids = members.map((node) => node.answers.get(node.poll('earliest', ['a']))?.messages[0]?.id)
+  const ids = members.map((node) => node.deliveries.get(node.poll('earliest', ['a']))?.messages[0]?.id)
   return ids.every((id) => id && id === ids[0]) ? undefined : `one message has the ids ${ids.join(', ')}`
 }
 
@@ -217,7 +219,7 @@ export const emptyNodeCompletesMajority: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
   isolate(net, c, [a, b])
-  net.pass(suspectMs + 1500)
+  net.pass(suspectTimeoutMs + 1500)
   // b acknowledges a message that a holds, and cannot commit before its own.
   net.lose = (from, to, sent) => from === b && to === a && sent.type === 'batch' && sent.records.length === 0
   a.publish(message('a', 'first'))
@@ -245,6 +247,6 @@ export const sourceFallsSilent: Scenario = () => {
   const source = members.find(({ name }) => name === observer.status.observer?.source)
   net.lose = (from, to, { type }) => from === source && to === observer && type !== 'pong'
   source?.publish(message('a', 'later'))
-  net.pass(2 * coreDefaults.suspectMs)
+  net.pass(2 * coreDefaults.suspectTimeoutMs)
   return observer.texts().join() === 'later' ? undefined : 'the observer stays with its silent source'
 }

@@ -1,4 +1,4 @@
-import { joinPresenceName, leaseDatabaseOf } from '../../../src/core/channels/names.js'
+import { joinPresenceName, leaseTenantOf } from '../../../src/core/channels/names.js'
 import type { Owned } from '../../../src/core/log/record.js'
 import type { Membership, Subscriber } from '../../../src/core/step.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -17,12 +17,12 @@ export const listOf = (
   node: SingleNode,
   channel = room,
 ): { count: number; members?: { id: string; state?: object }[]; joined?: string[] } | undefined => {
-  const tail = node.poll({ last: 1 }, [channel], { waitMs: 0 }).answer?.messages[0]?.tail
+  const tail = node.poll({ last: 1 }, [channel], { waitMs: 0 }).delivery?.messages[0]?.tail
   return tail === undefined ? undefined : JSON.parse(`{${tail}`)
 }
 
 export const record = (channel: string, tail: string): Owned => ({
-  database: leaseDatabaseOf('main'),
+  tenant: leaseTenantOf('main'),
   channel,
   head: '',
   tail,
@@ -32,12 +32,12 @@ export const record = (channel: string, tail: string): Owned => ({
 export const stateOf = (id: string, state: object, channel = room): Owned =>
   record(joinPresenceName(channel, id, '', 'update'), JSON.stringify(state))
 
-export const leaveOf = (id: string, visit: string, channel = room): Owned =>
-  record(joinPresenceName(channel, id, visit, 'left'), 'left')
+export const leaveOf = (id: string, presenceSession: string, channel = room): Owned =>
+  record(joinPresenceName(channel, id, presenceSession, 'left'), 'left')
 
-/** Opens a stream of Ann in this visit. */
-export const openTab = (node: SingleNode, visit: string): Subscriber =>
-  node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), visit }] }).subscriber
+/** Opens a stream of Ann in this presence session. */
+export const openTab = (node: SingleNode, presenceSession: string): Subscriber =>
+  node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), presenceSession }] }).subscriber
 
 /** Returns the lowest count of members during this time. */
 export const leastDuring = (node: SingleNode, ms: number): number => {
@@ -86,8 +86,8 @@ export const roomIsQuiet: Scenario = () => {
 
 export const otherMessagesPass: Scenario = () => {
   const [node] = withAnn({ retentionBytes: 5000 })
-  // Each of these databases holds less than the leases do, so that the leases would be the first to give way.
-  for (let i = 0; i < 50; i++) node.publish(message('a', 0, { database: `d${i}` }))
+  // Each of these tenants holds less than the leases do, so that the leases would be the first to give way.
+  for (let i = 0; i < 50; i++) node.publish(message('a', 0, { tenant: `d${i}` }))
   return stays(node, 3000)
 }
 
@@ -244,7 +244,7 @@ const clusterWithAnn = () => {
   let hasLeft = false
   const watch = (ms: number): string | undefined => {
     for (const endMs = net.ms + ms; net.ms < endMs; net.pass(50))
-      hasLeft ||= a.answers.get(a.poll('now', [room]))?.messages[0]?.tail.includes('"count":0') === true
+      hasLeft ||= a.deliveries.get(a.poll('now', [room]))?.messages[0]?.tail.includes('"count":0') === true
     return hasLeft ? 'Ann leaves' : undefined
   }
   return { net, a, b, c, subscriber, enterAt, watch }
@@ -272,7 +272,7 @@ export const reloadDuringFailure: Scenario = () => {
 /** The list is published again, because subscribers may have had another one, from the other side of a split. */
 export const viewChanges: Scenario = () => {
   const { net, a, b } = clusterWithAnn()
-  const newest = () => a.answers.get(a.poll('now', [room]))?.messages[0]?.tail
+  const newest = () => a.deliveries.get(a.poll('now', [room]))?.messages[0]?.tail
   net.suspend(b)
   net.pass(8000)
   return newest()?.endsWith('"joined":[],"left":[]}') ? undefined : `the list is not repeated: ${newest()}`
@@ -289,6 +289,6 @@ export const founderRestarts: Scenario = () => {
   const a = net.add('a')
   a.poll('now', [room], { isStream: true, memberships: [membership('bob')] })
   net.pass(1900)
-  const lists = a.answers.get(a.poll({ last: 1 }, [room]))?.messages ?? []
+  const lists = a.deliveries.get(a.poll({ last: 1 }, [room]))?.messages ?? []
   return lists.some(({ tail }) => !tail.includes('ann')) ? 'a list without Ann is published' : undefined
 }

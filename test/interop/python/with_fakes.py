@@ -20,7 +20,7 @@ from either import IS_ASYNC, Client, only
 
 logging.getLogger('carillon').addHandler(logging.NullHandler())
 
-STORED = 200, '{"message_ids":["1"],"copies":1}'
+STORED = 200, '{"message_ids":["1"],"replicas":1}'
 EMPTY = 200, '{"messages":[],"cursor":"c"}'
 
 
@@ -106,6 +106,18 @@ def connect(*servers, **options):
 
 def attempts(*servers):
     return [len(server.requests) for server in servers]
+
+
+class FormerNames(unittest.TestCase):
+    def test_a_former_argument_gets_an_error_with_the_new_name(self):
+        client = connect(Server(STORED))
+        for name, call in [('tenant', lambda: Client('http://a', database='shop')),
+                           ('poll_timeout', lambda: Client('http://a', poll_wait=1)),
+                           ('min_replicas', lambda: client.publish('a', {}, min_copies=2)),
+                           ('min_replicas', lambda: client.publish_batch([('a', {})], min_copies=2)),
+                           ('user', lambda: client.revoke(subject='ann')),
+                           ('user', lambda: client.lift_ban(subject='ann'))]:
+            self.assertRaisesRegex(TypeError, f'was renamed to {name}$', call)
 
 
 class Failover(unittest.TestCase):
@@ -349,7 +361,7 @@ class Lines(unittest.TestCase):
                 time.sleep(0.025)
 
         event = None
-        with connect(Server(EMPTY, slowly, hang), attempt_timeout=1, poll_wait=0.1).subscribe('a') as subscription:
+        with connect(Server(EMPTY, slowly, hang), attempt_timeout=1, poll_timeout=0.1).subscribe('a') as subscription:
             for _ in range(200):
                 with contextlib.suppress(TimeoutError):
                     event = event or subscription.get(0.1)
@@ -454,7 +466,7 @@ class Signals(unittest.TestCase):
             address, trusting = f'127.0.0.1:{mute.getsockname()[1]}', create_tls()[1]
             for handler, kind in (named, TimeoutError), (starred, OSError):
                 signal.signal(signal.SIGALRM, handler)
-                for call in [connect(Server(EMPTY, hang, error(400, 'bad_cursor')), poll_wait=1).subscribe('a').get,
+                for call in [connect(Server(EMPTY, hang, error(400, 'bad_cursor')), poll_timeout=1).subscribe('a').get,
                              lambda: Client(f'http://{address}').publish('a', {'text': 'x' * 10_000_000}, timeout=5),
                              lambda: Client(f'https://{address}', ssl_context=trusting).history('a', timeout=5),
                              lambda: Client(f'http://{address}', token=lambda: time.sleep(5)).history('a', timeout=5)]:
@@ -515,7 +527,7 @@ class Tokens(unittest.TestCase):
 class Subscriptions(unittest.TestCase):
     def test_close_ends_a_poll_or_a_pause(self):
         for response in hang, error(503, 'overloaded', ('Retry-After', '3600')):
-            subscription = connect(Server(EMPTY, response), poll_wait=3600).subscribe('a')
+            subscription = connect(Server(EMPTY, response), poll_timeout=3600).subscribe('a')
             threading.Timer(0.2, subscription.close).start()
             self.assertEqual((list(subscription), subscription.cursor), ([], 'c'))
 

@@ -131,15 +131,15 @@ test('a session reads and does not publish; a server with the token does both', 
   t.equal(codeOf(await server.post('/tryton/bus/notify', '{"title":"t","user":1}', [session()])), 'forbidden')
   t.equal(server.bus.publishes.length, 0)
   t.equal((await server.post('/tryton/bus/publish', message, ['Authorization: Bearer b-token'])).status, 401)
-  const right = ['Authorization: bearer   a-token-without-blanks']
+  const permission = ['Authorization: bearer   a-token-without-blanks']
   const guard = createAuthenticator(
     { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}` },
     { secrets: [], apiKeys: ['other', 'a-token-without-blanks'] },
     () => {},
   )
   const second = await TestServer.set(t, {}, guard)
-  t.equal((await second.post('/tryton/bus/publish', message, right)).status, 200)
-  t.strictSame(await channelsOf(second, right, '{"channels":["user:1","user:2"]}'), ['user:1', 'user:2'])
+  t.equal((await second.post('/tryton/bus/publish', message, permission)).status, 200)
+  t.strictSame(await channelsOf(second, permission, '{"channels":["user:1","user:2"]}'), ['user:1', 'user:2'])
 })
 
 const crowd = async (server: TestServer, size: number, header: string): Promise<readonly RawConnection[]> => {
@@ -174,7 +174,7 @@ test('the request of a client that left is cancelled', async (t) => {
 })
 
 test('a session that has ended is found out at the next check', async (t) => {
-  const { server, trytond } = await scene(t, { authCache: 0 })
+  const { server, trytond } = await scene(t, { authCacheTtl: 0 })
   trytond.sessions.add(`5:${key}`)
   const connection = await server.open()
   connection.send('POST', '/tryton/bus', body, [session()])
@@ -186,7 +186,7 @@ test('a session that has ended is found out at the next check', async (t) => {
 })
 
 test('without trytond all sessions are refused, and the log says so once', async (t) => {
-  const { server, trytond, reports } = await scene(t, { authCache: 0, authTimeout: 0.2 })
+  const { server, trytond, reports } = await scene(t, { authCacheTtl: 0, authTimeout: 0.2 })
   trytond.sessions.add(`5:${key}`)
   await channelsOf(server, [session()])
   for (const failure of [500, 502, 503, 302, 'cut', 'hang'] as const) {
@@ -218,7 +218,7 @@ test('a server that refuses every session alike is not trusted', async (t) => {
 })
 
 test('the path of version 8 is found and kept', async (t) => {
-  const { server, trytond } = await scene(t, { authCache: 0 }, 8)
+  const { server, trytond } = await scene(t, { authCacheTtl: 0 }, 8)
   trytond.sessions.add(`5:${key}`)
   for (let i = 0; i < 3; i++) await channelsOf(server, [`Cookie: tryton_session=admin:5:${key}`])
   t.equal(trytond.checks.length, 3)
@@ -229,7 +229,7 @@ test('trytond gets the client’s address in enough entries of X-Forwarded-For',
   const forwarded = ['X-Forwarded-For: 6.6.6.6, 10.0.0.1, 10.0.0.2', session()]
   const rows: readonly (readonly [options: Partial<Options>, headers: readonly string[], address: string])[] = [
     [{}, forwarded, '10.0.0.2'],
-    [{ proxies: 2 }, forwarded, '10.0.0.1'],
+    [{ proxyHops: 2 }, forwarded, '10.0.0.1'],
     [{ trustProxy: ['127.0.0.1', '10.0.0.2'] }, forwarded, '10.0.0.1'],
     [{ trustProxy: ['10.0.0.2'] }, forwarded, '127.0.0.1'],
     [{}, [session()], '127.0.0.1'],

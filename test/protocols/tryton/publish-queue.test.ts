@@ -46,7 +46,7 @@ const scene = (options: Partial<PublishQueueOptions> = {}): Scene => {
 }
 
 const batches = ({ bus }: Scene): readonly string[] =>
-  bus.publishes.map(({ messages }) => messages.map(({ claim }) => claim?.key).join(' '))
+  bus.publishes.map(({ messages }) => messages.map(({ dedupKey }) => dedupKey?.key).join(' '))
 
 test('sends one publish at a time, with all messages that arrived meanwhile', (t) => {
   const all = scene({ batch: 3 })
@@ -65,7 +65,7 @@ test('sends one publish at a time, with all messages that arrived meanwhile', (t
 test('messages that others have published count as duplicates', (t) => {
   const all = scene()
   all.add('1')
-  all.answer(({ messages }) => ({ ok: true, copies: 3, ids: messages.map(() => 'id'), duplicates: [true] }))
+  all.answer(({ messages }) => ({ ok: true, replicas: 3, ids: messages.map(() => 'id'), duplicates: [true] }))
   t.match(all.pump, { published: 0, duplicates: 1 })
   t.end()
 })
@@ -91,9 +91,9 @@ test('a message that is always refused delays no other', (t) => {
   const judge = ({ messages }: Publish): Outcome => {
     const ids = messages.map(() => 'id')
     const duplicates = messages.map(() => false)
-    return messages.some(({ claim }) => claim?.key === 'bad')
+    return messages.some(({ dedupKey }) => dedupKey?.key === 'bad')
       ? failed('key_conflict')
-      : { ok: true, copies: 1, ids, duplicates }
+      : { ok: true, replicas: 1, ids, duplicates }
   }
   for (let i = 0; i < 5; i++) all.answer(judge)
   all.add('4')

@@ -8,7 +8,7 @@ import { isPresenceName } from '../channels/names.js'
 import type { Usage } from '../channels/usage.js'
 import { joinedBytesMax } from '../log/block.js'
 import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
-import { byPlace, placeOf, ticksPerMs } from '../log/lamport-order.js'
+import { byOrderPosition, orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -16,7 +16,7 @@ import type { Position } from '../log/record.js'
 import { type Entry, lastOf, type Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
-import type { Answer, DeliveredMessage, GapReason, Poll } from '../step.js'
+import type { DeliveredMessage, Delivery, GapReason, Poll } from '../step.js'
 import { excusedLosses, findGap, hashFloors, hasLossesAhead } from './gaps.js'
 import { ReadPosition, type UnknownOrigins } from './read-position.js'
 import { bytesOf, countMatches, listed, newest, type PageBudget, recent, selecting, unread } from './unread.js'
@@ -54,10 +54,10 @@ const freshStartWork = 6
  * The estimated cost of putting a message into a response, in units of the per-step work budget: per message, per byte,
  * and per entry in its id for a node that is unknown here.
  */
-export const answerWork = { message: 8, byte: 1 / 128, origin: 3 }
+export const deliveryWork = { message: 8, byte: 1 / 128, origin: 3 }
 
 /** Resolves a subscriber's position, finds the messages that it has not received, and turns them into answers. */
-export class AnswerBuilder {
+export class DeliveryBuilder {
   /** The cursor that was parsed last. It is cached because many subscribers come back with the same cursor. */
   #parsed: { readonly text: string; readonly cursor: Cursor } | undefined
 
@@ -138,13 +138,20 @@ export class AnswerBuilder {
   }
 
   /** Returns an answer without messages, whose cursor is the current end of the log. */
-  empty(): Answer {
+  empty(): Delivery {
     return this.make([], this.tip, [], undefined)
   }
 
-  #page(limit: number, bytes = this.context.options.answerBytes, workMax = Number.POSITIVE_INFINITY): PageBudget {
+  #page(limit: number, bytes = this.context.options.deliveryBytes, workMax = Number.POSITIVE_INFINITY): PageBudget {
     const { results, options, channels } = this.context
-    return { limit, bytes, step: results, workMax, mergedMax: options.patternChannelsMax, lasting: channels.lasting }
+    return {
+      limit,
+      bytes,
+      step: results,
+      workMax,
+      mergedMax: options.patternChannelsMax,
+      lastValues: channels.lastValues,
+    }
   }
 
   /**
@@ -152,8 +159,8 @@ export class AnswerBuilder {
    */
   find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
     const { options } = this.context
-    // A channel of a lasting value has only its last message, so any number of them can be read in ordinary pages.
-    if (start.recentMs === undefined && (start.last === undefined || areManyLasting(channels, options)))
+    // A channel of a last value has only its last message, so any number of them can be read in ordinary pages.
+    if (start.recentMs === undefined && (start.last === undefined || areManyLastValues(channels, options)))
       return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
     // yet, so it could not be resumed in a later step.
@@ -167,7 +174,7 @@ export class AnswerBuilder {
     const { recentMs, last = 1 } = start
     const found =
       recentMs === undefined ? newest(all, last, start, page) : recent(all, page.step.nowMs - recentMs, start, page)
-    if (found[0]) start.startAt(placeOf(found[0]))
+    if (found[0]) start.startAt(orderPositionOf(found[0]))
     return found
   }
 
@@ -183,7 +190,7 @@ export class AnswerBuilder {
    * Returns the answer for a waiting poll after new commits, or an empty array if there is nothing to send. Only the
    * changed `channels` are read, because the poll is up to date on all others.
    */
-  offer(poll: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Answer[] {
+  offer(poll: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Delivery[] {
     const reading = this.ofSubscription(poll, before)
     const found = unread(channels, reading, this.#page(poll.limit))
     const gap = poll.gap ?? findGap(channels, reading)
@@ -192,7 +199,7 @@ export class AnswerBuilder {
   }
 
   /** Yields all messages since `before` as answers for streams, split into batches of limited size. */
-  *pages(channels: readonly Channel[], before: Position): Generator<Answer> {
+  *pages(channels: readonly Channel[], before: Position): Generator<Delivery> {
     const page = this.#page(this.context.options.streamBatchMax)
     const at = this.at(before)
     for (let isFirst = true; ; isFirst = false) {
@@ -212,12 +219,12 @@ export class AnswerBuilder {
     reading: ReadPosition,
     entries: readonly Entry[],
     gap: GapReason | undefined,
-  ): Answer {
+  ): Delivery {
     const { orderedLog, results } = this.context
-    if (gap === 'unknown_origin') reading.markGapReported()
+    if (gap === 'unknown_cursor') reading.markGapReported()
     // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
-    const hasValues = this.context.channels.lasting.count > 0
+    const hasValues = this.context.channels.lastValues.count > 0
     if (hasValues) reading.limitExcuses()
     const needsHash = !gap && (reading.isFresh || reading.floorsHash > 0)
     if ((gap || reading.isFresh) && (hasValues || reading.hasMore))
@@ -229,7 +236,7 @@ export class AnswerBuilder {
     const messages = new Array<DeliveredMessage>(entries.length)
     let i = 0
     let isSelected: ((channel: Channel) => boolean) | undefined
-    const messageWork = answerWork.message + reading.unknownOrigins.length * answerWork.origin
+    const messageWork = deliveryWork.message + reading.unknownOrigins.length * deliveryWork.origin
     results.work += channels.length + messageWork
     while (i < entries.length) {
       const entry = entries[i] as Entry
@@ -237,10 +244,10 @@ export class AnswerBuilder {
       last = reading.take(entry)
       const message = toDelivered(
         entry,
-        entry.lasting ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last,
+        entry.lastValue ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last,
         late,
       )
-      results.work += messageWork + Math.floor(bytesOf(entry) * answerWork.byte)
+      results.work += messageWork + Math.floor(bytesOf(entry) * deliveryWork.byte)
       if (reading.poll?.showsProvenance) Object.assign(message, { provenance: provenanceOf(entry, results.nowMs) })
       if (entry.channelRef instanceof SharedChannels) {
         isSelected ??= selecting(reading.poll?.channels ?? channels.map(({ name }) => name))
@@ -254,7 +261,7 @@ export class AnswerBuilder {
       if (!entries[i]?.continues(entry) || reading.poll?.showsProvenance || last !== formatId(entry)) continue
       const run = restOfRun(entries, i)
       if (!run) continue
-      results.work += run.length * messageWork + Math.floor(deliverRun(run, messages, i) * answerWork.byte)
+      results.work += run.length * messageWork + Math.floor(deliverRun(run, messages, i) * deliveryWork.byte)
       last = reading.take(lastOf(run))
       i += run.length
     }
@@ -269,27 +276,27 @@ export class AnswerBuilder {
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
     const oldestId = gap && this.#findOldestId(channels, entries)
-    const answer = results.makeAnswer(messages, isLast ? last : reading.text(), gap, oldestId)
-    if (!reading.hasMore) return answer
+    const delivery = results.makeDelivery(messages, isLast ? last : reading.text(), gap, oldestId)
+    if (!reading.hasMore) return delivery
     // The cursor becomes short again once the subscriber has passed all losses.
     if (!hasValues && reading.reported && !hasLossesAhead(channels, reading)) reading.reported = undefined
     const nextHash = needsHash ? hashFloors(channels, reading) : 0
-    const cursor = withReported(answer.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined, nextHash)
+    const cursor = withReported(delivery.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined, nextHash)
     // Avoid the object spread in the common case, because it would add a fifth to the cost of a short page.
-    return gap ? { ...answer, cursor, more: true } : { messages, cursor, more: true }
+    return gap ? { ...delivery, cursor, more: true } : { messages, cursor, more: true }
   }
 
-  /** Returns the id of the oldest message that is left after a gap. A copy of a lasting value has no id of its own. */
+  /** Returns the id of the oldest message that is left after a gap. A copy of a last value has no id of its own. */
   #findOldestId(channels: readonly Channel[], entries: readonly Entry[]): string | undefined {
     const isMany = countMatches(channels) > this.context.options.patternChannelsMax
     const first = oldest(isMany ? [] : listed(channels)) ?? entries[0]
-    return first && !first.lasting?.original ? formatId(first) : undefined
+    return first && !first.lastValue?.original ? formatId(first) : undefined
   }
 }
 
-const areManyLasting = (channels: readonly Channel[], { lastChannelsMax }: CoreOptions): boolean =>
+const areManyLastValues = (channels: readonly Channel[], { lastChannelsMax }: CoreOptions): boolean =>
   countMatches(channels) > lastChannelsMax &&
-  channels.every((each) => (each instanceof Pattern ? each.isAllLasting : each.retention.isState))
+  channels.every((each) => (each instanceof Pattern ? each.isAllLastValue : each.retention.isState))
 
 /**
  * Returns a message that was published to several channels in the form for a subscriber that follows only `channels` of
@@ -304,7 +311,7 @@ const oldest = (channels: readonly Channel[]): Entry | undefined =>
   channels
     .map(({ ring }) => ring.at(0))
     .filter((entry) => entry !== undefined)
-    .sort(byPlace)[0]
+    .sort(byOrderPosition)[0]
 
 /**
  * True if this message's id equals the end of the log, so that the answer can use the id as its cursor instead of
@@ -360,6 +367,6 @@ const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): numbe
 
 const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance'] => ({
   publisher: entry.publisher,
-  // A copy of a lasting value is as old as its original.
-  ageMs: nowMs - entry.bornMs + (entry.time - placeOf(entry).time) / ticksPerMs,
+  // A copy of a last value is as old as its original.
+  ageMs: nowMs - entry.acceptedAtMs + (entry.time - orderPositionOf(entry).time) / ticksPerMs,
 })
