@@ -4,7 +4,7 @@ info:
   title: Carillon
   version: '1'
   description: >-
-    A clustered, in-memory pub/sub engine. docs/http.md explains this interface.
+    A clustered, in-memory pub/sub engine. docs/reference/http-api.md explains this interface.
     The limits named here are the defaults. Every GET path but the WebSocket also answers HEAD.
     Requests may have unknown members; responses have none.
 
@@ -225,7 +225,7 @@ paths:
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The most rows.' }
       responses:
         '200':
-          description: See inspect.md. Only admins may ask.
+          description: See docs/operations/monitoring.md. Only admins may ask.
           content: { application/json: { schema: { $ref: '#/components/schemas/ClientList' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -240,7 +240,7 @@ paths:
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 100, default: 10 }, description: 'The most rows.' }
       responses:
         '200':
-          description: See inspect.md. Only admins may ask.
+          description: See docs/operations/monitoring.md. Only admins may ask.
           content: { application/json: { schema: { $ref: '#/components/schemas/Top' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -255,7 +255,7 @@ paths:
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The most rows.' }
       responses:
         '200':
-          description: See inspect.md. Only admins may ask.
+          description: See docs/operations/monitoring.md. Only admins may ask.
           content: { application/json: { schema: { $ref: '#/components/schemas/HistoryPage' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }

@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. They need the job of the nodes to be named carillon. docs/operate.md shows how to load
-# them and how to scrape the nodes.
+# Alert rules for Prometheus. They need the job of the nodes to be named carillon. docs/operations/monitoring.md shows
+# how to load them and how to scrape the nodes.
 groups:
   - name: carillon
     rules:
@@ -37,7 +37,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Subscribers are spread unevenly over the nodes
-          description: The nodes cannot move their clients. Look for a sticky proxy, or one that lacks a node. See docs/load-balancing.md.
+          description: The nodes cannot move their clients. Look for a sticky proxy, or one that lacks a node. See docs/operations/troubleshooting.md.
       - alert: CarillonMemberPartitioned
         expr: carillon_cluster_members{job="carillon", state="partitioned"} > 0
         for: 1m
@@ -85,7 +85,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} lacks CPU time and sheds requests"
-          description: Connected users are still served. Add workers, nodes or CPU, or reduce the load. See docs/overload.md.
+          description: Connected users are still served. Add workers, nodes or CPU, or reduce the load. See docs/operations/sizing.md.
       - alert: CarillonNearLimit
         expr: >-
           sum by (instance) (carillon_subscribers{job="carillon", transport!="poll"}) / on (instance) group_right carillon_limit{limit="streaming_connections"} > 0.75

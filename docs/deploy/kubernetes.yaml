@@ -7,7 +7,7 @@
 #   kubectl rollout status statefulset/carillon
 #
 # Backends in the cluster use http://carillon:7400 with the first key in api-keys. Prometheus reads /metrics at the port
-# http of each pod with the second one: docs/operate.md shows its configuration. This prints the keys:
+# http of each pod with the second one: docs/operations/monitoring.md shows its configuration. This prints the keys:
 #
 #   kubectl get secret carillon -o jsonpath='{.data.api-keys}' | base64 -d
 #

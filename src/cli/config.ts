@@ -1,6 +1,6 @@
 // `carillon config`: prints a default configuration file, shows the effective options with their sources, and checks
-// them for production. It also generates the tables of docs/options.md, so that the documentation always matches the
-// code. Secrets are never printed.
+// them for production. It also generates the tables of docs/reference/configuration.md, so that the documentation
+// always matches the code. Secrets are never printed.
 import { statSync } from 'node:fs'
 import { Argument, type Command } from 'commander'
 import { defaults, type OptionName, type Options, optionGroups, optionNames, specOf } from '../config/options.js'
@@ -96,7 +96,7 @@ const common: readonly OptionName[] = [
 const formatOptionTable = (title: string, names: readonly OptionName[]): string =>
   `| ${title} | default | limits | |\n| --- | --- | --- | --- |\n${names.map(formatRow).join('\n')}\n`
 
-/** Returns the tables of docs/options.md: common options first, then the others by group. */
+/** Returns the tables of docs/reference/configuration.md: common options first, then the others by group. */
 export const optionTable = (): string => {
   const isRare = (name: OptionName): boolean => !common.includes(name)
   const others = optionGroups.map(({ title, names }) => formatOptionTable(title, names.filter(isRare)))

@@ -67,7 +67,9 @@ const checkEvents = async (url: string, tenant: string, timeoutMs: number): Prom
     const { name, message, cause } = error as Error
     if (name !== 'TimeoutError')
       return wrong(`No event stream opens through ${url}: ${cause instanceof Error ? cause.message : message}.`)
-    return wrong(`Events do not arrive through ${url}. A proxy there holds them back: see docs/proxies.md.`)
+    return wrong(
+      `Events do not arrive through ${url}. A proxy there holds them back: see docs/operations/load-balancing.md.`,
+    )
   }
 }
 
@@ -105,7 +107,7 @@ const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
 
 /** A node in a flood of connections is silent on its client port, although it runs. */
 const hintAtOverload = (why: string): string =>
-  /no answer within/.test(why) ? ' If it runs, it may be overloaded: see docs/overload.md.' : ''
+  /no answer within/.test(why) ? ' If it runs, it may be overloaded: see docs/operations/sizing.md.' : ''
 
 const remedyFor = ({ message }: CarillonError, url: string): string =>
   /certificate/i.test(message)
@@ -194,11 +196,15 @@ const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[
  */
 const checkReplicas = ({ alone, refusals = [], warnings = [] }: DoctorReport): readonly DoctorFinding[] =>
   alone && refusals.length + warnings.length === 0
-    ? [check('There is only one node. If it stops, its messages are lost. See docs/cluster.md for more nodes.')]
+    ? [
+        check(
+          'There is only one node. If it stops, its messages are lost. See docs/operations/cluster.md for more nodes.',
+        ),
+      ]
     : []
 
 const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: DoctorReport): readonly DoctorFinding[] => {
-  const advice = 'Add a node, or raise the limits: see docs/sizing.md.'
+  const advice = 'Add a node, or raise the limits: see docs/operations/sizing.md.'
   return count > 0
     ? [check(`If ${name} fails, the others have no capacity for about ${count} of its subscribers. ${advice}`)]
     : []
@@ -340,7 +346,10 @@ const doctor = async ({ tryton, ...flags }: DoctorFlags): Promise<void> => {
   const findings = await (tryton === undefined ? examineCluster(flags) : examineTryton(flags, tryton))
   for (const { state, text } of findings) await print(`${state.padEnd(7)}  ${text}`)
   if (findings.some(({ state }) => state === 'missing' || state === 'wrong'))
-    throw new CommandError(1, `see docs/${tryton === undefined ? 'troubleshooting' : 'tryton'}.md`)
+    throw new CommandError(
+      1,
+      `see docs/${tryton === undefined ? 'operations/troubleshooting' : 'integrations/tryton'}.md`,
+    )
 }
 
 export const command = (): Command =>

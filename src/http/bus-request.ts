@@ -236,7 +236,7 @@ export abstract class BusRequest implements ResultHandler {
     this.reportAccess(action, channels, error)
     if (!this.context.bus.health?.hasAuthMismatch || action === 'admin' || !isUnrecognized(error)) throw error
     // nginx has no health checks, and cannot tell by a status that a publish is safe to repeat. So the configuration in
-    // docs/proxies.md asks for an internal redirect.
+    // docs/operations/load-balancing.md asks for an internal redirect.
     const redirects = action === 'publish' && this.headers['x-carillon-redirect'] !== undefined
     const headers = redirects ? ['X-Accel-Redirect', '@carillon_next'] : ['Retry-After', '1']
     const advice = "this node's access settings differ from those of the others, so ask another node"

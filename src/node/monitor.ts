@@ -57,7 +57,7 @@ const outvoted =
   'it gets no new clients, and no subscribers are moved, until its access settings equal those of the other nodes'
 
 const overloaded =
-  'it is overloaded, and sheds requests: give it more CPU or workers, or reduce the load. See docs/overload.md'
+  'it is overloaded, and sheds requests: give it more CPU or workers, or reduce the load. See docs/operations/sizing.md'
 
 export class Monitor {
   health: Health = {}
@@ -214,7 +214,7 @@ export class Monitor {
     const counts = loads.map(({ name, subscribers }) => `${name} ${subscribers}`).join(', ')
     const isLasting = nowMs - this.#evenMs >= this.limits.skewMs
     this.lastingSkew = isLasting
-      ? `Subscribers are spread unevenly (${counts}). See docs/load-balancing.md.`
+      ? `Subscribers are spread unevenly (${counts}). See docs/operations/troubleshooting.md.`
       : undefined
   }
 }

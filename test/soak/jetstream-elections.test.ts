@@ -9,7 +9,7 @@ import { until } from '../support/until.js'
 
 tap.setTimeout(900_000)
 
-// docs/jetstream.md quotes the pauses that this test prints.
+// docs/integrations/jetstream.md quotes the pauses that this test prints.
 test('while NATS elects a leader, some node stays ready, and subscribers lose nothing', async (t) => {
   const { servers, manager } = await startNatsCluster(t)
   const options = { jetstream: urlsOf(servers), jetstreamReplicas: 3 }

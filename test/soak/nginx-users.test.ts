@@ -1,4 +1,5 @@
-// nginx with the limits and the site of docs/proxies.md, and with the two workers that it has on a small machine.
+// nginx with the limits and the site of docs/operations/load-balancing.md, and with the two workers that it has on a
+// small machine.
 import tap, { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { eventSource, type PlainClient } from '../interop/proxies/plain-clients.js'
@@ -17,7 +18,7 @@ test('the documented nginx holds 10,000 users, also through a restart of a node'
   const cluster = await TestProcesses.launch(3, ['--trust-proxy', '127.0.0.1'])
   t.teardown(() => cluster.stop())
   const site = Site.bare(t)
-  const limits = /^worker_rlimit_nofile[^`]*/m.exec(readText('docs/proxies.md'))?.[0]
+  const limits = /^worker_rlimit_nofile[^`]*/m.exec(readText('docs/operations/load-balancing.md'))?.[0]
   const server = readText('docs/deploy/nginx.conf')
   const url = await site.nginx(cluster.urls, '', server, `worker_processes 2;\n${limits}`)
   const bus = connect({ servers: [url] })

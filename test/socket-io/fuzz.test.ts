@@ -1,6 +1,6 @@
 // The differential test. Each generated program runs on one server with Socket.IO's built-in adapter, and on three
 // servers with ours. All clients and handlers must see the same. The generator avoids only the differences that
-// docs/socket-io.md lists. CARILLON_FUZZ_LONG=20 runs 1,000 programs.
+// docs/integrations/socket-io.md lists. CARILLON_FUZZ_LONG=20 runs 1,000 programs.
 import { deepStrictEqual } from 'node:assert'
 import type { Namespace } from 'socket.io'
 import { test } from 'tap'

@@ -2,7 +2,7 @@
 //
 // `SharedLimit` divides a limit among tenants or addresses. `Quota` adds the users (principals): it refuses those who
 // hold much, and takes back from the largest principal what a smaller one needs. `Headroom` is for queues, from which
-// nothing can be taken back. docs/limits.md lists what each of them guards.
+// nothing can be taken back. docs/reference/limits.md lists what each of them guards.
 
 export const shareLimits = {
   /** A user who holds at most this fraction of a limit holds little. Nothing is ever taken back from such a user. */

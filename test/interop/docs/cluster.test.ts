@@ -10,10 +10,12 @@ tap.setTimeout(300_000)
 /** In namespaces of its own, the guide may use the default ports, and none of its processes outlives it. */
 const namespaces = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc']
 
-test('the commands of docs/cluster.md work as they are written', (t) => {
+test('the commands of docs/operations/cluster.md work as they are written', (t) => {
   const folder = t.testdir({})
   writeFileSync(join(folder, 'carillon'), `#!/bin/sh\nexec "${process.execPath}" "${carillon}" "$@"\n`, { mode: 0o755 })
-  const blocks = codeBlocks(read('docs/cluster.md')).filter(({ notRun }) => notRun?.includes('cluster.test.ts'))
+  const blocks = codeBlocks(read('docs/operations/cluster.md')).filter(({ testedBy }) =>
+    testedBy?.includes('cluster.test.ts'),
+  )
   const script = ['ip link set lo up\n', ...blocks.map(({ code }) => code)].join('echo ==\n')
   const { status, stdout, stderr } = spawnSync('unshare', [...namespaces, 'bash', '-euo', 'pipefail', '-c', script], {
     cwd: folder,

@@ -49,7 +49,9 @@ test('the guide for three machines works, up to TLS', (t) => {
   program('carillon', `exec "${process.execPath}" /mnt/carillon/dist/bin/carillon.js "$@"`)
   program('npm', 'echo /mnt')
   copyFileSync(fromRoot('test/interop/docs/systemctl.sh'), join(folder, 'systemctl'))
-  const blocks = codeBlocks(read('docs/deploy.md')).filter(({ notRun = '' }) => !notRun.startsWith('installs'))
+  const blocks = codeBlocks(read('docs/operations/deployment.md')).filter(
+    ({ notRun = '' }) => !notRun.startsWith('installs'),
+  )
   writeFileSync(join(folder, 'guide.sh'), machine + blocks.map(commandOf).join(''))
   // Not the variables of the test: they would also load its modules.
   const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder }

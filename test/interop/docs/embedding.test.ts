@@ -12,7 +12,7 @@ tap.setTimeout(120_000)
 for (const framework of ['express', 'fastify'])
   test(`a node serves all transports beside the routes of ${framework}`, async (t) => {
     const port = await freePort()
-    const code = blockWith('docs/embedding.md', `from '${framework}'`).replace('3000', String(port))
+    const code = blockWith('docs/integrations/embedding.md', `from '${framework}'`).replace('3000', String(port))
     const cwd = projectWith(t, { 'main.js': code })
     const program = spawn(process.execPath, ['main.js'], { cwd, stdio: 'inherit' })
     t.teardown(() => program.kill())

@@ -10,7 +10,7 @@ import { argumentsOf, blockWith, root } from './markdown.js'
 tap.setTimeout(400_000)
 tap.jobs = 2
 
-const guide = 'docs/load-balancing.md'
+const guide = 'docs/operations/load-balancing.md'
 
 const startCrowd = (t: Test, server: string): void => {
   const args = ['--input-type=module', '--eval', blockWith(guide, 'carillon/client'), 'crowd.mjs', server]

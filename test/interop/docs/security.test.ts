@@ -31,7 +31,7 @@ test('the commands for tokens, other origins and TLS work as they stand', (t) =>
   const carillon = `exec "${process.execPath}" "${built}"`
   program('carillon', `${carillon} "$@"`)
   program('npm', `shift 2\n${carillon} cluster --nodes 3 "$@"`)
-  const blocks = codeBlocks(read('docs/security.md')).filter(({ language }) => language === 'sh')
+  const blocks = codeBlocks(read('docs/operations/security.md')).filter(({ language }) => language === 'sh')
   writeFileSync(join(folder, 'guide.sh'), `ip link set lo up\n${blocks.map(commandOf).join('')}`)
   // Not the variables of the test: they would also load its modules.
   const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder }

@@ -30,23 +30,26 @@ const serves = async (t: Test, document: string, text: string, values: Record<st
   }
 }
 
-test('the node for a phone starts', (t) => serves(t, 'docs/quickstart.md', '--insecure'))
+test('the node for a phone starts', (t) => serves(t, 'docs/getting-started/quickstart.md', '--insecure'))
 
-test('the node with workers starts', (t) => serves(t, 'docs/operate.md', '--workers auto'))
+test('the node with workers starts', (t) => serves(t, 'docs/operations/sizing.md', '--workers auto'))
 
 test('the observer starts', async (t) => {
   const { address } = await startNode(t, { secret })
   const file = join(t.testdir({ secret }), 'secret')
-  await serves(t, 'docs/operate.md', '--observe', { '--observe': address, '--secret-file': file })
+  await serves(t, 'docs/operations/sizing.md', '--observe', { '--observe': address, '--secret-file': file })
 })
 
 test('the node on JetStream starts', async (t) => {
   const servers = urlsOf(await startNats(t))
-  await serves(t, 'docs/jetstream.md', '--jetstream', { '--jetstream': servers, '--jetstream-replicas': '1' })
+  await serves(t, 'docs/integrations/jetstream.md', '--jetstream', {
+    '--jetstream': servers,
+    '--jetstream-replicas': '1',
+  })
 })
 
 test('Prometheus accepts its configuration', (t) => {
-  const blocks = codeBlocks(read('docs/operate.md')).filter(({ language }) => language === 'yaml')
+  const blocks = codeBlocks(read('docs/operations/monitoring.md')).filter(({ language }) => language === 'yaml')
   const cwd = t.testdir({
     'prometheus.yml': blocks.map(({ code }) => code.replaceAll('/etc/prometheus/', '')).join(''),
     'carillon-alerts.yml': read('docs/deploy/alerts.yml'),

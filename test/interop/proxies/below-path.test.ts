@@ -10,7 +10,8 @@ const read = (path: string): string => readText('docs/deploy', path)
 
 /** The lines that the documents tell users to add. */
 const [nginxLine = '', haproxyLine = ''] = ['nginx', 'haproxy'].map(
-  (kind) => new RegExp(`\`\`\`${kind}\n([^\n]*/push[^\n]*)\n\`\`\``).exec(readText('docs/proxies.md'))?.[1],
+  (kind) =>
+    new RegExp(`\`\`\`${kind}\n([^\n]*/push[^\n]*)\n\`\`\``).exec(readText('docs/operations/load-balancing.md'))?.[1],
 )
 
 const belowPath = {

@@ -12,8 +12,9 @@ tap.setTimeout(180_000)
 
 /** The lines that the documents tell users to add. */
 const linesFor = (language: string): string =>
-  new RegExp(`\`\`\`${language}\n([^\`]*/etc/carillon/ca\\.pem[^\`]*)\`\`\``).exec(readText('docs/proxies.md'))?.[1] ??
-  ''
+  new RegExp(`\`\`\`${language}\n([^\`]*/etc/carillon/ca\\.pem[^\`]*)\`\`\``).exec(
+    readText('docs/operations/load-balancing.md'),
+  )?.[1] ?? ''
 
 const edits: { readonly [proxy in ProxyName]: Edit } = {
   nginx: (text) =>

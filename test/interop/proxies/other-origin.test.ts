@@ -23,9 +23,11 @@ interface Stream {
 
 const path = '/main/bus/events?channel=news&from=earliest'
 
-/** A page with a plain EventSource behind each proxy, and the function of docs/http.md at the node itself. */
+/**
+ * A page with a plain EventSource behind each proxy, and the function of docs/reference/http-api.md at the node itself.
+ */
 const createPage = (urls: ReadonlyMap<string, string>, node: string): string => `<script>
-  ${/^function listen.*?^\}/ms.exec(readText('docs/http.md'))?.[0]}
+  ${/^function listen.*?^\}/ms.exec(readText('docs/reference/http-api.md'))?.[0]}
   const streams = { 'no proxy': { seen: [] } }
   listen('${node}${path}', ({ type, data }) => type === 'message' && streams['no proxy'].seen.push(JSON.parse(data).message.n))
   for (const [name, url] of ${JSON.stringify([...urls])}) {

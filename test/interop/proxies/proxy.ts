@@ -18,7 +18,7 @@ const files = { nginx: 'nginx.conf', haproxy: 'haproxy.cfg' } as const
 /** Changes each file of a configuration. */
 export type Edit = (text: string) => string
 
-/** Starts a proxy before three nodes, as docs/proxies.md configures it. Returns its URL. */
+/** Starts a proxy before three nodes, as docs/operations/load-balancing.md configures it. Returns its URL. */
 export const startProxy = (
   site: Site,
   proxy: ProxyName,
@@ -31,10 +31,10 @@ export const startProxy = (
   return site[proxy](nodes, nodes[0] ?? '', read(files[proxy]))
 }
 
-/** True if docs/tryton.md has a configuration of its own for this proxy. */
+/** True if docs/integrations/tryton.md has a configuration of its own for this proxy. */
 export const hasTrytonFile = (proxy: ProxyName): proxy is keyof typeof files => proxy in files
 
-/** The same as `startProxy`, as docs/tryton.md configures it. The first node also acts as trytond. */
+/** The same as `startProxy`, as docs/integrations/tryton.md configures it. The first node also acts as trytond. */
 export const startTrytonProxy = (
   site: Site,
   proxy: keyof typeof files,

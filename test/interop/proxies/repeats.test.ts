@@ -51,7 +51,7 @@ for (const proxy of proxies) {
       ])
       t.equal(publish, 1, 'a publish without a key')
       t.equal(notify, 1, 'a notification without a key')
-      // Caddy passes a 503 on, as docs/proxies.md says.
+      // Caddy passes a 503 on, as docs/operations/load-balancing.md says.
       const repeats = proxy !== 'caddy' || answer === 'cut'
       t.strictSame(
         safe.map((count) => count > 1),

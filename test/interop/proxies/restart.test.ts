@@ -99,7 +99,8 @@ for (const proxy of proxies) {
       hangUp()
       await cluster.stop()
     })
-    // Caddy passes on the 503 of a node that stops or starts, as docs/proxies.md says. The client then polls again.
+    // Caddy passes on the 503 of a node that stops or starts, as docs/operations/load-balancing.md says. The client
+    // then polls again.
     const isExcused = (error: string): boolean => proxy === 'caddy' && /^Error: 503 \{"error"/.test(error)
     for (const [channel, fault] of Object.entries(faults)) {
       await t.test(channel, async (t) => {

@@ -25,7 +25,7 @@ for (const proxy of proxies) {
 test('the access log of caddy leaves out the token of a WebSocket', async (t) => {
   const { url } = await startNode(t, { auth: 'jwt', jwtSecret: secret })
   const site = Site.bare(t)
-  const log = blockWith('docs/proxies.md', 'format filter')
+  const log = blockWith('docs/operations/load-balancing.md', 'format filter')
   const proxy = await startProxy(site, 'caddy', [url, url, url], (text) => text.replace('\tencode', `${log}\tencode`))
   const bus = connect({ servers: [proxy], transport: 'ws', token: await mint({ subscribe: ['a'] }), discover: false })
   await bus.subscribe('a', () => {}).ready

@@ -158,7 +158,7 @@ const table = (results: readonly Result[]): string => {
   return `${rows.map((row) => `| ${row.join(' | ')} |`).join('\n')}\n`
 }
 
-/** With CARILLON_COMPARE it also measures trytond's own bus, for the table in docs/tryton.md. */
+/** With CARILLON_COMPARE it also measures trytond's own bus, for the table in docs/integrations/tryton.md. */
 const compares = process.env['CARILLON_COMPARE'] !== undefined
 
 const writeTable = (t: Test, results: readonly Result[]): void => {

@@ -10,7 +10,7 @@ import { database, Site } from './site.js'
 
 tap.setTimeout(400_000)
 
-const document = 'docs/tryton.md'
+const document = 'docs/integrations/tryton.md'
 
 test('the commands of the five steps bring a notification to a client', async (t) => {
   const site = await Site.found(t)

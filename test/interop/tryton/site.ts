@@ -99,7 +99,10 @@ export class Site {
     return { url: `http://${host}:${port}`, service, file }
   }
 
-  /** nginx with the configuration of docs/tryton.md, but for the ports, or with another one. `main` precedes `http`. */
+  /**
+   * nginx with the configuration of docs/integrations/tryton.md, but for the ports, or with another one. `main`
+   * precedes `http`.
+   */
   async nginx(
     nodes: readonly string[],
     trytond: string,

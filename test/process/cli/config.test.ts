@@ -122,7 +122,7 @@ test('the defaults as a file change nothing, and name every option', (t) => {
 })
 
 test('the documents have the table of options', (t) => {
-  const readme = readText('docs/options.md')
+  const readme = readText('docs/reference/configuration.md')
   const shown = /<!-- carillon config default --markdown -->\n(.*?)<!-- end -->/s.exec(readme)?.[1]
   t.equal(shown?.trim(), optionTable().trim())
   t.end()

@@ -1,4 +1,5 @@
-// An operator looks for five planted causes of "user 42 got nothing", as docs/inspect.md describes, and at the top list.
+// An operator looks for five planted causes of "user 42 got nothing", as docs/operations/troubleshooting.md describes,
+// and at the top list.
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import tap, { test } from 'tap'
