@@ -1,13 +1,13 @@
 export type User = { id: string; name: string }
 
-/** On `chat`, and on `user:ID` of each user that it mentions. */
+/** Published to `chat`, and to the `user:ID` channel of each mentioned user. */
 export type Post = { author: User; text: string; sentAt: number }
 
-/** On `typing`. The node adds who has sent it. */
+/** Published to `typing`. The node adds the sender. */
 export type Typing = { isTyping: boolean }
 
-/** What a member of the room `chat` says about itself. */
+/** A member's status in the room `chat`. */
 export type Status = { status: string }
 
-/** On `metric:NAME`. The last value is the current one. */
+/** Published to `metric:NAME`. The last element of `values` is the current value. */
 export type Metric = { label: string; values: number[] }

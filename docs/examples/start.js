@@ -20,7 +20,7 @@ process.on('exit', () => cluster.kill())
 process.on('SIGTERM', () => cluster.kill())
 process.env.CARILLON_SERVER = [0, 1, 2].map((i) => `http://127.0.0.1:${Number(FIRST_NODE_PORT) + i}`).join()
 
-// Vite compiles the page and the backend. It serves only the folder web, so nobody can fetch the secret.
+// Vite compiles the frontend and the backend. It serves only the web folder, which keeps the secret private.
 const server = createServer()
 const vite = await createVite({ root: 'web', server: { middlewareMode: true, hmr: { server }, fs: { allow: ['.'] } } })
 const { app } = await vite.ssrLoadModule(`${import.meta.dirname}/server/app.ts`)

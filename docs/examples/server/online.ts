@@ -2,7 +2,7 @@ import { bus } from './bus.js'
 
 const prefix = 'presence:user:'
 
-/** Calls back once for each user whose last page is gone. */
+/** Calls back once for each user whose last browser tab has closed. */
 export function trackUsers(wentOffline: (id: string) => Promise<void>) {
   /** For each user who is online, how many checks in a row have missed them. Keep this in your database. */
   const online = new Map<string, number>()
@@ -16,7 +16,7 @@ export function trackUsers(wentOffline: (id: string) => Promise<void>) {
     if (type === 'message') return set(channel.slice(prefix.length), message.count > 0)
   })
 
-  // A leave can fall into a gap. Users need some seconds to return after a restart, so only a second miss counts.
+  // Finds leaves that were missed in a gap. Two misses in a row are required, so that users have time to reconnect.
   async function check() {
     const ids = [...online.keys()]
     for (let i = 0; i < ids.length; i += 1000) {

@@ -12,7 +12,7 @@ export function App({ bus, user }: { bus: Bus; user: User }) {
   const mentions = useRecent<Post>(bus, `user:${user.id}`, 5)
   const ownStatus = members.find(({ id }) => id === user.id)?.state?.status ?? 'available'
 
-  /** Leaves both rooms immediately. A page that is only closed would stay for 10 seconds, because it may be a reload. */
+  /** Leaves both rooms immediately. Otherwise the user would stay listed for the grace period of 10 seconds. */
   async function logOut(event: SubmitEvent<HTMLFormElement>) {
     const form = event.currentTarget
     event.preventDefault()

@@ -36,7 +36,7 @@ function Composer({ bus }: { bus: Bus }) {
     if (isTyping && Date.now() < signalledAt.current + typingMs / 2) return
     signalledAt.current = isTyping ? Date.now() : 0
     const typing: Typing = { isTyping }
-    // A lost signal does no harm.
+    // A lost typing indicator is harmless.
     bus.publish('typing', typing, { ttlMs: typingMs, timeoutMs: typingMs }).catch(() => {})
   }
 

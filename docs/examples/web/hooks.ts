@@ -1,13 +1,15 @@
-import type { Bus, Presence, Room } from 'carillon/client'
+import type { Bus, BusEvent, Presence, Room } from 'carillon/client'
 import { useEffect, useRef, useState } from 'react'
 
-/** Returns the newest events of a channel, and begins with its history. An event without `message` is a gap. */
+let gapCount = 0
+
+/** Returns the newest events of a channel, starting with its history. An event without `message` is a gap. */
 export function useRecent<Body extends object>(bus: Bus, channel: string, count: number) {
   const [events, setEvents] = useState<{ id: string; message?: Body }[]>([])
   useEffect(() => {
     const subscription = bus.subscribe<Body>(
       channel,
-      ({ id = crypto.randomUUID(), message }) => setEvents((before) => [...before, { id, message }].slice(-count)),
+      ({ id = `gap-${gapCount++}`, message }) => setEvents((before) => [...before, { id, message }].slice(-count)),
       { from: `last:${count}` },
     )
     return () => {
@@ -18,17 +20,26 @@ export function useRecent<Body extends object>(bus: Bus, channel: string, count:
   return events
 }
 
-/** Returns the newest message of each channel that matches. */
+/** Returns the newest message of each channel that matches the pattern. */
 export function useLatest<Body extends object>(bus: Bus, pattern: string) {
   const [latest, setLatest] = useState<Record<string, Body>>({})
   useEffect(() => {
-    const subscription = bus.subscribe<Body>(
-      { patterns: [pattern] },
-      ({ type, channel, message }) => {
-        if (type === 'message') setLatest((all) => ({ ...all, [channel]: message }))
-      },
-      { from: 'last' },
-    )
+    let subscription = subscribe()
+    function subscribe() {
+      let hasValues = false
+      const onEvent = ({ type, channel, message }: BusEvent<Body>) => {
+        if (type === 'message') {
+          hasValues = true
+          setLatest((all) => ({ ...all, [channel]: message }))
+        } else if (hasValues) {
+          // After a gap, any value may be stale, so start over.
+          subscription.close()
+          setLatest({})
+          subscription = subscribe()
+        }
+      }
+      return bus.subscribe<Body>({ patterns: [pattern] }, onEvent, { from: 'last' })
+    }
     return () => {
       subscription.close()
       setLatest({})
@@ -54,7 +65,7 @@ export function useSignals<Body extends object>(bus: Bus, channel: string, forge
   return signals
 }
 
-/** Joins a room. Returns its members, the node that the page is connected to, and a function that sets the status. */
+/** Joins a room. Returns its members, the URL of the connected node, and a function that sets the user's status. */
 export function useRoom(bus: Bus, name: string, member: string) {
   const [members, setMembers] = useState<Room['members']>([])
   const [server, setServer] = useState<string>()

@@ -6,9 +6,9 @@ import { App, Login } from './app.js'
 /** The client calls this again before the token expires. */
 async function token() {
   const response = await fetch('/api/token', { signal: AbortSignal.timeout(5000) })
-  // The session has ended, so show the login.
+  // The session has ended, so reload to show the login form.
   if (response.status === 401) location.reload()
-  if (!response.ok) throw new Error(`no token: status ${response.status}`)
+  if (!response.ok) throw new Error(`token request failed with status ${response.status}`)
   return response.text()
 }
 
