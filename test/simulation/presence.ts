@@ -49,7 +49,7 @@ class Tab {
   servedSinceMs = notYet
   servedMs = never
   /**
-   * When each of its presence sessions ends at the latest, as `docs/presence.md` promises. The last is the current one.
+   * When each of its presence sessions ends at the latest, as `docs/guides/presence.md` promises. The last is the current one.
    */
   readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Incarnation }[] = []
   isOpen = true

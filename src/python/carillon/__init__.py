@@ -1,6 +1,6 @@
 """The client of Carillon: publish, subscribe, follow presence and sign tokens.
 
-`Client` blocks, and `carillon.aio.AsyncClient` is for asyncio. All times are in seconds. See docs/python.md.
+`Client` blocks, and `carillon.aio.AsyncClient` is for asyncio. All times are in seconds. See docs/guides/python.md.
 """
 from ._blocking import Client, Presence, Subscription
 from ._tokens import sign_token

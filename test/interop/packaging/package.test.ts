@@ -31,7 +31,9 @@ const allowed = [
   /^docs\/deploy\/(alerts\.yml|carillon\.service|grafana\.json|kubernetes\.yaml)$/,
   /^docs\/deploy\/((tryton-)?(nginx\.conf|haproxy\.cfg)|Caddyfile|traefik(-routes)?\.yml)$/,
   /^(README|ARCHITECTURE|CONTRIBUTING|CHANGELOG|SECURITY)\.md$/,
-  /^docs\/[\w-]+\.(md|yaml)$/,
+  /^(src|bench)\/([\w-]+\/)*README\.md$/,
+  /^docs\/(README\.md|openapi\.yaml)$/,
+  /^docs\/(getting-started|guides|operations|integrations|reference)\/[\w-]+\.md$/,
   /^docs\/examples\/(package\.json|tsconfig\.json|carillon\.toml|start\.js|messages\.ts)$/,
   /^docs\/examples\/(server|web)\/\w+\.(tsx?|html|css)$/,
   /^docs\/images\/[\w-]+\.png$/,
@@ -135,8 +137,8 @@ test('the package, as it would be published', async (t) => {
     t.end()
   })
 
-  await t.test('has every file that its documents for users link to', (t) => {
-    for (const document of files.filter((file) => file === 'README.md' || /^docs\/(?!images\/)/.test(file))) {
+  await t.test('has every file that its documents link to', (t) => {
+    for (const document of files.filter((file) => file.endsWith('.md') || /^docs\/(?!images\/)/.test(file))) {
       const links = linksOf(readFileSync(join(root, document), 'utf8')).filter((link) => !/^(https?:|#)/.test(link))
       for (const link of links) {
         const target = join(dirname(document), link.replace(/#.*/, ''))
