@@ -19,7 +19,7 @@ test('two pages with the chat of the recipes see each other, and no leave while 
   t.teardown(() => cluster.stop())
   const browser = await launch(t)
   const open = (name: string, transport: string): Promise<View> => {
-    html = blockWith('docs/recipes.md', 'id="members"')
+    html = blockWith('docs/guides/recipes.md', 'id="members"')
       .replace('http://127.0.0.1:7400/carillon.js', `${cluster.urls[0]}/carillon.js`)
       .replace("['http://127.0.0.1:7400']", `${JSON.stringify(cluster.urls)}, transport: '${transport}'`)
       .replace('member: name,', 'member: name, onLeave: ({ id }) => left.push(id),')

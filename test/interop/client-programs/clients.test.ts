@@ -48,7 +48,7 @@ const published = async (node: string, channel: string): Promise<readonly number
 }
 
 test('the documents have the programs as they are tested', (t) => {
-  t.ok(readText('docs/languages.md').includes(table()), table())
+  t.ok(readText('docs/guides/writing-a-client.md').includes(table()), table())
   t.end()
 })
 

@@ -46,7 +46,7 @@ export const programs: readonly Program[] = [
     needs: ['curl'],
     command: ['bash', 'curl.sh'],
     can: httpAndEvents,
-    advice: '`-N` for events',
+    advice: 'Use `-N` for SSE.',
   },
   { name: 'wget', version: '1.21', needs: ['wget'], command: ['bash', 'wget.sh'], can: httpAndEvents },
   {
@@ -64,8 +64,8 @@ export const programs: readonly Program[] = [
     can: all,
   },
   python('urllib', '3.11', httpAndEvents),
-  python('requests', '2.28', httpAndEvents, '`iter_lines(chunk_size=1)` for events; by default it holds some back'),
-  python('httpx', '0.23', httpAndEvents, 'a `timeout` longer than a poll and than 25 s; by default it is 5 s'),
+  python('requests', '2.28', httpAndEvents, 'Use `iter_lines(chunk_size=1)` to disable buffering for SSE.'),
+  python('httpx', '0.23', httpAndEvents, 'Raise `timeout` above the poll timeout and the heartbeat interval.'),
   python('aiohttp', '3.8', [...http, 'socket']),
   python('websockets', '10.4', ['socket']),
   python('websocket-client', '1.2', ['socket']),
@@ -75,7 +75,7 @@ export const programs: readonly Program[] = [
     needs: ['perl'],
     command: ['perl', 'http_tiny.pl'],
     can: httpAndEvents,
-    advice: 'end the request at a second `position` event: it repeats a broken request by itself, with the old id',
+    advice: 'Abort on a second `position` event, because the library retries with a stale event ID.',
   },
   {
     name: 'PHP: streams (`fopen`)',
@@ -83,7 +83,7 @@ export const programs: readonly Program[] = [
     needs: ['php-cli'],
     command: ['php', 'php.php'],
     can: httpAndEvents,
-    advice: '`stream_set_chunk_size($stream, 1)` for events behind a proxy; by default it holds 8 KiB back',
+    advice: 'Use `stream_set_chunk_size($stream, 1)` to disable buffering for SSE.',
   },
   { name: 'PHP: curl', version: '8.2', needs: ['php-cli', 'php-curl'], command: ['php', 'curl.php'], can: http },
   {
@@ -92,7 +92,7 @@ export const programs: readonly Program[] = [
     needs: ['ruby'],
     command: ['ruby', 'net_http.rb'],
     can: httpAndEvents,
-    advice: '`max_retries: 0` for events; by default it repeats a broken request by itself, with the old id',
+    advice: 'Set `max_retries: 0` for SSE, because the library retries with a stale event ID.',
   },
   npm('undici', http),
   npm('axios', http),
@@ -106,12 +106,15 @@ export const programs: readonly Program[] = [
   npm('reconnecting-websocket', ['socket']),
 ]
 
-/** The table of docs/languages.md. */
+const labels = { publish: 'publish', poll: 'poll', events: 'SSE', socket: 'WebSocket' } as const
+
+/** The table of docs/guides/writing-a-client.md. */
 export const table = (): string =>
   [
-    '| program | version | tested with | to set |',
+    '| Library | Version | Tested with | Notes |',
     '| --- | --- | --- | --- |',
     ...programs.map(
-      ({ name, version, can, advice = '' }) => `| ${name} | ${version} | ${can.join(', ')} | ${advice} |`,
+      ({ name, version, can, advice = '' }) =>
+        `| ${name} | ${version} | ${can.map((action) => labels[action]).join(', ')} | ${advice} |`,
     ),
   ].join('\n')

@@ -15,13 +15,14 @@ tap.setTimeout(240_000)
 
 const waitLimitMs = 60_000
 
-test('the tutorial shows the files of the application', (t) => {
-  const tutorial = read('docs/tutorial.md')
+test('the tutorial shows each file of the application unchanged, or links to it', (t) => {
+  const tutorial = read('docs/getting-started/tutorial.md')
   const shown = codeBlocks(tutorial).filter(({ language }) => language !== 'sh')
-  const copied = exampleFiles.filter((file) => tutorial.includes(`](examples/${file})`))
-  const paths = shown.map(({ notRun = '' }) => notRun.replace('the file docs/examples/', ''))
-  t.strictSame([...paths, ...copied].sort(), [...exampleFiles].sort())
-  for (const [i, { code }] of shown.entries()) t.equal(code, read(`docs/examples/${paths[i]}`), `${paths[i]}`)
+  const paths = shown.map(
+    ({ code, line }) => exampleFiles.find((file) => read(`docs/examples/${file}`) === code) ?? line,
+  )
+  const linked = exampleFiles.filter((file) => tutorial.includes(`](../examples/${file})`))
+  t.strictSame([...paths, ...linked].sort(), [...exampleFiles].sort())
   t.end()
 })
 

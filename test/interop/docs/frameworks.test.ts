@@ -13,7 +13,8 @@ import { projectWith } from './project.js'
 
 tap.setTimeout(180_000)
 
-const recipe = (text: string): string => transformSync(blockWith('docs/frameworks.md', text), { loader: 'ts' }).code
+const recipe = (text: string): string =>
+  transformSync(blockWith('docs/integrations/frameworks.md', text), { loader: 'ts' }).code
 
 /** Starts a script of the project. Its lines of output go to an inbox. */
 const start = (t: Test, cwd: string, ...args: string[]) => {
@@ -26,7 +27,9 @@ const start = (t: Test, cwd: string, ...args: string[]) => {
 
 test('the server of Socket.IO in the document works, and ends by itself', async (t) => {
   const port = await freePort()
-  const cwd = projectWith(t, { 'main.js': blockWith('docs/socket-io.md', 'new Server').replace('3000', String(port)) })
+  const cwd = projectWith(t, {
+    'main.js': blockWith('docs/integrations/socket-io.md', 'new Server').replace('3000', String(port)),
+  })
   const { child } = start(t, cwd, 'main.js')
   const client = io(`http://127.0.0.1:${port}`, { reconnectionDelay: 100, reconnectionDelayMax: 100 })
   t.teardown(() => client.disconnect())

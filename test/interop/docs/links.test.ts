@@ -3,10 +3,10 @@ import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
 import { compare } from '../../support/compare.js'
 import { wholeProgram } from '../../support/program.js'
-import { anchorsOf, documents, linksOf, read, root } from './markdown.js'
+import { anchorsOf, codeBlocks, designNotes, documents, linksOf, read, root } from './markdown.js'
 
 test('every link between documents leads somewhere', (t) => {
-  for (const document of documents) {
+  for (const document of [...documents, ...designNotes, 'CHANGELOG.md', 'SECURITY.md']) {
     for (const link of linksOf(read(document)).filter((target) => !/^https?:/.test(target))) {
       const [path = '', anchor] = link.split('#')
       const target = path === '' ? document : normalize(join(dirname(document), path))
@@ -17,15 +17,34 @@ test('every link between documents leads somewhere', (t) => {
   t.end()
 })
 
-test('the README leads to every document', (t) => {
-  const linked = linksOf(read('README.md'))
-  for (const document of documents.filter((path) => path !== 'README.md')) t.ok(linked.includes(document), document)
-  compare(t, read('README.md').split('\n').length, '<=', 151, 'and has at most 150 lines')
+test('the README or the index of the documentation links to every document', (t) => {
+  const inReadme = linksOf(read('README.md'))
+  const inIndex = linksOf(read('docs/README.md')).map((link) => join('docs', link))
+  for (const document of documents.filter((path) => path !== 'README.md')) {
+    const isPage = document.startsWith('docs/') && document !== 'docs/README.md'
+    t.ok((isPage ? inIndex : inReadme).includes(document), document)
+  }
+  compare(t, read('README.md').split('\n').length, '<=', 151, 'the README has at most 150 lines')
+  t.end()
+})
+
+test('the marker above a code block names an existing test, or says why no test runs the block', (t) => {
+  for (const document of documents) {
+    for (const { line, notRun = '', testedBy } of codeBlocks(read(document))) {
+      if (notRun) t.notMatch(notRun, /\.test\.ts/, `${document}:${line} is not marked as "tested by"`)
+      if (testedBy) t.ok(existsSync(join(root, testedBy)), `${document}:${line}: ${testedBy}`)
+    }
+  }
+  t.end()
+})
+
+test('no example reloads the web app after a gap, which all users would do together after an outage', (t) => {
+  for (const document of documents) t.notMatch(read(document), /'gap'.*\n?.*location\.reload/, document)
   t.end()
 })
 
 test('the page about the command line names every command', (t) => {
-  const text = read('docs/command-line.md')
+  const text = read('docs/reference/cli.md')
   for (const command of wholeProgram.commands) {
     t.ok(text.includes(`| \`carillon ${command.name()}`), command.name())
     for (const alias of command.aliases()) t.ok(text.includes(`\`${alias}\``), alias)

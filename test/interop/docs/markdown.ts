@@ -1,5 +1,5 @@
 import { readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { root } from '../../support/paths.js'
 
 export { root }
@@ -9,10 +9,18 @@ export const read = (path: string): string => readFileSync(join(root, path), 'ut
 /** Every document for users and contributors, relative to the root. */
 export const documents: readonly string[] = [
   ...['README.md', 'ARCHITECTURE.md', 'CONTRIBUTING.md'],
-  ...readdirSync(join(root, 'docs'))
-    .filter((name) => name.endsWith('.md'))
+  ...readdirSync(join(root, 'docs'), { recursive: true, encoding: 'utf8' })
+    // The tutorial's application gets a node_modules folder when someone runs it.
+    .filter((name) => name.endsWith('.md') && !name.startsWith('examples'))
     .map((name) => `docs/${name}`),
 ]
+
+/** The design notes that are kept beside the code, relative to the root. */
+export const designNotes: readonly string[] = ['src', 'bench'].flatMap((folder) =>
+  readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })
+    .filter((name) => basename(name) === 'README.md' && !name.includes('node_modules'))
+    .map((name) => `${folder}/${name}`),
+)
 
 export interface CodeBlock {
   readonly language: string
@@ -20,13 +28,16 @@ export interface CodeBlock {
   readonly line: number
   /** Why no test runs it: the text of `<!-- not run: … -->` above the block. */
   readonly notRun: string | undefined
+  /** The test that runs it in place of snippets.test.ts: the path in `<!-- tested by: … -->` above the block. */
+  readonly testedBy: string | undefined
 }
 
 export const codeBlocks = (text: string): readonly CodeBlock[] =>
-  [...text.matchAll(/(?:<!-- not run: ([^\n]*?) -->\n)?^```(\w*)\n(.*?)^```$/gms)].map((match) => ({
-    notRun: match[1],
-    language: match[2] ?? '',
-    code: match[3] ?? '',
+  [...text.matchAll(/(?:<!-- (not run|tested by): ([^\n]*?) -->\n)?^```(\w*)\n(.*?)^```$/gms)].map((match) => ({
+    notRun: match[1] === 'not run' ? match[2] : undefined,
+    testedBy: match[1] === 'tested by' ? match[2] : undefined,
+    language: match[3] ?? '',
+    code: match[4] ?? '',
     line: text.slice(0, match.index).split('\n').length,
   }))
 

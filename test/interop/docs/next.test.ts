@@ -14,7 +14,7 @@ import { blockWith } from './markdown.js'
 
 tap.setTimeout(400_000)
 
-const recipe = (text: string): string => blockWith('docs/frameworks.md', text)
+const recipe = (text: string): string => blockWith('docs/integrations/frameworks.md', text)
 
 const layout = 'export default ({ children }) => <html lang="en"><body>{children}</body></html>'
 
@@ -55,7 +55,7 @@ const createProject = (t: Test, port: number): string => {
     'app/layout.js': layout,
     'app/page.js': recipe("'use client'"),
     'app/news/route.js': recipe('Reflect.get(globalThis'),
-    'app/token/route.js': recipe('Take it from your session'),
+    'app/token/route.js': recipe('Read the user from your session'),
     'app/node/route.js': nodeRoute,
   }
   for (const [name, text] of Object.entries(files)) {

@@ -20,7 +20,7 @@ const waitLimitMs = 300_000
 
 /** Each backend keeps its store in memory, and prints the changes. */
 const programs = (url: string) => ({
-  'offline.mjs': `${blockWith('docs/presence.md', 'trackUsers')}
+  'offline.mjs': `${blockWith('docs/guides/presence.md', 'trackUsers')}
     import { connect } from '${fromRoot('dist/src/client/index.js')}'
     const online = new Set(['stale'])
     const set = (id, isOnline) => {
@@ -29,7 +29,7 @@ const programs = (url: string) => ({
     }
     const { signal } = new AbortController()
     await trackUsers(connect({ servers: ['${url}'] }), { online: () => [...online], set }, { signal, checkMs: 5000 })`,
-  'offline.py': `${blockWith('docs/python.md', 'track_users')}
+  'offline.py': `${blockWith('docs/guides/python.md', 'track_users')}
 import carillon
 class Store:
     users = {'stale'}

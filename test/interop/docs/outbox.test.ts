@@ -1,4 +1,4 @@
-// Runs the table and the relay of docs/outbox.md, as they are printed, against a real PostgreSQL server.
+// Runs the table and the relay of docs/integrations/outbox.md, as they are printed, against a real PostgreSQL server.
 import { symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import pg from 'pg'
@@ -15,7 +15,7 @@ import { projectWith } from './project.js'
 
 tap.setTimeout(400_000)
 const slow = { timeout: 120_000 }
-const printed = (text: string): string => blockWith('docs/outbox.md', text)
+const printed = (text: string): string => blockWith('docs/integrations/outbox.md', text)
 const insert = (order: number): string => printed('INSERT').replace('17', `${order}`)
 const url = `${(await Site.withPostgres(tap)).databaseUrl}/postgres`
 const token = 'the-key-of-all-the-relays'

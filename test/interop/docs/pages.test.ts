@@ -1,14 +1,17 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { build } from 'esbuild'
 import type { Page } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
+import { TestProcesses } from '../../support/node-processes.js'
 import { TestCluster } from '../../support/test-cluster.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch } from '../browser/view.js'
 import { blockWith } from './markdown.js'
+import { exampleProject } from './project.js'
 
 tap.setTimeout(240_000)
 
@@ -18,7 +21,7 @@ const blocksOf =
   (text: string): string =>
     blockWith(document, text).replace(/http:\/\/127\.0\.0\.1:740\d/g, node)
 
-const incomplete = 'A part of this answer is missing.'
+const incomplete = 'This response is incomplete.'
 
 const newPage = async (t: Test): Promise<Page> => {
   const browser = await launch(t)
@@ -27,9 +30,12 @@ const newPage = async (t: Test): Promise<Page> => {
 
 test('the parts of pages in the documents receive messages', async (t) => {
   const { urls } = await TestCluster.start(t, 1)
-  const recipe = blocksOf('docs/recipes.md', urls)
+  const recipe = blocksOf('docs/guides/recipes.md', urls)
   const parts =
-    recipe("subscribe('user:17'") + recipe("subscribe('job:42'") + recipe("'metric:*'") + recipe("subscribe('answer:9'")
+    recipe("subscribe('user:17'") +
+    recipe("subscribe('job:42'") +
+    recipe("'metric:*'") +
+    recipe("subscribe('response:9'")
   const html = [
     '<progress max="100"></progress><pre></pre><output></output>',
     recipe('<script').replace('</script>', `${parts}</script>`),
@@ -44,19 +50,18 @@ test('the parts of pages in the documents receive messages', async (t) => {
   page.on('console', (line) => {
     shown += line.text()
   })
-  await page.addInitScript('window.alert = console.log')
 
   await bus.publish('job:42', { percent: 75 })
   for (const value of [1, 2]) await bus.publish('metric:orders', { value })
   await bus.publish('metric:open', { value: 7 })
   let index = 0
-  const pieces = (count: number) =>
-    Promise.all(Array.from({ length: count }, () => bus.publish('answer:9', { index: index++, text: 'x' })))
-  await pieces(900)
+  const chunks = (count: number) =>
+    Promise.all(Array.from({ length: count }, () => bus.publish('response:9', { index: index++, text: 'x' })))
+  await chunks(900)
   await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
   await until('the values', async () => (await page.textContent('pre')) === 'metric:orders 2\nmetric:open 7')
-  await until('the answer', async () => (await page.textContent('output')) === 'x'.repeat(900))
-  await pieces(600)
+  await until('the response', async () => (await page.textContent('output')) === 'x'.repeat(900))
+  await chunks(600)
   await page.reload()
   await until('a sign of the gap', async () => (await page.textContent('output')) === incomplete)
   await page.waitForSelector('progress[value="75"]')
@@ -70,21 +75,21 @@ test('the parts of pages in the documents receive messages', async (t) => {
   }
 })
 
-test('the page for a language model shows no answer that lacks a piece, even without a gap', async (t) => {
+test('the LLM recipe shows no response that lacks a chunk, even without a gap', async (t) => {
   const { url } = await startNode(t, { retentionSeconds: 1 })
   const bus = connect({ servers: [url] })
   t.teardown(() => bus.close())
-  await bus.publish('answer:9', { index: 0, text: 'Do not ' })
+  await bus.publish('response:9', { index: 0, text: 'Do not ' })
   const page = await newPage(t)
-  const isForgotten = () => bus.history('answer:9').then(({ messages, gap }) => messages.length === 0 && !gap)
+  const isForgotten = () => bus.history('response:9').then(({ messages, gap }) => messages.length === 0 && !gap)
   await until('the node has forgotten the beginning', isForgotten, 60_000)
-  for (const [channel, indexes] of Object.entries({ 'answer:9': [1, 1], 'answer:10': [0, 2, 3] })) {
+  for (const [channel, indexes] of Object.entries({ 'response:9': [1, 1], 'response:10': [0, 2, 3] })) {
     await page.goto(`${url}/livez`)
     await page.evaluate(`import('/carillon.js').then(async ({ connect }) => {
       document.body.replaceChildren(document.createElement('output'))
       const bus = connect({ servers: [location.origin] })
-      ${blockWith('docs/recipes.md', "subscribe('answer:9'").replace('answer:9', channel)}
-      await pieces.ready
+      ${blockWith('docs/guides/recipes.md', "subscribe('response:9'").replace('response:9', channel)}
+      await response.ready
     })`)
     await Promise.all(indexes.map((index) => bus.publish(channel, { index, text: 'delete the files.' })))
     await t.resolves(
@@ -92,4 +97,65 @@ test('the page for a language model shows no answer that lacks a piece, even wit
       channel,
     )
   }
+})
+
+/** Opens an empty page of a node, and runs a script that can use the client `bus`. */
+const runInPage = async (page: Page, url: string, script: string): Promise<void> => {
+  await page.goto(`${url}/livez`)
+  await page.evaluate(`import('/carillon.js').then(async ({ connect }) => {
+    document.body.innerHTML = '<output></output><pre></pre><progress></progress><main></main>'
+    const bus = window.bus = connect({ servers: [location.origin] })
+    ${script}
+  })`)
+}
+
+test('the LLM recipe gives up on a response whose backend has stopped publishing', async (t) => {
+  const { url } = await startNode(t)
+  const bus = connect({ servers: [url] })
+  t.teardown(() => bus.close())
+  await bus.publish('response:9', { index: 0, text: 'Do not ' })
+  const page = await newPage(t)
+  const recipe = blockWith('docs/guides/recipes.md', "subscribe('response:9'")
+  await runInPage(page, url, recipe.replaceAll('60_000', '2000'))
+  await until('the first chunk', async () => (await page.textContent('output')) === 'Do not ')
+  await t.resolves(until('the notice', async () => (await page.textContent('output')) === incomplete))
+})
+
+test('after all nodes restart, the examples drop stale values and keep a complete response', async (t) => {
+  const cluster = await TestProcesses.launch(1, [])
+  t.teardown(() => cluster.stop())
+  const [url = ''] = cluster.urls
+  const bus = connect({ servers: [url] })
+  t.teardown(() => bus.close())
+  const contents = `
+    import { createRoot } from 'react-dom/client'
+    import { useLatest } from './web/hooks.ts'
+    const Values = () => useLatest(window.bus, 'metric:*').map(({ value }) => value).join()
+    createRoot(document.querySelector('main')).render(<Values />)`
+  const stdin = { contents, loader: 'jsx', resolveDir: exampleProject(t) } as const
+  const { outputFiles } = await build({ stdin, bundle: true, write: false, jsx: 'automatic' })
+  const page = await newPage(t)
+  const shows = (selector: string, text: string) =>
+    until(`${selector} shows ${text}`, async () => (await page.textContent(selector)) === text, 60_000)
+
+  await bus.publish('metric:old', { value: 1 })
+  await bus.publish('job:42', { percent: 75 })
+  await bus.publish('response:9', { index: 0, text: 'Complete.' })
+  await bus.publish('response:9', { index: 1, done: true })
+  const recipes = ["'metric:*'", "subscribe('job:42'", "subscribe('response:9'"].map(
+    blocksOf('docs/guides/recipes.md', [url]),
+  )
+  await runInPage(page, url, recipes.join(''))
+  await page.evaluate(outputFiles[0]?.text ?? '')
+  await Promise.all([shows('pre', 'metric:old 1'), shows('main', '1'), shows('output', 'Complete.')])
+  await page.waitForSelector('progress[value="75"]')
+
+  await cluster.nodes[0]?.kill()
+  cluster.nodes[0]?.start()
+  await cluster.joined()
+  await bus.publish('metric:new', { value: 2 })
+  await t.resolves(shows('pre', 'metric:new 2'), 'the dashboard recipe')
+  await t.resolves(shows('main', '2'), 'the hook useLatest')
+  await t.resolves(page.waitForSelector('progress:not([value])'), 'the progress bar')
+  t.equal(await page.textContent('output'), 'Complete.')
 })

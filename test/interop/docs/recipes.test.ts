@@ -20,7 +20,7 @@ import { projectWith } from './project.js'
 tap.setTimeout(400_000)
 
 const secret = 'a secret that is long enough to sign tokens\n'
-const recipe = (text: string): string => blockWith('docs/recipes.md', text)
+const recipe = (text: string): string => blockWith('docs/guides/recipes.md', text)
 const channels = 50
 
 /** Of ten requests for a token, one gets an error and one gets no response. */
@@ -61,8 +61,8 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
       .replace('600', '3')
       .replace("'news'] }", "'room:*', 'presence:all'], publish: ['from#*', 'presence:all'] }"),
     'bus.js': recipe("['/push']").replace(', token }', ', token, transport: location.hash.slice(1) }'),
-    'hook.tsx': blockWith('docs/frameworks.md', 'useChannel'),
-    'online.tsx': blockWith('docs/frameworks.md', 'useRoom'),
+    'hook.tsx': blockWith('docs/integrations/frameworks.md', 'useChannel'),
+    'online.tsx': blockWith('docs/integrations/frameworks.md', 'useRoom'),
     'main.jsx': main,
     'index.html': '<!doctype html><body><script type="module" src="./main.jsx"></script>',
   })
@@ -77,7 +77,10 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
   t.teardown(() => cluster.stop())
   const configuration = readText('docs/deploy/nginx.conf')
     .replace('location / {', 'location /push/ {')
-    .replaceAll(/location [^@\n]*\{\n/g, (line) => `${line}${blockWith('docs/proxies.md', 'rewrite ^/push')}`)
+    .replaceAll(
+      /location [^@\n]*\{\n/g,
+      (line) => `${line}${blockWith('docs/operations/load-balancing.md', 'rewrite ^/push')}`,
+    )
     // Its workers may not write to the folder of the test.
     .replace('proxy_buffering', 'client_body_buffer_size 1m;\nproxy_buffering')
     .replace('location /push/', (line) => `location / { proxy_pass http://127.0.0.1:${port}; }\n${line}`)

@@ -3,9 +3,11 @@ import { copyFileSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { delimiter, join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { run as runCommand } from '../../support/cli.js'
+import { compare } from '../../support/compare.js'
 import { carillon as built, fromRoot } from '../../support/paths.js'
 import { TestCluster } from '../../support/test-cluster.js'
 import { until } from '../../support/until.js'
@@ -31,11 +33,16 @@ const programs: { readonly [language: string]: Program } = {
   sh: { extension: 'sh', command: ['bash', '-euo', 'pipefail'], needs: 'curl' },
   js: { extension: 'mjs', command: [process.execPath] },
   python: { extension: 'py', command: ['python3'], needs: 'python3' },
-  php: { extension: 'php', command: ['php'], needs: 'php-cli' },
+  php: { extension: 'php', command: ['php'], needs: 'php-curl' },
   go: { extension: 'go', command: ['go', 'run'], needs: 'golang-go' },
   java: { extension: 'java', command: ['java'], needs: 'openjdk-17-jdk-headless' },
   ruby: { extension: 'rb', command: ['ruby'], needs: 'ruby' },
 }
+
+const clientGuide = 'docs/guides/writing-a-client.md'
+
+/** True for the example publishers of the guide to writing a client. */
+const isPublisher = ({ language }: CodeBlock): boolean => ['go', 'java', 'php', 'ruby'].includes(language)
 
 interface Result {
   readonly code: number | null
@@ -67,7 +74,7 @@ const withEnd = (code: string): string => code.replace(/^(carillon subscribe \w+
 const withBus = (document: string, { language, code }: CodeBlock): string => {
   if (language !== 'js' || !code.includes('bus.') || code.includes('connect(')) return code
   const first = codeBlocks(read(document)).find((each) => each.language === 'js' && each.code.includes('connect('))
-  return `${first?.code}${code}await bus.close()\n`
+  return `${first?.code.replace('await bus.close()\n', '')}${code}await bus.close()\n`
 }
 
 /** Runs a block in the folder of its document, where it finds the files of the blocks before it. */
@@ -119,14 +126,14 @@ test('the code in the documents runs', async (t) => {
   installIn(t.testdirName)
   const cluster = await TestCluster.start(t, 3)
   for (const document of documents.filter((path) => path === 'README.md' || path.startsWith('docs/'))) {
-    // These programs go on at the next node.
-    const urls = document === 'docs/languages.md' ? [nowhere, ...cluster.urls] : cluster.urls
     const blocks = codeBlocks(read(document)).filter(
-      ({ language, notRun }) => language in programs && notRun === undefined,
+      ({ language, notRun, testedBy }) => language in programs && (notRun ?? testedBy) === undefined,
     )
     const readers: Promise<void>[] = []
     for (const block of blocks) {
       const name = `${document}:${block.line}`
+      // The example publishers must fail over to the next node.
+      const urls = isPublisher(block) ? [nowhere, ...cluster.urls] : cluster.urls
       const check = async (): Promise<void> => {
         const { code, output } = await run(t, document, block, urls)
         t.equal(code, 0, name, { output })
@@ -139,8 +146,35 @@ test('the code in the documents runs', async (t) => {
   }
 })
 
+test('the example publishers retry temporary errors with the same key, and stop at permanent ones', async (t) => {
+  t.testdir({})
+  const publishers = codeBlocks(read(clientGuide)).filter(isPublisher)
+  t.equal(publishers.length, 4)
+  let statuses: readonly number[] = []
+  let requests: { readonly text: string; readonly ms: number }[] = []
+  const server = createServer(async (request, response) => {
+    requests.push({ text: `${request.headers['idempotency-key']} ${await text(request)}`, ms: performance.now() })
+    response.writeHead(statuses[requests.length - 1] ?? 200, { 'Retry-After': '1' }).end('{}')
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => server.close())
+  const urls = Array(3).fill(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  for (const block of publishers) {
+    for (statuses of [[503, 429, 200], [400], [403]]) {
+      requests = []
+      const name = `${block.language}: ${statuses}`
+      const { code, output } = await run(t, clientGuide, block, urls)
+      t.equal(code === 0, statuses.includes(200), name, { output })
+      t.equal(requests.length, statuses.length, `${name}: number of requests`)
+      t.equal(new Set(requests.map(({ text }) => text)).size, 1, `${name}: all requests are the same`)
+      const elapsedMs = (requests.at(-1)?.ms ?? 0) - (requests[0]?.ms ?? 0)
+      compare(t, elapsedMs, '>=', 1000 * (statuses.length - 1), `${name}: respects Retry-After`)
+    }
+  }
+})
+
 test('the configuration for Tryton is valid', async (t) => {
-  const [block] = codeBlocks(read('docs/tryton.md')).filter(({ language }) => language === 'toml')
+  const [block] = codeBlocks(read('docs/integrations/tryton.md')).filter(({ language }) => language === 'toml')
   const folder = t.testdir({ 'carillon.toml': block?.code ?? '' })
   t.match(await runCommand(['config', 'check', '--config', join(folder, 'carillon.toml')]), {
     code: 0,
@@ -158,7 +192,7 @@ test('the pages in the documents update', async (t) => {
   t.teardown(() => server.close())
   const bus = connect({ servers: urls })
   t.teardown(() => bus.close())
-  for (const document of ['README.md', 'docs/quickstart.md', 'docs/javascript.md']) {
+  for (const document of ['README.md', 'docs/getting-started/quickstart.md', 'docs/guides/javascript.md']) {
     const [block] = codeBlocks(read(document)).filter(({ language }) => language === 'html')
     const channel = /subscribe\('(\w+)'/.exec(block?.code ?? '')?.[1] ?? ''
     html = withPorts(block?.code ?? '', [node])

@@ -22,7 +22,7 @@ const completed = (code: string): string => {
 
 // The blocks of the tutorial are files of a project, which is checked as a whole.
 const snippets = documents
-  .filter((document) => document !== 'docs/tutorial.md')
+  .filter((document) => document !== 'docs/getting-started/tutorial.md')
   .flatMap((document) =>
     codeBlocks(read(document)).flatMap(({ language, code, line }) => {
       const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
@@ -71,7 +71,7 @@ test('the application of the tutorial compiles', (t) => {
 
 test('every snippet compiles under strict, and mistakes do not', (t) => {
   const files = { ...Object.fromEntries(snippets), 'mistakes.ts': mistakes }
-  const folder = projectWith(t, { ...files, 'bus.ts': blockWith('docs/recipes.md', "['/push']") })
+  const folder = projectWith(t, { ...files, 'bus.ts': blockWith('docs/guides/recipes.md', "['/push']") })
   const settings = {
     strict: true,
     checkJs: true,
@@ -102,7 +102,7 @@ test('esbuild bundles a program as ESM and as CommonJS, which ends by itself', a
         for await (const { message } of subscription) return console.log(message?.text)
       }
       main()`,
-    'typed.ts': blockWith('docs/javascript.md', 'await using').replace('http://127.0.0.1:7400', url),
+    'typed.ts': blockWith('docs/guides/javascript.md', 'await using').replace('http://127.0.0.1:7400', url),
   })
   const cases = [
     ['main.ts', 'esm', 'node', 'hello\n'],

@@ -1,4 +1,4 @@
-"""Uses the two Django recipes of docs/python.md, which the test saves as views.py and publishing.py."""
+"""Uses the two Django recipes of docs/guides/python.md, which the test saves as views.py and publishing.py."""
 import contextlib
 import types
 import uuid

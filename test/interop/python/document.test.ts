@@ -25,10 +25,10 @@ const files = [
   'with_asyncio.py',
 ]
 
-test('the code in docs/python.md runs with the installed module', async (t) => {
+test('the code in docs/guides/python.md runs with the installed module', async (t) => {
   for (const name of ['python3-pip', 'python3-setuptools', 'python3-wheel', 'python3-django']) requirePackage(name)
   const { cluster, folder } = await startSite(t)
-  const blocks = codeBlocks(read('docs/python.md'))
+  const blocks = codeBlocks(read('docs/guides/python.md'))
   t.equal(blocks.length, files.length, 'every block has a file')
   for (const [i, { code }] of blocks.entries()) {
     const withPorts = code.replace(/http:\/\/127\.0\.0\.1:740(\d)/g, (all, digit) => cluster.urls[digit] ?? all)
