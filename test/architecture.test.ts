@@ -124,8 +124,14 @@ test('a file of more than 800 lines gives a reason, and none is unfinished', (t)
   t.end()
 })
 
-test('ARCHITECTURE.md names only files and folders that exist', (t) => {
-  const named = [...readText('ARCHITECTURE.md').matchAll(/`([\w-]+\/[\w/.-]*)`/g)].map(([, path = '']) => path)
+test('ARCHITECTURE.md and the READMEs beside the code name only files and folders that exist', (t) => {
+  const readmes = readdirSync(fromRoot('src'), { recursive: true, encoding: 'utf8' }).filter((name) =>
+    name.endsWith('README.md'),
+  )
+  const text = ['ARCHITECTURE.md', 'bench/README.md', ...readmes.map((name) => `src/${name}`)]
+    .map((file) => readText(file))
+    .join('\n')
+  const named = [...text.matchAll(/`([\w-]+\/[\w/.-]*)`/g)].map(([, path = '']) => path)
   compare(t, named.length, '>', 0)
   t.strictSame(
     named.filter((path) => !existsSync(fromRoot(path)) && !existsSync(fromRoot('src', path))),

@@ -113,8 +113,12 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
     if (!authenticator) refuse('this node runs without --auth, so it has no users')
     // A request without an authenticator comes from the program that embeds this node, which needs no right to revoke.
     if (request.context.authenticator && !request.identity.isAdmin)
-      request.deny('admin', new BusError('forbidden', 'only an API key or a token with the admin permission may revoke'))
-    if (bus.status().log.kind === 'jetstream') refuse('nodes on JetStream do not store revocations: use --revoked-tokens')
+      request.deny(
+        'admin',
+        new BusError('forbidden', 'only an API key or a token with the admin permission may revoke'),
+      )
+    if (bus.status().log.kind === 'jetstream')
+      refuse('nodes on JetStream do not store revocations: use --revoked-tokens')
     revoke(request, readRevocations(request, body, bus.revocations)).catch((error) => request.fail(error))
   }
   return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'admin', bodyLimit: 'maxMessageBytes', handle }

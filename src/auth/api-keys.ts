@@ -47,9 +47,7 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
       value === undefined ? name === 'admin' || name === 'patterns' : value !== '' && (isList || name === 'name')
     if (name === 'databases') refuse('has the setting databases, which was renamed to tenants')
     if (!isKnown)
-      refuse(
-        'may have only tenants=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key',
-      )
+      refuse('may have only tenants=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key')
     if (hiddenSetting.test(setting)) refuse(`has another setting inside ${name}: separate settings by spaces`)
     if (claims[name] !== undefined) refuse(`names ${name} twice`)
     claims[name] = isList ? value?.split(',') : (value ?? true)

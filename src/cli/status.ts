@@ -86,7 +86,9 @@ const streamsTable = ({ log }: NodeStatus): readonly string[] => {
 const clockLines = ({ clock_ahead_seconds: ahead }: NodeStatus): readonly string[] =>
   ahead === undefined
     ? []
-    : [`its clock is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead of' : 'behind'} most other nodes: synchronize all clocks with NTP`]
+    : [
+        `its clock is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead of' : 'behind'} most other nodes: synchronize all clocks with NTP`,
+      ]
 
 /** Warns if the cluster has grown so much that `--quorum` is no longer a majority. */
 export const majorityLines = ({ quorum = 1, view: { members } }: NodeStatus): readonly string[] =>

@@ -3,7 +3,7 @@ import type { Failure } from './core/failure.js'
 
 const speaksHttp = 'this port speaks http, not https'
 const unknownAuthority =
-  'its certificate is from an unknown CA; set NODE_EXTRA_CA_CERTS to that CA's certificate file'
+  'its certificate is from an unknown CA; set NODE_EXTRA_CA_CERTS to the certificate file of that CA'
 
 /**
  * The error codes that mean a request was never sent. A code maps to a clearer text if Node.js's own message says too

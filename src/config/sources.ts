@@ -139,7 +139,8 @@ const parseValue = (name: OptionName, raw: unknown, subject: string): unknown =>
  * `bad_option`.
  */
 export const readConfig = (file: string): Partial<Options> => {
-  if (!['.toml', '.json'].includes(extname(file))) throw badOption(`${file}: a config file must be a .toml or .json file`)
+  if (!['.toml', '.json'].includes(extname(file)))
+    throw badOption(`${file}: a config file must be a .toml or .json file`)
   const text = read(file)
   const content = parse(file, text)
   if (typeof content !== 'object' || content === null || Array.isArray(content))

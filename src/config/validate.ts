@@ -244,14 +244,18 @@ const refuseOpenAccess = (options: Options): void => {
     refuse('apiKeyFile', 'and apiKey (CARILLON_API_KEY) have no effect without --auth: everyone may publish')
   }
   if (options.apiKey !== '' && options.apiKeyFile !== '') refuse('apiKeyFile', 'and apiKey are mutually exclusive')
-  if (options.proxyHops > 0 && options.trustProxy.length > 0) refuse('proxyHops', 'and trustProxy are mutually exclusive')
+  if (options.proxyHops > 0 && options.trustProxy.length > 0)
+    refuse('proxyHops', 'and trustProxy are mutually exclusive')
   if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret are mutually exclusive')
   if (peer && !isLoopback(peer.host) && options.secret === '' && options.secretFile === '' && options.peerCa === '') {
     const advice = 'create one with "openssl rand -base64 32 > secret" and give each node --secret-file secret'
     refuse('peerListen', `${options.peerListen} is open to other machines, and needs a secret: ${advice}`)
   }
   if (peer && isWildcard(peer.host) && options.advertise === '') {
-    refuse('advertise', `must be the address at which other nodes reach this node, since peerListen is ${options.peerListen}`)
+    refuse(
+      'advertise',
+      `must be the address at which other nodes reach this node, since peerListen is ${options.peerListen}`,
+    )
   }
 }
 
@@ -291,7 +295,10 @@ const refuseContradictions = (options: Options): void => {
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start more nodes on other ports instead')
   if (hasLastValueRule(options.channelRetention) && jetstream !== '')
-    refuse('channelRetention', 'cannot have an age with jetstream (--jetstream): a stream has one age for all its channels')
+    refuse(
+      'channelRetention',
+      'cannot have an age with jetstream (--jetstream): a stream has one age for all its channels',
+    )
   if (keptSeconds > 0 && keptSeconds < retentionSeconds)
     refuse(
       'jetstreamRetentionSeconds',

@@ -187,4 +187,6 @@ export const overQuota = (limit: Refusal['limit']): Refusal =>
 export const overUserQuota = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'user_quota' })
 
 /** Ends a subscription, a stream or an upload of the user who holds most, when another user needs the capacity. */
-export const displaced = overUserQuota('this node is at capacity, and has disconnected its heaviest user: use fewer connections or channels, or retry later')
+export const displaced = overUserQuota(
+  'this node is at capacity, and has disconnected its heaviest user: use fewer connections or channels, or retry later',
+)

@@ -25,7 +25,9 @@ interface Asked {
 /** One empty array for all polls that have no subscriptions left to send, which saves memory. It is never changed. */
 const noParts: never[] = []
 
-const backlogged = createErrorResponse('overloaded', 'the client has too many unread responses', { limit: 'outbound_total_bytes' })
+const backlogged = createErrorResponse('overloaded', 'the client has too many unread responses', {
+  limit: 'outbound_total_bytes',
+})
 
 export abstract class LongPoll<Wanted extends Asked> {
   readonly #parts: readonly PollPart<Wanted>[]

@@ -86,7 +86,7 @@ export const checkMember = (id: string, presenceSession: string | undefined, { m
 const encodeMember = (id: string, given: string | undefined, { identity, context }: BusRequest): string => {
   const { infoBytes } = context.options
   if (given !== undefined && identity.info === undefined && !isUnnamed(identity))
-    throw new BusError('forbidden', 'with a token, info must be in the token's info claim')
+    throw new BusError('forbidden', 'with a token, info must be in the info claim of that token')
   const text = identity.info === undefined ? given : JSON.stringify(identity.info)
   if (text === undefined) return toByteString(JSON.stringify({ id }))
   const info = Buffer.byteLength(text) <= infoBytes ? parseJson(text) : undefined

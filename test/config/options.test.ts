@@ -202,7 +202,10 @@ test('unprotected ports are refused unless asked for, and the error names the re
   t.match(refusal({ apiKey: secret }), /^apiKeyFile and apiKey \(CARILLON_API_KEY\) have no effect without --auth/)
   t.match(refusal({ secret, secretFile: '/run/secret' }), /are mutually exclusive/)
   t.match(refusal({ proxyHops: 1, trustProxy: ['10.0.0.1'] }), /^proxyHops and trustProxy are mutually exclusive/)
-  t.match(refusal({ peerListen: '0.0.0.0:7600', secret }), /^advertise must be the address at which other nodes reach this node/)
+  t.match(
+    refusal({ peerListen: '0.0.0.0:7600', secret }),
+    /^advertise must be the address at which other nodes reach this node/,
+  )
   t.equal(refusal({ peerListen: '0.0.0.0:7600', secret, advertise: 'a:7600' }), 'taken')
   t.end()
 })

@@ -49,8 +49,7 @@ const silence = /^(E(CONN|HOST|NET|PIPE|TIMEDOUT|NOTFOUND|AI_|ADDR)|socket hang 
 export const isAnswer = (code: number | string): boolean =>
   typeof code === 'number' ? code !== closeCodes.goingAway && code !== 1006 : !silence.test(code)
 
-const otherTls =
-  'only one of the two nodes uses TLS, or no node is at that address: check --tls-cert and --join'
+const otherTls = 'only one of the two nodes uses TLS, or no node is at that address: check --tls-cert and --join'
 
 export const describeCloseCode = (code: number | string): string => {
   const known = meanings.get(code)

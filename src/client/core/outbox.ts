@@ -198,7 +198,9 @@ export class Outbox {
     const { channel, options } = publish
     const { key, traceparent, ttlMs, ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = options
     if (this.#items.size >= outboxLimits.queueCount || this.#size >= outboxLimits.queueSize) {
-      network.notify(() => publish.reject(new CarillonError('queue_full', 'too many messages are waiting to be published')))
+      network.notify(() =>
+        publish.reject(new CarillonError('queue_full', 'too many messages are waiting to be published')),
+      )
       return
     }
     // After a pause, this process may be one of many copies of a snapshot (Lambda SnapStart, CRIU). If the copies

@@ -73,7 +73,8 @@ export class Tokens {
     this.canRenew = typeof token === 'function'
     if (typeof token === 'function') return
     this.#token = typeof token === 'string' ? token.trim() : undefined
-    if (!isValid(this.#token)) throw new TypeError('token must be a string without spaces, or a function that returns it')
+    if (!isValid(this.#token))
+      throw new TypeError('token must be a string without spaces, or a function that returns it')
   }
 
   /**

@@ -165,7 +165,9 @@ export class Channels extends ChannelMap {
     if (added.length === 0) return undefined
     const all = [...added, ...[...own].flatMap((each) => (each instanceof Pattern ? each.glob : []))]
     if (countOverlap(all.map(({ prefix }) => prefix)) <= overlappingPatterns) return undefined
-    return overUserQuota(`at most ${overlappingPatterns} patterns of a user may overlap: use a longer prefix before the *`)
+    return overUserQuota(
+      `at most ${overlappingPatterns} patterns of a user may overlap: use a longer prefix before the *`,
+    )
   }
 
   protected addHeap(channel: Channel, bytes: number): void {

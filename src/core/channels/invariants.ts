@@ -97,7 +97,8 @@ export const auditDedupRecords = (stores: readonly Channels[], { budgets }: Usag
   for (const { orderedLog, forgetting } of stores)
     for (const origin of new Set([...orderedLog.origins, ...forgetting.keys()]))
       for (const { isDedupRecord } of origin.between(0)) if (isDedupRecord) unlisted++
-  if (unlisted !== budgets.keys.dedupRecords + budgets.producers.dedupRecords) broken.push('I11: the dedup quotas are miscounted')
+  if (unlisted !== budgets.keys.dedupRecords + budgets.producers.dedupRecords)
+    broken.push('I11: the dedup quotas are miscounted')
   for (const { store, dedupKeys, size, user } of Object.values(budgets).flatMap(({ accounts }) => [
     ...accounts.values(),
   ])) {
@@ -110,7 +111,8 @@ export const auditDedupRecords = (stores: readonly Channels[], { budgets }: Usag
         dedupRecord.number > (dedupRecords[i - 1]?.number ?? -1)
       if (dedupRecords.length === 0 || !dedupRecords.every(isRight)) broken.push(`I11: ${key} has wrong holders`)
     }
-    if ([...dedupKeys.values()].flat().length !== size) broken.push(`I11: the dedup records of "${user}" are miscounted`)
+    if ([...dedupKeys.values()].flat().length !== size)
+      broken.push(`I11: the dedup records of "${user}" are miscounted`)
     unlisted -= size
   }
   return unlisted === 0 ? broken : [...broken, `I11: ${unlisted} dedup records have no account`]

@@ -113,7 +113,9 @@ export class Usage {
   check(limit: QuotaName, tenant: string, amount: number, principal?: string, charged = amount): Refusal | undefined {
     if (this[limit].admits(tenant, amount, principal, charged)) return undefined
     if (amount > this[limit].capacityFor(tenant)) return overQuota(limit)
-    return overUserQuota(`the node is short of ${limit}, and this user is over its quota: use fewer channels, or retry later`)
+    return overUserQuota(
+      `the node is short of ${limit}, and this user is over its quota: use fewer channels, or retry later`,
+    )
   }
 
   /**

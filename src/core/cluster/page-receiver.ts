@@ -122,7 +122,8 @@ export class PageReceiver {
 
   /** Says how far this node is behind, and what to do if it loses ground. Empty if nothing is left to copy. */
   describe(): string {
-    if (this.#isFar) return 'too far from the cluster to be a member. Reduce its network latency, or make it an observer'
+    if (this.#isFar)
+      return 'too far from the cluster to be a member. Reduce its network latency, or make it an observer'
     if (!this.#checked) return ''
     const remaining = this.#remaining
     const behind = `${remaining} ${remaining === 1 ? 'message' : 'messages'} behind`

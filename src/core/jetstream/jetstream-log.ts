@@ -245,7 +245,9 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
       this.#created = { sinceMs: this.now.ms, byPrincipal: new Map() }
     const created = this.#created.byPrincipal.get(principal) ?? new Set()
     if (created.size >= createdPerPrincipal && !created.has(tenant))
-      return overUserQuota(`a user may create at most ${createdPerPrincipal} tenants a day: publish first with an API key`)
+      return overUserQuota(
+        `a user may create at most ${createdPerPrincipal} tenants a day: publish first with an API key`,
+      )
     this.#created.byPrincipal.set(principal, created.add(tenant))
     return undefined
   }

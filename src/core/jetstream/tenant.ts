@@ -105,7 +105,9 @@ export class StreamTenant {
   /** The refusal that subscribers get while this tenant lags or cannot be read. Undefined if it can serve them. */
   get failure(): Refusal | undefined {
     const { failure } = this.reader
-    return failure === undefined ? this.shared.loading : notReady(`the tenant is not in sync with JetStream: ${failure}`)
+    return failure === undefined
+      ? this.shared.loading
+      : notReady(`the tenant is not in sync with JetStream: ${failure}`)
   }
 
   /**

@@ -209,8 +209,7 @@ export class Replication {
 
   #fault(origin: OriginLog, { first, ackVector, records }: RecordBatch, nowMs: number): string | undefined {
     const own = this.#mesh.origin
-    if (ackVector.length !== this.#origins.length)
-      return 'an ack vector whose length differs from the size of the view'
+    if (ackVector.length !== this.#origins.length) return 'an ack vector whose length differs from the size of the view'
     if ((ackVector[this.#matrixClock.indexOf(own.id)] ?? missing()) > own.received)
       return 'an acknowledgement of more messages than were ever sent'
     let [seq, time] = [first - 1, 0]

@@ -33,7 +33,9 @@ export class Inbound {
     let held = 0
     return (bytes) => {
       if (bytes > held && !this.#admits(group, bytes - held, principal))
-        throw new BusError('overloaded', `too many request bodies are being received; ${shareHint}`, { limit: 'inbound_bytes' })
+        throw new BusError('overloaded', `too many request bodies are being received; ${shareHint}`, {
+          limit: 'inbound_bytes',
+        })
       quota.add(group, bytes - held, principal)
       held = bytes
       if (bytes > 0) quota.holdings.hold(principal, stop)

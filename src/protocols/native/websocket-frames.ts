@@ -245,7 +245,9 @@ export class FrameReader implements ConnectionHandler {
       this.#hold(bytes)
       const heapBytes = Math.max(0, this.#keptParts - freeBuffers) * bufferBytes
       if (!request.connection.holdHeap(chargedHeadBytes(request.head) + heapBytes))
-        throw new BusError('overloaded', 'too many partial WebSocket messages are being received', { limit: 'request_memory' })
+        throw new BusError('overloaded', 'too many partial WebSocket messages are being received', {
+          limit: 'request_memory',
+        })
     } catch (error) {
       this.#stop(error)
     }

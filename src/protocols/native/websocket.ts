@@ -445,7 +445,8 @@ export const socketRoute = (streams: Streams, directory: Directory): Route => {
   const server = new WebSocketServer(options)
 
   const handle = (request: HttpRequest): void => {
-    if (!asksForWebSocket(request)) throw new BusError('upgrade_required', 'this path accepts only WebSocket connections')
+    if (!asksForWebSocket(request))
+      throw new BusError('upgrade_required', 'this path accepts only WebSocket connections')
     checkOrigin(request)
     streams.checkCapacity(request)
     const query = readQuery(request.query, streams.options)
