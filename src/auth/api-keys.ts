@@ -70,13 +70,16 @@ export const readApiKey = (line: string): ApiKey => {
 }
 
 /**
- * Admits trusted backends by their API key. It passes all other requests to the next authenticator, and then refuses
- * the users that an operator has locked out.
+ * Authenticates trusted backends by their API key. It passes all other requests to the next authenticator, and then
+ * refuses revoked and banned users.
  */
 export class ApiKeyAuthenticator implements Authenticator {
   #keys: readonly ApiKey[]
   #revocations: Revocations | undefined
-  /** For each identity that was admitted after a revocation of its user, the time of that revocation. */
+  /**
+   * For each client that authenticated successfully after its user was revoked, the time of that revocation. Only a
+   * later revocation disconnects such a client.
+   */
   readonly #outlivedMs = new WeakMap<Identity, number>()
   #changed = (): void => {}
 
@@ -96,7 +99,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     return key ? key.admit(caller) : this.#admitUser(caller)
   }
 
-  /** Begins to refuse the users in this list, which the core keeps up to date. */
+  /** Starts enforcing this list of revoked and banned users, which the core keeps up to date. */
   enforce(revocations: Revocations): void {
     this.#revocations = revocations
   }
@@ -119,9 +122,9 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   /**
-   * Returns the identity, or throws BusError if its user is locked out. A login session has no time of issue, so
-   * `sessionMs` stands in for that time. A session counts as newly issued when it has just been checked, and as old for
-   * later revocations. A revocation therefore disconnects its user, but only a ban keeps the user out.
+   * Returns the identity, or throws BusError if its user is revoked or banned. Unlike a token, a login session has no
+   * issue time, so `sessionMs` is used instead: a session counts as issued when it was last checked. A revocation
+   * therefore disconnects the user, who can reconnect immediately. Only a ban keeps the user out.
    */
   #refuseRevoked(
     identity: Identity,
@@ -129,7 +132,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     sessionMs = Number.POSITIVE_INFINITY,
   ): Identity {
     if (!this.#isSuspect(identity)) return identity
-    // The right `admin` reaches beyond one tenant, so a revocation in any tenant of the token withdraws it.
+    // The `admin` permission applies across tenants, so a revocation in any of the token's tenants withdraws it.
     const isAdminIn = (name: string): boolean =>
       permission === 'admin' && identity instanceof Permissions && identity.isAdmin && identity.tenants.allow(name)
     const issuedMs =

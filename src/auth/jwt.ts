@@ -113,7 +113,8 @@ export class Verifier {
         return { claims: verify(token), key }
       } catch (error) {
         why = messageFor(error as Error)
-        // fast-jwt looks at the claims only after the signature, so the user can be believed.
+        // fast-jwt validates the claims only after the signature, so after a claim error the token's `sub` is authentic
+        // and can be logged.
         if (why === hasExpired || why.startsWith('the claim'))
           throw Object.assign(invalidToken(why), { user: userOf(token) })
         if (why !== wrongSignature) break

@@ -1,6 +1,6 @@
 // The sources of the keys that verify user tokens: shared secrets, a file with public keys, or a URL that serves a JSON
-// Web Key Set (RFC 7517). `TokenAuthenticator` asks a source for the keys that match a token's header. Only HS256,
-// RS256 and ES256 are accepted, and the type of a key decides which of them applies.
+// Web Key Set (RFC 7517). `TokenAuthenticator` gets the keys that match a token's header from one of these sources.
+// Only HS256, RS256 and ES256 are accepted, and the type of a key decides which of them applies.
 import { createHash, createPublicKey, type JsonWebKey, KeyObject } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { BusError } from '../core/errors.js'

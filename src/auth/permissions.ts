@@ -110,7 +110,7 @@ export class Permissions implements Identity {
   }
 
   /**
-   * Returns these permissions if the token is valid for the tenant and has the requested right for at least one
+   * Returns these permissions if the token is valid for the tenant and has the requested permission on at least one
    * channel. Throws BusError `forbidden` otherwise.
    */
   admit({ permission, tenant }: AuthRequest): this {
@@ -127,8 +127,8 @@ export class Permissions implements Identity {
   }
 
   /**
-   * True if the token has this right for at least one channel. `ticket` and `admin` always pass: every token may ask
-   * for a ticket or the list of nodes, and the other admin routes check `isAdmin` themselves.
+   * True if the token has this permission on at least one channel. `ticket` and `admin` always pass: every token may
+   * request a ticket or the list of nodes, and the other admin routes check `isAdmin` themselves.
    */
   #has(permission: Permission): boolean {
     if (permission === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
@@ -170,7 +170,7 @@ export interface TokenOptions {
   /** When the token expires, in milliseconds on the monotonic clock, including the tolerance for clock differences. */
   readonly untilMs: number
   readonly source: TokenSource
-  /** The fingerprint of the secret that signed the ticket, if the client came with one. */
+  /** The fingerprint of the secret that signed the ticket, if the client authenticated with a ticket. */
   readonly ticketKey?: string
 }
 

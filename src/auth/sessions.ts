@@ -38,8 +38,8 @@ const waitMinMs = 1000
 class SessionPermissions extends Permissions {
   readonly untilMs: number
   /**
-   * The claims as JSON, without those that may differ on each call, such as `exp`. If this text changes, the session's
-   * rights have changed.
+   * The session's claims as JSON, without those that may differ on each call, such as `exp`. If this text changes, the
+   * session's permissions have changed.
    */
   readonly sessionText: string
 
@@ -109,8 +109,8 @@ export class SessionAuthenticator implements Authenticator {
     const shown = token ? { ...headers, authorization: `Bearer ${token}` } : headers
     const session = await this.#ask({ headers: shown, address: caller.clientAddress })
     if (!session) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
-    // End the connection if the session's rights have changed. The client then reconnects, and is subscribed to the
-    // channels that it may still read.
+    // End the connection if the session's permissions have changed. The client then reconnects, and is subscribed to
+    // the channels that it may still read.
     if (caller.known instanceof SessionPermissions && caller.known.sessionText !== session.sessionText)
       throw invalidToken('the permissions of the session have changed')
     return session.admit(caller)

@@ -49,7 +49,7 @@ export class Tickets {
     if (secrets.length > 0) this.#keys = secrets.map(keyFrom)
   }
 
-  /** Issues a ticket with the same permissions as the token, except for admin rights. */
+  /** Issues a ticket with the same permissions as the token, except for `admin`. */
   issue(permissions: TokenPermissions, nowMs: number): Ticket {
     const { publish, subscribe, tenants, readsPatterns, isSender, info, expires, user, source } = permissions
     const [key] = this.#keys

@@ -19,7 +19,7 @@ export const authDefaults = {
    * tenant may use at most half of them.
    */
   maxSessionChecks: 256,
-  /** The lifetime of a ticket: a short-lived credential that a client puts in a URL in place of its token. */
+  /** The lifetime of a ticket: a short-lived credential that a client puts in a URL instead of its token. */
   ticketTimeout: 30,
 }
 
@@ -35,15 +35,15 @@ export const monitorDefaults = {
   skewMax: 0.2,
   skewMs: 60_000,
   /**
-   * For this long after a reload, a node does not conclude that its access settings are outvoted. If all nodes reload
-   * together, each of them sees the old settings of the others for a moment, and all would step aside.
+   * For this long after a reload, a node does not report an auth configuration mismatch. If all nodes reload together,
+   * each briefly sees the old settings of the others, and all would be taken out of rotation.
    */
   reloadGraceMs: 5000,
   /** An episode of overload ends when the node has shed nothing for this long. */
   episodeMs: 10_000,
   /**
-   * How long a node keeps announcing that another node was removed, so that nodes that are cut off at the time learn of
-   * it, too.
+   * How long a node keeps gossiping that another node was removed, so that nodes that are partitioned at the time also
+   * learn of the removal.
    */
   removalMs: 300_000,
 }

@@ -1,7 +1,10 @@
-// The options that have been renamed. An old name is refused with its new one, because ignoring it could change access
-// or durability without notice.
+// The options that have been renamed. An old name causes an error that gives the new name, because ignoring it could
+// silently change access control or durability.
 
-/** The old and new names of the options of `createNode`. Their flags, file keys and variables derive from these. */
+/**
+ * The old and new names of the renamed options, as `createNode` spells them. The names of flags, config file keys and
+ * environment variables are derived from these.
+ */
 export const renamedOptions: ReadonlyMap<string, string> = new Map(
   // biome-ignore format: a table
   Object.entries({

@@ -17,9 +17,10 @@ const digest = (value: unknown): number =>
   1 + (createHash('sha256').update(JSON.stringify(value)).digest().readUInt32BE() % 0xffff)
 
 /**
- * Returns the ids by which a client tells this cluster from another that has taken over one of its addresses. They derive
- * from what makes nodes one cluster, so they outlast every restart. There is one for each accepted secret, so they also
- * outlast a rotation. An id reveals only the 16 bits of a `digest`, and guards against accidents rather than attackers.
+ * Returns the cluster ids with which a client detects that one of its server addresses now belongs to a different
+ * cluster. An id is a hash of the settings that define a cluster, so it survives restarts. There is one id for each
+ * accepted secret, so ids also survive a secret rotation. An id reveals only 16 bits, and guards against accidents
+ * rather than attackers.
  */
 export const identifyCluster = ({ cluster, jetstream, jetstreamPrefix }: Options, { secrets }: Secrets): string[] => {
   if (jetstream !== '') return [`${digest(jetstreamPrefix)}`]
@@ -65,8 +66,8 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
 }
 
 /**
- * The positions in `digestSettings` of the settings by which one node can refuse a rightful client of another. The list
- * of revoked tokens is not among them.
+ * The positions in `digestSettings` of the auth settings: those that, if they differ, make one node refuse a client
+ * that another node accepts. The list of revoked tokens is not among them.
  */
 const accessPositions = [0, 1, 2, 3, 5, 6]
 

@@ -183,8 +183,8 @@ const readLayers = (flags: GivenFlags, environment: Environment): readonly (read
 }
 
 /**
- * True if both settings supply the same thing. A secret may be given directly or as a file, such as `apiKey` and
- * `apiKeyFile`, and either way overrides both ways in lower sources.
+ * True if both settings set the same option. A secret may be given directly or as a file, such as `apiKey` and
+ * `apiKeyFile`. Either form overrides both forms from a source of lower priority.
  */
 const isSameOption = (a: Setting, b: Setting): boolean => a.name.replace(/File$/, '') === b.name.replace(/File$/, '')
 

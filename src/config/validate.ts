@@ -87,7 +87,7 @@ const range = ({ min = 0, max }: Range): string => `from ${min} to ${max}`
 const addressForm = 'host:port or [IPv6]:port'
 
 interface KindRules {
-  /** The word that `--help` shows in place of the option's value. */
+  /** The placeholder for the option's value in `--help`, such as `seconds`. */
   readonly placeholder: string
   /**
    * Converts the text of a flag or environment variable to a value. It does not throw: invalid text must yield a value
@@ -304,7 +304,7 @@ const refuseContradictions = (options: Options): void => {
       'jetstreamRetentionSeconds',
       `must be 0, or at least retentionSeconds, which is ${retentionSeconds}; it is ${keptSeconds}`,
     )
-  // These limits would otherwise refuse messages that `maxMessageBytes` allows.
+  // Neither of these two limits may be below `maxMessageBytes`, or it would refuse messages of an allowed size.
   for (const name of ['maxBatchBytes', 'retentionBytes'] as const)
     if (options[name] < options.maxMessageBytes)
       refuse(name, `must not be less than maxMessageBytes, which is ${options.maxMessageBytes}; it is ${options[name]}`)

@@ -52,8 +52,8 @@ export class JsonReader {
   /** True directly after an opening bracket, where no comma is expected. */
   #isFirst = false
   /**
-   * This reader's id for `findStringEnd`. That function keeps a copy of the bytes that it last searched, and uses the
-   * id to tell whose they are.
+   * This reader's id for `findStringEnd`. That function caches a copy of the bytes that it last searched, and uses the
+   * id to tell which reader they belong to.
    */
   readonly #user: number
   /** True if the string that was read last contains a non-ASCII character. */

@@ -1,5 +1,5 @@
-// Remembers the short ASCII strings that were decoded last. Most are names of channels, which recur in every batch.
-// Finding one here is cheaper than making a new string, which the store would then have to hash again.
+// A cache of recently decoded short ASCII strings. Most are channel names, which recur in every batch. A cache hit is
+// cheaper than creating a new string, which the message store would then have to hash again.
 
 /** The longest string that is remembered, in bytes. */
 export const shortBytes = 40

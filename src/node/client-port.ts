@@ -1,4 +1,4 @@
-// Assembles the HTTP server that clients talk to from the routes of all protocols.
+// Assembles the client-facing HTTP server from the routes of all protocols.
 import { createInspection, type Inspected } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { revokeRoute } from '../admin/revoke.js'

@@ -1,11 +1,12 @@
-// The waits of a graceful stop, which give proxies, clients and other nodes time to react. See `NodeRuntime.close`.
+// The delays of a graceful shutdown, which give proxies, clients and other nodes time to react. See
+// `NodeRuntime.close`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Input } from '../core/step.js'
 import type { NodeHandle } from '../http/bus.js'
 
 const checkMs = 20
 
-/** A stopping node ends its polls and streams gradually, on average one in this many milliseconds. */
+/** A stopping node disconnects its subscribers gradually, on average one subscriber every this many milliseconds. */
 const subscriberMs = 5
 /** A stopping node ends its polls and streams in groups that are this many milliseconds apart. */
 const groupMs = 50
@@ -25,7 +26,10 @@ export const noticeMs = 1500
 const incompleteHandover =
   'the last member stops before a joining node has copied its messages, so they are lost: wait until the new node is ready, or raise --drain-timeout'
 
-/** Lets a joining node finish its copy if no other member could give it the messages, which would otherwise be lost. */
+/**
+ * Delays the shutdown until a joining node has copied the retained messages, if this node is the last member that has
+ * them.
+ */
 export const handOver = async (node: NodeHandle, limitMs: number): Promise<void> => {
   await waitUntil(() => !isOnlySource(node), limitMs)
   if (isOnlySource(node)) node.report({ event: 'handover_incomplete', detail: { reason: incompleteHandover } })

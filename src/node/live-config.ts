@@ -1,5 +1,5 @@
-// The options and secrets that are in effect at a running node, and all that is derived from them. A reload replaces
-// them together.
+// The options and secrets that are in effect at a running node, and the values derived from them. A reload replaces
+// them atomically.
 import { computeFingerprint, RemoteKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import type { Options } from '../config/options.js'

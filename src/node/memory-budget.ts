@@ -40,7 +40,7 @@ const ownBytes = 64 * mib
 
 /**
  * The largest fraction of the heap that each limit may use. The rest is for requests in progress and for garbage.
- * `unacknowledged` covers published messages that wait on the heap until the cluster or JetStream can take them.
+ * `unacknowledged` covers published messages that wait on the heap until the cluster or JetStream accepts them.
  */
 const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connections: 0.3 }
 /**

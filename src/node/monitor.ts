@@ -1,6 +1,6 @@
 // Checks the node and its cluster once a second. The monitor announces this node's load to the other nodes, moves
-// subscribers away if this node has more than its share, and warns the operator about lasting uneven load and about
-// settings that differ between nodes. It also decides whether this node should leave new clients to the others.
+// subscribers away if this node has more than its share, and warns the operator about persistent imbalance and about
+// settings that differ between nodes. It also decides whether this node should be taken out of rotation.
 import type { Traffic } from '../admin/metrics.js'
 import type { MonitorLimits } from '../config/limits.js'
 import { accessOf, compareSettings } from '../config/shared-settings.js'
@@ -26,22 +26,24 @@ const loadsIn = ({ members, observers = [], observer }: Status, states = ['alive
   const nodes = observer ? observers : members.filter(({ state }) => states.includes(state))
   return nodes.flatMap(
     ({ id, name, ready, subscribers = 0, polls = 0, capacity = 0, processes = 0, weight, settings }) => {
-      // A node that has capacity for subscribers announces the weight 0 if it is overloaded, or its access settings
-      // differ.
+      // If a node announces weight 0 although it has free capacity, it is overloaded or has an auth configuration
+      // mismatch.
       const load = { subscribers, polls, capacity, weight: processes, declines: weight === 0 && capacity > 0 }
       return ready && processes > 0 ? { id, name, ...load, access: accessOf(settings) } : []
     },
   )
 }
 
-/** Returns the access settings that most of these nodes have. In a tie, the oldest node (the lowest id) decides. */
+/**
+ * Returns the auth configuration that most of these nodes have. In a tie, that of the oldest node (the lowest id) wins.
+ */
 const findPrevailing = (nodes: readonly { readonly id: NodeId; readonly access: string }[]): string | undefined => {
   const voters = nodes.filter(({ access }) => access !== '')
   const votesFor = (access: string): number => voters.filter((voter) => voter.access === access).length
   return voters.sort((a, b) => votesFor(b.access) - votesFor(a.access) || (a.id < b.id ? -1 : 1))[0]?.access
 }
 
-/** The option that gives more capacity under each limit. The limit `subscribers` is fixed for each process. */
+/** For each limit, the option that raises it. The limit `subscribers` has no option, and is fixed for each process. */
 const remedyOf: Record<string, string> = {
   streaming_connections: '--max-streaming-connections',
   connections: '--max-connections',
@@ -66,8 +68,8 @@ export class Monitor {
   /** When the node last reloaded its configuration, by `performance.now()`. */
   reloadedMs = Number.NEGATIVE_INFINITY
   /**
-   * False with `--balance off`, while any node is overloaded, and while access settings differ. A node cannot choose
-   * where a moved client goes, nor know whose settings suit that client.
+   * True if this node may move subscribers to other nodes. False with `--balance off`, while any node is overloaded,
+   * and while auth configurations differ, because a moved client might then land on a node that refuses it.
    */
   mayMove = false
   /** How unevenly subscribers are spread over the nodes, from 0 (evenly) upwards, as computed by `measureSkew`. */
@@ -75,7 +77,8 @@ export class Monitor {
   /** A warning for the operator if the load has been uneven for longer than `skewMs`. */
   lastingSkew: string | undefined
   /**
-   * How many of this node's subscribers the other nodes would have no capacity for if it failed. 0 for a single node.
+   * The number of this node's subscribers that would not fit on the other nodes if this node failed. 0 for a single
+   * node.
    */
   shortfall = 0
   #reached: readonly string[] = []
@@ -147,7 +150,7 @@ export class Monitor {
     this.#shed = { count, ms: nowMs }
   }
 
-  /** Updates the standing of this node, and tells the other nodes its load. */
+  /** Updates this node's health, and announces its load to the other nodes. */
   announce(nowMs = performance.now()): void {
     const { http, settings } = this.node
     const { status, traffic } = http.state()
@@ -176,15 +179,16 @@ export class Monitor {
   #assess(subscribers: number, isFull: boolean, nowMs: number): Health {
     const status = this.node.status()
     const own = { id: status.id, access: accessOf([...this.node.settings.values()]) }
-    // Just after a view change, such as the one that admits this node, the other members still seem to be apart.
+    // Count partitioned members too, because just after a view change the other members briefly still appear as
+    // partitioned.
     const others = loadsIn(status, ['alive', 'partitioned']).filter(({ id }) => id !== own.id)
     const prevailing = findPrevailing([own, ...others])
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
     const isSure = this.health.hasAuthMismatch || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
     const hasAuthMismatch = isSure && differs(own)
-    // A node that steps aside gets no requests at all from the proxy, not even polls or publishes. So the remaining
-    // nodes must have capacity for the subscribers of all full or outvoted nodes. Otherwise, in a nearly full cluster,
-    // the one node with a free place would receive every request.
+    // A node that is out of rotation gets no requests at all from the proxy, not even polls or publishes. So it leaves
+    // the rotation only if the healthy nodes have capacity for the subscribers of all full or misconfigured nodes.
+    // Otherwise, in a nearly full cluster, the one node with a free slot would receive every request.
     const spare = others.reduce(
       (sum, load) => sum + (load.capacity === 0 || differs(load) ? -load.subscribers : load.capacity),
       0,
@@ -208,7 +212,7 @@ export class Monitor {
     const hasOneAccess = new Set(loads.flatMap(({ access }) => access || [])).size <= 1
     this.mayMove = this.node.balances && hasOneAccess && !loads.some(({ declines }) => declines)
     if (own && this.mayMove) this.move(this.#balancer.check(own, loads, nowMs))
-    // Streams and polls may each be off by the slack, without the balancer acting on it.
+    // Allow for the balancer's tolerance twice, because it applies to streaming connections and to polls separately.
     this.skew = measureSkew(loads, balancerLimits.slack * (loads.some(({ polls }) => polls > 0) ? 2 : 1))
     if (this.skew <= this.limits.skewMax) this.#evenMs = nowMs
     const counts = loads.map(({ name, subscribers }) => `${name} ${subscribers}`).join(', ')

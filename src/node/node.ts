@@ -272,7 +272,8 @@ export class NodeRuntime implements NodeHandle {
     this.#log.level = options.logLevel
     this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
     this.#authenticator?.applyConfig(secrets)
-    // Keep the former ids, because a client that was idle throughout a rotation of the secret knows no other.
+    // Keep the previous cluster ids too, because a client that was idle throughout a secret rotation knows only an old
+    // id.
     const clusterIds = [
       ...new Set(identifyCluster(options, secrets).concat(this.http.server.context.options.clusterIds)),
     ]
@@ -365,7 +366,7 @@ export class NodeRuntime implements NodeHandle {
     if (engine.revocations.changed.size > 0) this.http.server.confirmUsers(engine.revocations.changed)
     if (engine.ready === this.#wasReady) return
     this.#wasReady = engine.ready
-    // A node must know its standing before it answers its first client.
+    // Compute the node's health now, so that it is known before the node serves its first client.
     if (engine.ready && this.#parts.role?.part !== 'worker') this.monitor.announce()
     this.#parts.onChange?.()
   }

@@ -19,7 +19,7 @@ interface LoopContext {
 }
 
 /**
- * The most long polls that are answered before other work gets a turn. Answering this many takes a few milliseconds.
+ * The maximum number of long polls that are completed before other work gets a turn. This many take a few milliseconds.
  */
 const answersMax = 500
 
@@ -38,7 +38,7 @@ export class StepLoop {
   #closed = false
   /** True after the engine has thrown an error, which means a bug. The engine is not called again after that. */
   hasFailed = false
-  /** The number of publishes that have not been answered yet. A stopping node waits for it to reach zero. */
+  /** The number of publishes in flight. A stopping node waits for it to reach zero. */
   publishing = 0
   #reportFailure: (why: string) => void = () => {}
   /** Resolves with the reason if this node cannot continue. Whoever started it should then close it. */
@@ -141,7 +141,7 @@ export class StepLoop {
   }
 
   /**
-   * Answers long polls in batches. Thousands may wait for the same message, and other requests must be served in
+   * Responds to long polls in batches. Thousands may wait for the same message, and other requests must be served in
    * between.
    */
   #answer(effect: Extract<Effect, { type: 'answer' }>, from = 0): void {

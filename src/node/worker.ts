@@ -92,7 +92,7 @@ export class ProcessMetrics {
     private readonly collect: () => Promise<readonly string[]>,
   ) {}
 
-  /** Resolves with the answer of the other process, or with an empty list after the timeout. */
+  /** Requests the other process's metrics. Resolves with its reply, or with an empty list after the timeout. */
   ask(timeoutMs: number): Promise<readonly string[]> {
     this.#asking ??= new Promise((resolve) => {
       const timer = setTimeout(() => this.#answered([]), timeoutMs)
@@ -113,7 +113,7 @@ export class ProcessMetrics {
 }
 
 const send = (message: WorkerMessage): void => {
-  // Pass an empty callback. Without one, sending to a main process that has just died would raise an uncaught error.
+  // Pass an empty callback. Without one, sending to a main process that has just crashed would raise an uncaught error.
   if (process.connected) process.send?.(message, () => {})
 }
 
@@ -131,7 +131,7 @@ class MainProcess implements Siblings {
   health: Health = {}
   isMainHung = false
   #node: NodeRuntime | undefined
-  /** The number of reports that this worker has sent since it last heard from the main process. */
+  /** The number of reports that this worker has sent since it last received a message from the main process. */
   #missed = 0
   readonly #metrics = new ProcessMetrics(send, () => this.#ownMetrics())
 

@@ -1,5 +1,5 @@
 // The main process of a node with `--workers`. It is the cluster member, and supervises the worker processes that serve
-// the clients: it configures them, restarts those that crash or hang, evens out their subscribers, and combines their
+// the clients: it configures them, restarts those that crash or hang, balances their subscribers, and combines their
 // reports, so that the node appears as one. `carillon start` calls it; the workers' side is in worker.ts.
 import { type ChildProcess, spawn } from 'node:child_process'
 import cluster from 'node:cluster'
@@ -186,7 +186,7 @@ export class Workers implements Siblings {
     else this.node.report({ event: 'worker_exited', detail: { worker: worker.name, how, restart_ms: restartMs } })
   }
 
-  /** Replaces workers that hang, and evens out the subscribers of those that are ready. */
+  /** Replaces unresponsive workers, and balances the subscribers across the ready workers. */
   #check(): void {
     for (const [worker, running] of this.#running) {
       if (!running.report || running.missed++ < hungReports(this.node.config.options)) continue
@@ -197,8 +197,8 @@ export class Workers implements Siblings {
   }
 
   /**
-   * Returns how many subscribers each worker should disconnect, either to even out the workers or to relieve the whole
-   * node.
+   * Returns how many subscribers each worker should disconnect, either to balance the workers or to shift load to other
+   * nodes.
    */
   #planMoves(): ReadonlyMap<SupervisedProcess, Moves> {
     const ready = this.#reporting.filter(({ ready }) => ready)
@@ -237,7 +237,8 @@ export class Workers implements Siblings {
     const ready = !unready && workers.some(({ ready }) => ready)
     const reports = [...reporting.map(({ report }) => report), ...(this.#past ? [this.#past] : [])]
     const own = http.snapshot()
-    // The main process serves no clients, so it adds no capacity. Its memory counts, as it does in `memory_bytes`.
+    // The main process serves no clients, so it adds no subscriber capacity. Its memory limit still counts, because its
+    // memory use is included in `memory_bytes`.
     const maxima = { memory: own.traffic.maxima['memory'] ?? missing() }
     const traffic = { ...own.traffic, capacity: 0, reached: [], maxima }
     const total = reports.reduce(plusWorker, { ...own, traffic })
@@ -261,7 +262,7 @@ const localAddressOf = (node: NodeRuntime, { host, port }: Address): string =>
   formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port: port || checkAddress(node.address).port })
 
 /**
- * Ensures that a worker is killed when the main process dies. A suspended or hung worker cannot exit by itself, and
+ * Ensures that a worker is killed when the main process crashes. A suspended or hung worker cannot exit by itself, and
  * would keep the port open. So a small shell script waits for its pipe from the main process to close, and then kills
  * the worker. On systems without `sh` this does nothing.
  */
