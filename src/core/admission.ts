@@ -1,8 +1,9 @@
 // Admission control: decides whether a publish is refused, queued or appended to the log.
 //
-// The mesh and JetStream each own a `Publishing`, and give it their log as a `PublishLog`. It checks limits, answers
-// duplicates with the id of their original, keeps the requests of a producer in order, and tracks accepted publishes
-// until they have a result. Every publisher gets exactly one outcome, at the latest after `publishTimeoutMs`.
+// The mesh and JetStream each own a `Publishing` object, and pass it their log as a `PublishLog`. `Publishing` checks
+// limits, responds to duplicates with the id of the original message, keeps the requests of a producer in order, and
+// tracks accepted publishes until they have a result. Every publisher gets exactly one outcome, at the latest after
+// `publishTimeoutMs`.
 import type { Channels } from './channels/channels.js'
 import { findConflicts, type Repeat } from './channels/dedup-keys.js'
 import { isLeaseTenant, isPresenceName } from './channels/names.js'
@@ -33,7 +34,7 @@ export class PendingPublish {
   next: PendingPublish | undefined
   previous: PendingPublish | undefined
   #hasFailed = false
-  /** For each message, its refusal if the commit showed that a different message had already used its key. */
+  /** For each message, a refusal if the commit showed that a different message had already used the same dedup key. */
   #conflicts: (Refusal | undefined)[] | undefined
 
   constructor(
@@ -82,7 +83,8 @@ export class PendingPublish {
     const { ids, duplicates, minReplicas } = this
     if (this.#hasFailed) return { ok: false, ...internalError, unknown: true }
     const conflict = this.#conflicts && joinConflicts(this.#conflicts)
-    // Records are committed one by one, so a conflict is a refusal only if no other message of the batch is new.
+    // Records are committed one by one, so other messages of the batch may already be stored. A dedup key conflict
+    // therefore fails the publish only if none of its messages was stored as new.
     if (conflict && !duplicates.includes(false)) return { ok: false, ...conflict, unknown: false }
     if (replicas < minReplicas) {
       const reason = `held by ${replicas} node${replicas === 1 ? '' : 's'}, not ${minReplicas}: a node has left the view in the meantime`
@@ -102,12 +104,15 @@ interface PendingContext {
   readonly timedOut: (publish: PendingPublish) => Outcome
 }
 
-/** A linked list of the publishes that this node has accepted and not answered yet, the oldest first. */
+/** A linked list of the publishes that this node has accepted and not yet responded to, oldest first. */
 export class PendingPublishes {
   first: PendingPublish | undefined
   size = 0
   #last: PendingPublish | undefined
-  /** The publishes that had to wait for their producer's previous request, and so stand behind younger ones. */
+  /**
+   * The publishes that had to wait for their producer's previous request, and therefore come after newer publishes in
+   * the list.
+   */
   readonly #overtaken = new Set<PendingPublish>()
   #latestMs = Number.NEGATIVE_INFINITY
   readonly #context: PendingContext
@@ -169,7 +174,7 @@ interface PublishingContext {
   readonly results: Results
   readonly log: PublishLog
   channels(): Channels
-  /** Returns why the log refuses all publishes at present, or undefined if it takes them. */
+  /** Returns the reason why the log currently refuses all publishes, or undefined if the log accepts publishes. */
   refusal(): Refusal | undefined
   /** False while the log cannot append, as during a view change. Publishes are queued meanwhile. */
   isOpen(): boolean
@@ -177,7 +182,7 @@ interface PublishingContext {
   replicas(): number
   /** Returns the total size of the messages that are queued or await confirmation. */
   unconfirmedBytes(): number
-  /** A total to which the size of the queued messages is added, for a log that has many queues. */
+  /** A shared counter to which the size of the queued messages is added. It is used by a log that has many queues. */
   readonly total?: { bytes: number }
 }
 
@@ -237,7 +242,8 @@ export class Publishing {
     let repeats: readonly (Repeat | undefined)[] = []
     let refusal: Refusal | undefined = internalError
     try {
-      // Only a request with keys, or a retry, has to be checked message by message.
+      // Only a request with idempotency keys, or a producer's retry, has to be checked for duplicates message by
+      // message.
       const messages = publish.messages.every((block) => dedupKeys.areNew(block))
         ? undefined
         : splitAll(publish.messages)
@@ -259,8 +265,8 @@ export class Publishing {
   }
 
   /**
-   * True if the producer's previous message is not stored yet. A request may overtake its predecessor on the way, and
-   * must then wait to keep the producer's order.
+   * True if the producer's previous message is not stored yet. A request may overtake its predecessor in transit, and
+   * must then wait to preserve the producer's order.
    */
   #isEarly({ messages }: Publish): boolean {
     const {
@@ -276,7 +282,8 @@ export class Publishing {
     const { results, options } = this.#context
     const user = userOf(publish)
     const held = this.#early.bytesOf(user)
-    // One request can be as large as the whole queue, so a user gets only a part of what the others leave.
+    // Limit each user to a fraction of the queue space that other users are not using. Otherwise one large request
+    // could fill the whole queue.
     const left = options.unacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - held)
     const fits = held + sizeOfAll(publish.messages) <= left * (user === undefined ? 1 : 1 - shareLimits.wideReserve)
     if (fits && this.#earlyHeadroom.take(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
@@ -294,10 +301,10 @@ export class Publishing {
     if (!channels.usage.unconfirmed.take(principal, sizeOfAll(messages), used))
       return overloaded('unacknowledged_bytes', 'too many messages are waiting for replication to the other nodes')
     // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked
-    // when each user joined the capacity, and a refusal here would affect every user in the batch.
+    // when each user joined the room, and a refusal here would affect every user in the batch.
     const [{ tenant = '', channel = '' } = {}] = messages
     if (isLeaseTenant(tenant) || isPresenceName(channel)) return undefined
-    // Revocations have a limit of their own, so that no user can prevent being locked out by filling the node.
+    // Revocations have a separate limit, so that a user cannot block their own revocation by filling the node's memory.
     if (tenant === revocationTenant)
       return channels.usage.revocations.checkCapacity(
         splitAll(messages).filter((each) => !channels.open(tenant, each.channel).hasValue).length,
@@ -336,11 +343,17 @@ export class Publishing {
   }
 }
 
-/** Returns who is charged for an early request. One that an observer or a worker has forwarded has no principal. */
+/**
+ * Returns the user who is charged for a request that waits for its producer's previous request. A request that an
+ * observer or a worker has forwarded has no principal.
+ */
 const userOf = ({ principal, messages: [first] }: Publish): string | undefined =>
   principal ?? (first?.publisher && `${first.tenant}\0${first.publisher}`)
 
-/** Returns one refusal for the conflicts of a request's messages, if there are any. For a batch, it names them all. */
+/**
+ * Combines the dedup key conflicts of a request's messages into one refusal, or returns undefined if there are no
+ * conflicts. For a batch, the refusal lists every conflicting message.
+ */
 const joinConflicts = (conflicts: readonly (Refusal | undefined)[]): Refusal | undefined => {
   const first = conflicts.find(Boolean)
   if (!first || conflicts.length === 1) return first
@@ -354,7 +367,7 @@ interface QueuedRequest {
   readonly bytes: number
 }
 
-/** Requests that wait until the log can take them, in order of arrival, each with a time limit. */
+/** A queue of requests that wait until the log can accept them, in order of arrival, each with a time limit. */
 class RequestQueue {
   /**
    * The queued requests. The key of a poll is its subscriber, so that a disconnect can find and remove the poll. The
@@ -381,7 +394,10 @@ class RequestQueue {
     return oldest ? oldest.sinceMs + this.timeoutMs : Number.POSITIVE_INFINITY
   }
 
-  /** Returns the size of one user's publishes. It visits all requests, so it suits only a short queue. */
+  /**
+   * Returns the total size of one user's queued publishes, in bytes. This method scans the whole queue, so use it only
+   * on a short queue.
+   */
   bytesOf(user: string | undefined): number {
     let sum = 0
     for (const { request, bytes } of this.#requests.values())

@@ -18,12 +18,18 @@ export interface Load {
   readonly capacity: number
 }
 
-/** The load of a node or worker, with the number of its subscribers that are long polls. The others hold a stream. */
+/**
+ * The load of a node or worker, including how many of its subscribers use long polling. The remaining subscribers use
+ * streaming connections.
+ */
 export interface MixedLoad extends Load {
   readonly polls: number
 }
 
-/** How many subscribers of each kind a node or worker should move. */
+/**
+ * How many long polls and how many streaming connections a node or worker should disconnect, so that their clients
+ * reconnect elsewhere.
+ */
 export interface Moves {
   streams: number
   polls: number
@@ -66,8 +72,8 @@ export const balancerLimits = {
   /** How long a node pauses after a round that has not reduced the skew. The pause triples with each such round. */
   pauseMs: { first: 10_000, max: 300_000 },
   /**
-   * The most moves of one kind per second for each process that serves clients. A faster pace would delay the other
-   * clients of the receiving nodes.
+   * The maximum number of subscribers of one kind (polls or streams) that are moved per second, for each process that
+   * serves clients. A higher rate would delay the other clients of the receiving nodes.
    */
   movesPerSecond: 200,
   /**
@@ -85,8 +91,9 @@ const countAll = (loads: readonly Load[]): number => loads.reduce((sum, { subscr
 const capacityOf = ({ subscribers, capacity }: Load): number => subscribers + capacity
 
 /**
- * Returns how many subscribers the given node would have if `total` were divided among `loads` by weight. A node that
- * is too small for its part gets what it can hold, and the other nodes divide the rest (max-min fairness).
+ * Returns how many subscribers the given node would have if `total` were divided among `loads` by weight. A node whose
+ * capacity is below its share gets as many subscribers as it can hold, and the other nodes divide the rest (max-min
+ * fairness).
  */
 const shareOf = (own: Load, loads: readonly Load[], total = countAll(loads)): number => {
   const perWeight = total / loads.reduce((sum, load) => sum + load.weight, 0)
@@ -118,7 +125,10 @@ const measureGain = (before: readonly Load[], loads: readonly Load[]): number =>
 
 interface Round {
   readonly endMs: number
-  /** The loads of all nodes when this round began, for judging whether it has helped. */
+  /**
+   * The loads of all nodes when this round of moves began. They are used to judge whether the round has reduced the
+   * imbalance.
+   */
   readonly loads: readonly Load[]
   readonly budget: number
   moved: number
@@ -128,14 +138,15 @@ const streamsOf = (load: MixedLoad): Load => ({ ...load, subscribers: load.subsc
 const pollsOf = (load: MixedLoad): Load => ({ ...load, subscribers: load.polls })
 
 /**
- * Spreads streams and long polls separately. A poll costs a whole request for each message, and nothing on a quiet
- * channel, so no fixed number of streams equals a poll. With its share of both kinds, a node has its share of the work.
+ * Balances streaming connections and long polls separately, because their costs are not comparable: a long poll costs a
+ * whole request for each message, and nothing on a quiet channel. A node that has its fair share of both kinds has its
+ * fair share of the work.
  */
 export class MixedBalancer {
   readonly #streams = new Balancer()
   readonly #polls = new Balancer()
 
-  /** Returns how many subscribers `own`, which is one of `loads`, should move in this second. */
+  /** Returns how many subscribers the node or worker `own` should move in this second. `loads` must include `own`. */
   check(own: MixedLoad, loads: readonly MixedLoad[], nowMs: number): Moves {
     return {
       streams: this.#streams.check(streamsOf(own), loads.map(streamsOf), nowMs),
@@ -144,11 +155,13 @@ export class MixedBalancer {
   }
 }
 
-/** Decides for one node or worker how many subscribers of one kind it moves. */
+/**
+ * Decides how many subscribers of one kind (polls or streams) a node or worker should move to other nodes or workers.
+ */
 export class Balancer {
   #ids = ''
   #isUneven = false
-  /** The last times at which the load was found even, and uneven. */
+  /** The last time at which the load was balanced. The next field is the last time at which it was unbalanced. */
   #evenMs = 0
   #unevenMs = 0
   #round: Round | undefined
@@ -160,10 +173,13 @@ export class Balancer {
    * time, and is reset when a node joins or leaves.
    */
   #spent = 0
-  /** The recent peak of all nodes' subscribers. Moved clients only return to it, so they do not look like a storm. */
+  /**
+   * The recent peak of the total number of subscribers across all nodes. Moved clients that reconnect only bring the
+   * total back to this peak, so they are not mistaken for a reconnect storm.
+   */
   #peak = 0
 
-  /** Returns how many subscribers `own`, which is one of `loads`, should move in this second. */
+  /** Returns how many subscribers the node or worker `own` should move in this second. `loads` must include `own`. */
   check(own: Load, loads: readonly Load[], nowMs: number): number {
     const { startSkew, stopSkew, debounceMs, roundMs, movesPerSecond, forgetMs, allowance } = balancerLimits
     const ids = String(loads.map(({ id }) => id).sort())

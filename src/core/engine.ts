@@ -52,7 +52,7 @@ export type LogState = Omit<Status, 'id' | 'name' | 'ready' | 'times'>
  * of the mesh, for an observer, and for JetStream.
  */
 export interface ReplicatedLog {
-  /** The messages that this node keeps. The mesh has one store, JetStream one for each tenant. */
+  /** The message stores of this node. The mesh has one store, and JetStream has one store for each tenant. */
   readonly stores: readonly MessageStore[]
   /**
    * The message stores that the current step may have changed, so that the engine can skip the others. Only a log with
@@ -61,17 +61,18 @@ export interface ReplicatedLog {
   readonly touchedStores?: readonly MessageStore[]
   /** True while the node stops. The engine then refuses all requests. */
   draining: boolean
-  /** What the log tells the other nodes about this one. */
+  /** The information about this node that the log sends to the other nodes. */
   info: NodeInfo
   /** Why the node is not ready, or undefined if it is ready. */
   readonly unready: string | undefined
   /**
-   * True if the node can answer polls. On JetStream it does so from memory even while the NATS servers are unreachable.
+   * True if the node can serve polls. On JetStream, the node serves polls from memory even while the NATS servers are
+   * unreachable.
    */
   readonly serves: boolean
   /**
-   * True while a node on JetStream is not ready only because it is starting. It already follows the presence leases,
-   * so that time must not count as an outage.
+   * True while a node on JetStream is not ready only because it is starting. The node already receives presence leases
+   * during startup, so that time must not count as an outage.
    */
   readonly isStarting?: boolean
   /** When the log next needs a call of `tick`, on the monotonic clock. */
@@ -87,8 +88,8 @@ export interface ReplicatedLog {
    */
   announces?(tenant: string): boolean
   /**
-   * Returns the message store of a tenant, or undefined if the tenant is not open at this node. If `open` is true,
-   * the tenant is opened when necessary, at the expense of `principal`.
+   * Returns the message store of a tenant, or undefined if the tenant is not open at this node. If `open` is true, the
+   * tenant is opened when necessary, and its memory is charged to `principal`.
    */
   storeOf(tenant: string, open?: boolean, principal?: string): MessageStore | undefined
   /** Called at the start of every engine step, with the current time. */
@@ -105,11 +106,11 @@ export interface ReplicatedLog {
    * available. The engine itself ends the polls that wait for a message.
    */
   drain(): void
-  /** Answers all pending publishes, and tells the other nodes that this node is leaving the cluster. */
+  /** Sends an outcome to all pending publishes, and tells the other nodes that this node is leaving the cluster. */
   leave(): void
   /**
-   * After `leave`, this stays false until the other nodes have continued without this node. Until then, they need its
-   * acknowledgements.
+   * After `leave`, becomes true once the other nodes have continued without this node. Until then, they still need this
+   * node's acknowledgements.
    */
   readonly hasLeft: boolean
   status(now: Now): LogState
@@ -162,12 +163,12 @@ export class Engine {
     if (this.#log.announces) this.#rooms.startComplete(now.ms)
   }
 
-  /** True if this node has all messages that it should have, and takes requests. */
+  /** True if this node has caught up with the cluster, and accepts requests. */
   get ready(): boolean {
     return this.#log.unready === undefined
   }
 
-  /** True if the node can answer polls, which on JetStream is possible even while it is not ready. */
+  /** True if the node can serve polls, which on JetStream is possible even while the node is not ready. */
   get serves(): boolean {
     return this.#log.serves
   }
@@ -221,8 +222,8 @@ export class Engine {
   }
 
   /**
-   * Adds an effect to the step's result. The first one gets a one-element array, because V8 would reserve 17 slots on a
-   * push to an empty array.
+   * Adds an effect to the step's result. The first effect is put into a one-element array literal, because V8 would
+   * reserve 17 slots on a push to an empty array.
    */
   #emit(effect: Effect): void {
     if (this.#effects.length === 0) this.#effects = [effect]
@@ -292,14 +293,15 @@ export class Engine {
   }
 
   /**
-   * Refuses presence messages that another node has forwarded to this one, if this process has just woken from a long
-   * pause, and then returns true. The messages may have waited in the socket all that time, and could put a user who
-   * has since left back into a room.
+   * Refuses presence messages that another node has forwarded to this node, if this process has just resumed from a
+   * long pause. Returns true in that case. The messages may have waited in the socket throughout the pause, and could
+   * put a user who has since left back into a room.
    */
   #refusesForward(input: LogInput): boolean {
     if (input.type !== 'received' || input.message.type !== 'forward') return false
     const { observer, number, messages, more } = input.message
-    // Decide at the last part of a large publish. Otherwise its later parts could be stored after the refusal.
+    // If a large publish is split over several frames, refuse it only at the last frame. Otherwise the later frames
+    // could be stored after the refusal.
     if (more) return false
     if (!isLeaseTenant(messages[0]?.tenant ?? '') || !this.#leases.mayBeOutdated(this.#results.nowMs)) return false
     const publisher = new ForwardedPublisher(input.from, { observer, number })
@@ -324,7 +326,10 @@ export class Engine {
     }
   }
 
-  /** Ends subscriptions and patterns of the principal who holds most, at whose expense this step has admitted a request. */
+  /**
+   * Reclaims capacity by ending subscriptions and patterns of the heaviest user, if this step has admitted a request at
+   * that user's expense.
+   */
   #takeBack(quota: Quota<Holding>): void {
     const workMax = this.#results.work + this.#options.stepWorkMax
     for (const held of quota.takeBack()) {
@@ -358,7 +363,9 @@ export class Engine {
     if (isDue && (this.ready || this.#log.isStarting)) this.#publishPresence(nowMs)
   }
 
-  /** Removes what has expired, and then what does not fit, as far as the work of one step allows. */
+  /**
+   * Removes expired data, and then evicts data that exceeds the memory limits, as far as the step's work budget allows.
+   */
   #sweep(nowMs: number, isNew: boolean): void {
     const { eviction } = this.#usage
     eviction.isBehind = false
@@ -428,7 +435,7 @@ export class Engine {
     return this.#usage.revocations
   }
 
-  /** The channels of each store. The shell may read them between two steps, to answer an operator. */
+  /** The channels of each store. The shell may read them between two steps, to serve an operator's query. */
   get channels(): readonly Channels[] {
     return this.#log.stores.map(({ channels }) => channels)
   }

@@ -121,8 +121,8 @@ export type Outcome =
       /** For each message, true if it was a duplicate. Its id is then that of the original message. */
       readonly duplicates: readonly boolean[]
       /**
-       * Set if only a part of a batch is stored, because a concurrent request has taken the keys of these messages for
-       * other content. They count as duplicates of that request's messages.
+       * Set if only part of a batch was stored, because a concurrent request used the same idempotency keys for
+       * different content. The listed messages count as duplicates of that request's messages.
        */
       readonly errors?: readonly MessageError[]
     }
@@ -160,7 +160,8 @@ export class BusError extends Error {
     message: string,
     options: ErrorOptions & ErrorDetails = {},
   ) {
-    // Capturing a stack trace costs more than serving a request. Only a bad option needs one, for the caller's program.
+    // Skip capturing the stack trace, which costs more than serving a request. Only an error about an invalid option
+    // gets a stack trace, to help debug the calling program.
     const stackTraceLimit = Reflect.get(Error, 'stackTraceLimit')
     if (code !== 'bad_option') Reflect.set(Error, 'stackTraceLimit', 0)
     super(message, options)
@@ -181,12 +182,15 @@ export const overQuota = (limit: Refusal['limit']): Refusal =>
   overloaded(limit, `${limit === 'memory' ? 'the memory is full' : `there are too many ${limit}`}; ${shareHint}`)
 
 /**
- * Returns the refusal for a user who has used up their own quota. Its status is 429 and not 503, so that no proxy
- * takes the node for broken.
+ * Returns the refusal for a user who has used up their own quota. The HTTP status is 429 and not 503, so that proxies
+ * do not mark the node as unhealthy.
  */
 export const overUserQuota = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'user_quota' })
 
-/** Ends a subscription, a stream or an upload of the user who holds most, when another user needs the capacity. */
+/**
+ * The refusal that ends a subscription, a stream or an upload of the heaviest user, when another user needs the
+ * capacity.
+ */
 export const displaced = overUserQuota(
   'this node is at capacity, and has disconnected its heaviest user: use fewer connections or channels, or retry later',
 )

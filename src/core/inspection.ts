@@ -1,5 +1,5 @@
-// What an operator can ask about users and channels: the responses of `/clients`, `/top` and `/history`. The node, the
-// command line and the status page share these types. All times are in ISO 8601, and in UTC.
+// The response types of `/clients`, `/top` and `/history`, with which an operator inspects users and channels. The
+// node, the command line and the status page share these types. All times are in ISO 8601, and in UTC.
 
 /** The default and the largest value of the parameter `limit`. */
 export const rowLimits = {
@@ -9,10 +9,10 @@ export const rowLimits = {
   revocations: [1000, 10_000],
 } as const
 
-/** Which processes an answer covers. A worker is named after its node, as in `node-1 worker 2`. */
+/** The processes whose data a response includes. A worker is named after its node, as in `node-1 worker 2`. */
 export interface Coverage {
   readonly answered: readonly string[]
-  /** The nodes and workers whose part is missing from the answer. */
+  /** The nodes and workers whose data is missing from the response. */
   readonly missing: readonly string[]
 }
 
@@ -24,19 +24,28 @@ export interface ConnectedClient {
   readonly tenant: string
   /** `ws`, `sse`, `poll`, or `embedded` for the program that hosts the node. */
   readonly transport: string
-  /** The first few channels and patterns, of `channel_count` in all. */
+  /** The client's first few channels and patterns. `channel_count` gives their total number. */
   readonly channels: readonly string[]
   readonly channel_count: number
   readonly since: string
-  /** The bytes that wait for this client at the node, not counting those in the buffers of the operating system. */
+  /**
+   * The number of bytes that the node has queued for this client, not counting bytes in the buffers of the operating
+   * system.
+   */
   readonly behind_bytes: number
-  /** True while the client reads older messages, or the node holds newer ones back because its socket is full. */
+  /**
+   * True while the client is catching up on older messages, or while the node holds back new messages because the
+   * client's socket buffer is full.
+   */
   readonly behind: boolean
   /** When the node stops accepting the client's token. */
   readonly expires?: string | undefined
 }
 
-/** Something that kept messages from a user. Equal events are counted, and have the time of the last. */
+/**
+ * An event that prevented a user from receiving messages. Identical events are merged into one entry, with their count
+ * and the time of the latest occurrence.
+ */
 export interface ClientEvent {
   readonly time: string
   readonly node: string
@@ -53,19 +62,21 @@ export interface ClientList extends Coverage {
   /** The number of matching clients, including those beyond the limit. */
   readonly total: number
   readonly clients: readonly ConnectedClient[]
-  /** Empty unless the question names a user. The oldest comes first. */
+  /**
+   * Recent events that prevented the user from receiving messages, oldest first. Empty unless the query names a user.
+   */
   readonly events: readonly ClientEvent[]
 }
 
 export const topKinds = ['channels', 'tenants', 'users'] as const
 export const topOrders = ['rate', 'bytes', 'subscribers'] as const
 
-/** The figures of one channel, tenant or user. */
+/** The statistics of one channel, tenant or user. */
 export interface TopRow {
   readonly tenant: string
-  /** The channel or the user. It is empty for a tenant, and for clients without a user. */
+  /** The name of the channel or user. Empty in the row for a tenant, and in the row for clients without a user. */
   readonly name: string
-  /** The messages of the last second. */
+  /** The number of messages in the last second. */
   rate: number
   /** The number and the size of the retained messages. */
   messages: number

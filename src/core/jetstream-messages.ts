@@ -1,5 +1,5 @@
 // The interface between the pure core and NATS JetStream: the requests that `core/jetstream` emits, and the events with
-// which `backend/jetstream` answers them.
+// which `backend/jetstream` responds.
 import type { Refusal } from './errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { Owned } from './log/record.js'
@@ -10,7 +10,7 @@ export const messagesMax = 1000
 
 /** The messages of one publish. They are stored as one message of the stream, so all are stored or none. */
 export interface StreamBatch {
-  /** Identifies the publish. It stays the same when the request is repeated. */
+  /** Identifies the publish. The token stays the same when the request is retried. */
   readonly token: string
   /**
    * The sequence number of the last stream message that the publishing node had read. That node has checked the batch's
@@ -23,7 +23,7 @@ export interface StreamBatch {
 /** A message of the stream. */
 export interface StreamMessage {
   readonly seq: number
-  /** When it was stored, by the clock of the servers, in milliseconds. */
+  /** When the message was stored, in milliseconds by the clock of the NATS servers. */
   readonly storedMs: number
   /** The decoded messages, or undefined if another program stored this stream message. */
   readonly batch: StreamBatch | undefined
@@ -32,8 +32,8 @@ export interface StreamMessage {
 /** A message that a node receives while it follows the stream. */
 export interface Delivery extends StreamMessage {
   /**
-   * The consumer's delivery counter, from 1. A jump in it means that a message was lost on the way; a jump only in
-   * `seq` means that one was deleted.
+   * The consumer's delivery counter, starting at 1. A jump in this counter means that a message was lost in transit. A
+   * jump only in `seq` means that a message was deleted from the stream.
    */
   readonly delivery: number
 }
@@ -47,13 +47,13 @@ export type StreamStart = number | { readonly sinceMs: number }
 /** The part of a stream that a subscriber wants next. */
 export interface PageRange {
   readonly from: StreamStart
-  /** The last sequence number of interest. */
+  /** The last stream sequence number that the subscriber needs. */
   readonly until: number
   /** If present, the page may leave out stream messages that are on none of these channels. */
   readonly channels: readonly string[] | undefined
   /**
-   * An optional hint that the page need not be larger than this, because the subscriber's response has no capacity for
-   * more.
+   * An optional hint that the page need not be larger than this many bytes, because no more would fit into the
+   * subscriber's response.
    */
   readonly bytes?: number | undefined
 }
@@ -79,7 +79,9 @@ export interface StreamDescription {
   readonly last: number
   readonly messages: number
   readonly bytes: number
-  /** When the last message was stored, by the clock of the servers. Negative if there never was one. */
+  /**
+   * When the last message was stored, by the clock of the NATS servers. Negative if the stream has never had a message.
+   */
   readonly lastMs: number
   readonly replicas: number
   /** The stream's duplicate window: for this long, JetStream does not store the same publish twice. */
@@ -108,7 +110,7 @@ export interface OpenTenant {
    */
   readonly hasStream: boolean
   /**
-   * True if the node has read the tenant's current presence leases (the records of who is in which capacity), and so is
+   * True if the node has read the tenant's current presence leases (the records of who is in which room), and so is
    * able to publish the rooms' member lists.
    */
   readonly knowsLeases: boolean
@@ -117,20 +119,20 @@ export interface OpenTenant {
 }
 
 /**
- * Requests from the core to JetStream. The comment on each request names the events that answer it. `close` and
- * `announce` get no answer.
+ * Requests from the core to JetStream. The comment on each request names the events that are sent in response. `close`
+ * and `announce` get no response.
  */
 export type LogRequest =
   /**
-   * Looks up the tenant's stream, and creates a missing one only if `creates` is set. Answered by `opened` or
+   * Looks up the tenant's stream, and creates a missing stream only if `creates` is set. The response is `opened` or
    * `open_failed`.
    */
   | { readonly type: 'open'; readonly tenant: string; readonly creates: boolean }
-  /** Ends the reading of a tenant that the node has closed. */
+  /** Stops reading the stream of a tenant that the node has closed. */
   | { readonly type: 'close'; readonly tenant: string }
   /**
-   * Follows the stream from a sequence number or a time. Answered by `reading`, then any number of `arrived`, or by
-   * `broken`.
+   * Follows the stream from a sequence number or a time. The response is `reading` followed by any number of `arrived`
+   * events, or `broken`.
    */
   | {
       readonly type: 'read'
@@ -139,7 +141,7 @@ export type LogRequest =
       readonly epoch: number
       readonly from: StreamStart
     }
-  /** Stores a batch as one stream message. Answered by `stored` or `store_failed`. */
+  /** Stores a batch as one stream message. The response is `stored` or `store_failed`. */
   | {
       readonly type: 'store'
       readonly tenant: string
@@ -148,7 +150,7 @@ export type LogRequest =
       readonly id: string
       readonly batch: StreamBatch
     }
-  /** Fetches one page of old messages. Answered by `fetched` or `fetch_failed`. */
+  /** Fetches one page of old messages. The response is `fetched` or `fetch_failed`. */
   | ({ readonly type: 'fetch'; readonly tenant: string; readonly fetch: number } & PageRange)
   | { readonly type: 'announce'; readonly announcement: Announcement }
 
@@ -163,8 +165,8 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
   | { readonly type: 'opened'; readonly stream: StreamDescription | undefined }
   | { readonly type: 'open_failed'; readonly reason: string }
   /**
-   * Answers a `read` request: delivery starts at sequence number `from`, or at the next message that exists. `pending`
-   * is the number of messages that were already waiting to be delivered.
+   * The response to a `read` request: delivery starts at sequence number `from`, or at the next message that exists.
+   * `pending` is the number of messages that were already waiting to be delivered.
    */
   | {
       readonly type: 'reading'
@@ -172,7 +174,7 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
       readonly stream: NodeId
       readonly from: number
       readonly pending: number
-      /** The time at which the reading began, by the clock of the servers. */
+      /** The time at which the read began, by the clock of the NATS servers. */
       readonly serverMs: number
     }
   | { readonly type: 'arrived'; readonly epoch: number; readonly messages: readonly Delivery[] }

@@ -45,11 +45,11 @@ export const coreDefaults = {
   /** The minimum time between two frames to an observer. All records committed in between are sent together. */
   observerPauseMs: 8,
   retransmitMs: 100,
-  /** How far the wall clocks of nodes may differ before it is reported. */
+  /** The maximum difference between the wall clocks of nodes before the clock skew is reported. */
   clockToleranceMs: 30_000,
   /**
-   * How long a membership change waits for an answer from a node that is new or believed dead. For a member that is
-   * known to be alive, it waits `suspectTimeoutMs` instead.
+   * How long a membership change waits for a response from a node that is new or believed dead. For a member that is
+   * known to be alive, the timeout is `suspectTimeoutMs` instead.
    */
   proposeMs: 1000,
   publishTimeoutMs: 10_000,
@@ -100,8 +100,8 @@ export const coreDefaults = {
   /** The maximum number of channels from which one request with `from=last` may take messages. */
   lastChannelsMax: 10_000,
   /**
-   * A room member stays listed for `presenceTimeoutMs` after the last sign of its client, and for `presenceGraceMs`
-   * after its connection has closed.
+   * A room member stays listed for `presenceTimeoutMs` after its client was last seen, and for `presenceGraceMs` after
+   * its connection has closed.
    */
   presenceTimeoutMs: 60_000,
   presenceGraceMs: 10_000,
@@ -111,6 +111,6 @@ export const coreDefaults = {
 
 export type CoreOptions = Readonly<typeof coreDefaults>
 
-/** Returns how long the status shows a node after its last sign of life. */
+/** Returns how long the status still shows a node after the node was last seen, in milliseconds. */
 export const shownMs = (hasLeft: boolean, { leftMs, deadNodeTimeoutMs }: CoreOptions): number =>
   hasLeft ? Math.min(leftMs, deadNodeTimeoutMs) : deadNodeTimeoutMs

@@ -2,7 +2,7 @@
 //
 // Members exchange heartbeats, batches of records, the five steps of a view change, and streams of missing records.
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The
-// protocol tolerates the loss of any message, because each one is repeated until it has had its effect.
+// protocol tolerates the loss of any message, because each message is retransmitted until it has had its effect.
 import type { Outcome } from './errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { Block, LogEnd, Owned, StampedBlock } from './log/record.js'
@@ -32,11 +32,11 @@ export interface View {
 /** The two clocks of a node, in milliseconds since 1970. */
 export interface ClockTimes {
   readonly wallMs: number
-  /** The cluster's clock, which all members keep in step and from which Lamport times are drawn. */
+  /** The cluster's clock, which all members keep synchronized and from which Lamport times are derived. */
   readonly clusterMs: number
 }
 
-/** The id and name of one run of a node. A restart keeps the name and changes the id. */
+/** The id and name of one incarnation of a node. A restart keeps the name and changes the id. */
 export type NamedNode = Pick<KnownMember, 'id' | 'name'>
 
 export interface RosterNode extends NamedNode {
@@ -48,7 +48,7 @@ export interface RosterNode extends NamedNode {
 }
 
 /**
- * The nodes that may vote on membership changes when `--quorum` is set: the latest run of every node that was
+ * The nodes that may vote on membership changes when `--quorum` is set: the latest incarnation of every node that was
  * admitted to the cluster, and has neither left nor been removed. Each view has a roster, which a node adopts as soon
  * as it holds all messages that the view starts with.
  */
@@ -65,26 +65,32 @@ export interface Roster {
 }
 
 /**
- * Figures that a node shares with the other nodes, for status pages and load balancing. The core only passes them on,
- * and reads no field except `removed`.
+ * Statistics that a node shares with the other nodes, for status pages and load balancing. The core only passes them
+ * on, and reads no field except `removed`.
  */
 export interface NodeInfo {
   readonly version: string
   readonly uptime_seconds: number
   /** The number of client connections that wait for messages, at the node and its workers. */
   readonly subscribers: number
-  /** How many of those subscribers are long polls. */
+  /** How many of the node's subscribers are long polls. */
   readonly polls: number
   /** An estimate of how many more subscribers the node would accept. At 0, the node is full. */
   readonly capacity: number
   /** The number of processes that serve clients. The node's fair share of all subscribers is proportional to it. */
   readonly processes: number
-  /** For clients that choose a node: `processes`, or 0 if the node is full or its access settings are outvoted. */
+  /**
+   * The weight by which clients choose a node. It equals `processes`, or is 0 if the node is full or is out of rotation
+   * because of an auth configuration mismatch.
+   */
   readonly weight: number
   /** The recent rates of messages that the node has accepted from publishers, and has sent to subscribers. */
   readonly published_per_second: number
   readonly delivered_per_second: number
-  /** While the node copies messages in order to become ready: how far it is behind, in words. Otherwise empty. */
+  /**
+   * A human-readable description of how far the node is behind, while it is catching up in order to become ready.
+   * Otherwise empty.
+   */
   readonly catch_up: string
   /** A short digest of each setting that must be equal on all nodes. See `config/shared-settings.ts`. */
   readonly settings: readonly number[]
@@ -109,9 +115,12 @@ export interface MemberState extends KnownMember {
    * records that were fetched for a view change and are not in the log yet.
    */
   readonly have: readonly LogEnd[]
-  /** True while this node has stepped out of its view, and copies the messages of another view in order to join it. */
+  /** True while this node has left its view, and is copying the messages of another view in order to join that view. */
   readonly isLagging: boolean
-  /** The nodes outside this node's view of whose records it lacks so few that a view change could copy the rest. */
+  /**
+   * The nodes outside this node's view with which this node has nearly caught up, so that a view change could copy the
+   * remaining records.
+   */
   readonly currentWith: readonly NodeId[]
   readonly roster: Roster
   readonly info: NodeInfo
@@ -180,7 +189,7 @@ export interface State {
   readonly id: ViewId
   /** The view that the sender installed last. */
   readonly view: ViewId
-  /** True if the sender has stepped out of that view, and may since have committed records of another view. */
+  /** True if the sender has left its last installed view, and may since have committed records of another view. */
   readonly hasSteppedOut: boolean
   readonly have: readonly LogEnd[]
   /** For each log in `have`, the sequence number up to which the sender has committed it. */
@@ -211,8 +220,8 @@ export interface State {
 }
 
 /**
- * Says that a majority of the cluster has continued without the records of node `origin` that come after `seq`. No
- * member of `view`, or of an earlier view, can have committed those records.
+ * Says that a quorum of the cluster has continued without the records of node `origin` that come after `seq`. No member
+ * of `view`, or of an earlier view, can have committed those records.
  */
 export interface ClosedLog {
   readonly origin: NodeId
@@ -238,7 +247,7 @@ export interface Sync {
   readonly decided: readonly number[]
   readonly deciders: readonly NodeId[]
   /**
-   * For each of `members`, the view whose order its committed records follow. A member that has stepped out of its view
+   * For each of `members`, the view whose order the member's committed records follow. A member that has left its view
    * follows no other member's order, and is listed with the view in which it started.
    */
   readonly views: readonly ViewId[]
@@ -259,13 +268,13 @@ export interface Sync {
    */
   readonly returned: readonly LogEnd[]
   /**
-   * The last sequence number of each dead node's log. Joining nodes need these, because they did not see the view
-   * changes that fixed them.
+   * The last sequence number of each dead node's log. Joining nodes need these numbers, because they did not see the
+   * view changes that determined them.
    */
   readonly ends: readonly DeadEnd[]
   /**
-   * Used only with `--quorum`: the sequence numbers at which a majority has cut off the logs of absent nodes.
-   * Later records in those logs are dropped, unless some member has committed them.
+   * Used only with `--quorum`: the sequence numbers at which a quorum has closed the logs of absent nodes. Later
+   * records in those logs are dropped, unless some member has committed them.
    */
   readonly closed: readonly ClosedLog[]
   readonly roster: Roster
@@ -284,41 +293,51 @@ export interface Install {
 }
 
 /**
- * Opens a stream of pages with the records that the sender lacks, and acknowledges the pages that have arrived. It is
- * sent after each page, and repeated while none arrives.
+ * Requests a stream of pages with the records that the sender is missing, and acknowledges the pages that have arrived.
+ * This message is sent after each page, and is retransmitted while no page arrives.
  */
 export interface Fetch {
   readonly type: 'fetch'
   /** The sender's serial number for this stream. A stream with a higher number replaces the previous one. */
   readonly stream: number
-  /** The `number` of the last page that the sender has taken, or 0 before the first. */
+  /** The `number` of the last page that the sender has received and applied, or 0 before the first page. */
   readonly taken: number
   /**
-   * - `join`: a member copies ahead of a view change.
-   * - `sync`: a member copies the rest during a view change.
-   * - `follow`: an observer copies, and then receives `Following` and every later commit.
+   * Why the sender is fetching records:
+   * - `join`: a member catches up before a view change.
+   * - `sync`: a member copies the remaining records during a view change.
+   * - `follow`: an observer catches up, and then receives `Following` and every later commit.
    */
   readonly purpose: 'join' | 'sync' | 'follow'
-  /** Where the stream begins in each log. Like `until`, it is sent only while `taken` is 0. */
+  /**
+   * For each log, the sequence number after which the stream begins. Like `until`, this field is sent only while
+   * `taken` is 0.
+   */
   readonly have: readonly LogEnd[]
   /**
-   * The logs to send, and where each ends, whether the records are committed or not. If the list is empty, the stream
-   * carries all committed records of all logs, and continues with those that are committed later.
+   * The logs to send, each with the last sequence number to send, whether the records are committed or not. If the list
+   * is empty, the stream carries all committed records of all logs, and continues with records that are committed
+   * later.
    */
   readonly until: readonly LogEnd[]
 }
 
-/** The next records of a stream. Each page continues the previous one in Lamport order, over all logs. */
+/** The next records of a catch-up stream. Each page continues the previous page in Lamport order, across all logs. */
 export interface Page {
   readonly type: 'page'
   readonly stream: number
-  /** A serial number over all pages that the sender has ever sent. */
+  /** The page's serial number, counted across all pages that the sender has ever sent. */
   readonly number: number
-  /** The `number` of the previous page of this stream, or 0 in its first page. It reveals a page that was lost. */
+  /**
+   * The `number` of the previous page of this stream, or 0 in the first page. The receiver uses this field to detect a
+   * lost page.
+   */
   readonly previous: number
-  /** How many sequence numbers the stream has still to cover. */
+  /** How many sequence numbers remain to be sent in this stream. */
   readonly remaining: number
-  /** True if the stream has now carried all that its sender has for it: every record, and every floor. */
+  /**
+   * True if, with this page, the sender has sent every record and every floor that it currently has for this stream.
+   */
   readonly isComplete: boolean
   readonly parts: readonly PagePart[]
 }
@@ -329,7 +348,10 @@ export interface Page {
  */
 export interface PagePart {
   readonly origin: NodeId
-  /** Where the stream stood at its last complete page. `floors` and `lost` describe the evictions after this number. */
+  /**
+   * The sequence number that the stream had reached at its last complete page. `floors` and `lost` describe the
+   * evictions after this number.
+   */
   readonly since: number
   readonly after: number
   readonly to: number
@@ -347,13 +369,13 @@ export interface PagePart {
 /** Announces that the sender is stopping, so that the members exclude it without waiting for a timeout. */
 export interface Leave {
   readonly type: 'leave'
-  /** The last view that the sender has promised to join. It accepts no further proposal. */
+  /** The last view that the sender has promised to join. The sender accepts no further proposals. */
   readonly promised: ViewId
 }
 
 /**
- * Asks a neighbour to pass `message` on to the node `to`, which treats it as if `from` had sent it directly. It travels
- * one hop at most.
+ * Asks a directly linked peer to forward `message` to the node `to`, which treats the message as if `from` had sent it
+ * directly. A message is relayed at most once.
  */
 export interface Relay {
   readonly type: 'relay'
@@ -368,31 +390,34 @@ export type MemberMessage = Direct | Relay
 /** Any message between two nodes, including those between an observer and its source. */
 export type PeerMessage = MemberMessage | ObserverMessage
 
-/** An operator's question to all processes, or one reply to it. The core never sees it: see `admin/inspect/surveys.ts`. */
+/**
+ * An operator's query to all nodes and workers, or one reply to such a query. The core never sees these messages: see
+ * `admin/inspect/surveys.ts`.
+ */
 export interface Survey {
   readonly type: 'survey'
   readonly asker: NodeId
   readonly number: number
   readonly isReply: boolean
-  /** The question or the reply, as JSON. */
+  /** The query or the reply, as JSON. */
   readonly text: string
 }
 
 /** Anything that a link between two nodes carries after its handshake. */
 export type LinkMessage = PeerMessage | Survey
 
-/** Sent by an observer to its source: asks it to send no further commits. */
+/** Sent by an observer to its source, to ask the source to stop sending commits. */
 export interface Unfollow {
   readonly type: 'unfollow'
 }
 
 /**
- * A member's sign of life, which observers pass on to their own followers. It proves that a chain of observers still
- * ends at a member.
+ * A member's heartbeat, which observers pass on to their own followers. It proves that a chain of observers still ends
+ * at a member.
  */
 export interface MemberHeartbeat {
   readonly member: NodeId
-  /** Increases with every pulse that the member sends. */
+  /** Increases with every heartbeat that the member sends. */
   readonly counter: number
 }
 
@@ -473,8 +498,8 @@ export interface Ping {
 }
 
 /**
- * The answer to a ping. It queues behind all records that were sent before it, so its round trip shows how far the
- * observer lags.
+ * The response to a ping. The response queues behind all records that were sent before it, so the round-trip time shows
+ * how far the observer lags.
  */
 export interface Pong {
   readonly type: 'pong'
@@ -521,7 +546,10 @@ export interface Unfollowed {
   readonly ready: boolean
 }
 
-/** Identifies a forwarded publish by the observer that took it from a client, and that observer's number for it. */
+/**
+ * Identifies a forwarded publish by the observer that received it from a client, and the serial number that the
+ * observer assigned to it.
+ */
 export interface ForwardId {
   readonly observer: NodeId
   readonly number: number

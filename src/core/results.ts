@@ -37,7 +37,10 @@ export class Histogram {
   }
 }
 
-/** Stands for the client of a publish that an observer has forwarded. Its outcome is sent back to that observer. */
+/**
+ * Represents the client of a publish that an observer has forwarded. The outcome of the publish is sent back to that
+ * observer.
+ */
 export class ForwardedPublisher {
   constructor(
     /** The node from which the publish came, and to which its outcome is sent. */
@@ -46,7 +49,7 @@ export class ForwardedPublisher {
   ) {}
 }
 
-/** Stands for the publisher when the core itself publishes presence leases and lists. */
+/** Represents the publisher when the core itself publishes presence leases and member lists. */
 export class OwnPublisher {
   constructor(readonly settle: (isStored: boolean) => void) {}
 }
@@ -72,11 +75,11 @@ export class Results {
     gaps_log_replaced: 0,
     gaps_data_lost: 0,
   }
-  /** The times from receiving a publish to sending its result. */
+  /** The latency from receiving a publish to sending its result. */
   readonly publishTimes = new Histogram()
   /**
-   * The times from when any node accepted a message to its commit at this node. They depend on the clocks of both
-   * machines.
+   * The latency from a message's acceptance at any node to its commit at this node. The measurement depends on the
+   * clocks of both machines.
    */
   readonly deliveryTimes = new Histogram()
 
@@ -130,8 +133,8 @@ export class Results {
   }
 
   /**
-   * Creates an answer for subscribers. If `reason` is given, the answer reports a gap (missed messages), which is also
-   * counted for the metrics. `oldest` is the id of the oldest message that can still be read.
+   * Creates a delivery for subscribers. If `reason` is given, the delivery reports a gap (missed messages), which is
+   * also counted for the metrics. `oldest` is the id of the oldest message that can still be read.
    */
   makeDelivery(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Delivery {
     if (reason === undefined) return { messages, cursor }
@@ -140,7 +143,10 @@ export class Results {
     return { messages, cursor, gap: oldest === undefined ? { reason } : { reason, oldest } }
   }
 
-  /** Answers these polls, or gives these streams a page of the messages that they have missed. */
+  /**
+   * Sends a delivery as the response to these polls, or to these streams as a page of the messages that they have
+   * missed.
+   */
   answer(subscribers: readonly Subscriber[], delivery: Delivery, isStream = false): void {
     this.#count(subscribers, delivery, isStream)
     this.emit({ type: 'answer', subscribers, delivery })

@@ -1,4 +1,4 @@
-// What a node reports about itself and its cluster: the shapes behind `/cluster` and the metrics.
+// What a node reports about itself and its cluster: the data types behind `/cluster` and the metrics.
 import type { NodeId } from './log/node-id.js'
 import type { KnownMember, NodeInfo, ObserverState } from './peer-messages.js'
 import type { DialRefusal } from './step.js'
@@ -130,16 +130,16 @@ export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
   readonly self: boolean
   /**
    * `suspect`: the node has been silent lately. `down`: its address refuses connections. `left`: it has stopped
-   * cleanly, which is not a fault. `partitioned`: it runs, but in another view.
+   * cleanly, which is not a fault. `partitioned`: it is running, but in another view.
    */
   readonly state: 'alive' | 'suspect' | 'down' | 'left' | 'partitioned'
   readonly ready: boolean
   readonly in_view: boolean
   /** How many of the reporting node's messages this member has not acknowledged yet. */
   readonly lag: number
-  /** Milliseconds since the last sign of life from this member, received directly or by gossip. */
+  /** Milliseconds since the last heartbeat from this member, received directly or by gossip. */
   readonly heard_ms: number
-  /** The running nodes from which this member hears nothing over its own links. */
+  /** The running nodes from which this member receives nothing over a direct link. */
   readonly unheard: readonly NodeId[]
 }
 

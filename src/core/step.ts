@@ -16,7 +16,10 @@ export type Publisher = object
 export interface Publish {
   readonly type: 'publish'
   readonly publisher: Publisher
-  /** Messages of one tenant. The engine takes blocks of one, and joins them. The core accepts all or none. */
+  /**
+   * The messages to publish, which all belong to one tenant. The engine takes single-message blocks, and joins them
+   * into larger blocks. The core accepts either all messages or none.
+   */
   readonly messages: readonly Block[]
   readonly ack: 'all' | 'local'
   readonly minReplicas: number
@@ -75,9 +78,9 @@ export interface Poll {
   readonly channels: readonly string[]
   readonly memberships?: readonly Membership[] | undefined
   readonly from: From
-  /** Maximum number of messages in the answer. */
+  /** The maximum number of messages in the delivery. */
   readonly limit: number
-  /** How long the poll waits for a message, in milliseconds. With 0, it is answered immediately. */
+  /** How long the poll waits for a message, in milliseconds. With 0, the poll returns immediately. */
   readonly waitMs: number
   /**
    * Set for Tryton's clients, which cannot handle errors. If the cursor is invalid, the poll then returns the messages
@@ -85,12 +88,15 @@ export interface Poll {
    * with it, because these clients would repeat an empty poll in a tight loop.
    */
   readonly lenientMs?: number | undefined
-  /** Maximum size of the messages in the answer, instead of the option `answerBytes`. One message always fits. */
+  /**
+   * The maximum size of the messages in the delivery, in bytes, which overrides the option `deliveryBytes`. A single
+   * larger message is still delivered.
+   */
   readonly bytes?: number | undefined
   /**
    * Opens a stream instead of a poll. The subscriber receives `subscribed` once it has caught up, and then `push` for
-   * each new message, until it cancels. An `answer` interrupts the stream, and the subscriber must poll again from that
-   * answer's cursor.
+   * each new message, until it cancels. An `answer` effect interrupts the stream, and the subscriber must poll again
+   * from the cursor of that effect's delivery.
    */
   readonly isStream?: true
   /** Asks for the `provenance` of each message, which only operators may see. */
@@ -129,7 +135,10 @@ export type Input =
   | { readonly type: 'refreshCursors'; readonly subscribers: readonly Subscriber[] }
   /** A message has arrived from an authenticated peer, on the direct link to that peer. */
   | { readonly type: 'received'; readonly from: NodeId; readonly message: PeerMessage }
-  /** Bytes of a long frame keep arriving from this peer. Its heartbeats wait behind that frame. */
+  /**
+   * A large frame from this peer is still arriving. The peer's heartbeats are queued behind that frame, so they may be
+   * late.
+   */
   | { readonly type: 'receiving'; readonly from: NodeId }
   /** A link to this authenticated peer is open. */
   | { readonly type: 'linked'; readonly peer: NodeId }
@@ -141,11 +150,11 @@ export type Input =
   /** The time `engine.wakeAt` has come. A `tick` at any other time does no harm. */
   | { readonly type: 'tick' }
   /**
-   * The node is stopping: it takes no new requests, finishes pending publishes, and ends the fraction `share` of its
+   * The node is stopping: it accepts no new requests, finishes pending publishes, and ends the fraction `share` of its
    * polls and streams (default: all).
    */
   | { readonly type: 'drain'; readonly share?: number }
-  /** Replaces what this node tells the other nodes about itself. */
+  /** Replaces the information that this node shares about itself with the other nodes. */
   | { readonly type: 'info'; readonly info: NodeInfo }
   /** An event from JetStream. */
   | { readonly type: 'log'; readonly event: LogEvent }
@@ -161,8 +170,8 @@ export interface DeliveredMessage extends MessageBody {
   readonly channels?: readonly string[]
   readonly id: string
   /**
-   * True if the message is ordered before one that this subscriber has already received, which happens after a network
-   * split.
+   * True if the message is ordered before a message that this subscriber has already received, which happens after a
+   * network partition.
    */
   readonly late: boolean
   /**
@@ -180,14 +189,14 @@ export interface DeliveredMessage extends MessageBody {
 export type GapReason = 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost'
 
 /**
- * The answer to a poll, or a batch for a stream. Many subscribers may share one answer, and its encoding is cached, so
- * it must not be modified.
+ * The response to a poll, or a batch of messages for a stream. Many subscribers may share one delivery, and its
+ * encoding is cached, so a delivery must not be modified.
  */
 export interface Delivery {
   readonly messages: readonly DeliveredMessage[]
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
-  /** True if further messages are already available after this answer's cursor. */
+  /** True if further messages are already available after this delivery's cursor. */
   readonly more?: true
 }
 
@@ -195,7 +204,7 @@ export type Effect =
   /** Send a message to these peers. The shell encodes it once, and writes it to each peer's link. */
   | { readonly type: 'send'; readonly to: readonly NodeId[]; readonly message: PeerMessage }
   | { readonly type: 'answer'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
-  /** Send new messages to open streams. After `refreshCursors`, the answer has no messages and only a new cursor. */
+  /** Send new messages to open streams. After `refreshCursors`, the delivery has no messages and only a new cursor. */
   | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
   /** The subscriber has caught up, and its stream is now live at this cursor. */
   | {
@@ -206,7 +215,7 @@ export type Effect =
     }
   /**
    * The stream is behind, and must read the messages that it has missed before it goes live. The caller should keep
-   * this `channels` array in place of its own copy, because subscribers with the same channels share the array.
+   * this `channels` array instead of its own copy, because subscribers with the same channels share the array.
    */
   | { readonly type: 'catching_up'; readonly subscriber: Subscriber; readonly channels: readonly string[] }
   /**
@@ -221,7 +230,10 @@ export type Effect =
   | { readonly type: 'dial'; readonly peer: NodeId; readonly address: string }
   /** Stop connecting to this peer: it has left, or was restarted. */
   | { readonly type: 'forget'; readonly peer: NodeId; readonly address: string }
-  /** Drop the link to this peer with everything that waits in it. A new link is dialled as after any loss. */
+  /**
+   * Close the link to this peer, and discard all data that is queued on it. The shell then reconnects, as after any
+   * lost connection.
+   */
   | { readonly type: 'reconnect'; readonly peer: NodeId }
   /** The peer has violated the protocol. Close its link with this code, and refuse its connections for a while. */
   | { readonly type: 'hangup'; readonly peer: NodeId; readonly code: number; readonly reason: string }

@@ -1,5 +1,6 @@
-// Knows whose messages and channels a store retains, so that the publisher who holds most can give way when memory is
-// scarce. `Channels` reports every change here, and does the evicting itself.
+// Tracks which publisher each retained message and channel of a store belongs to, so that the heaviest publisher's
+// messages can be evicted first when memory is low. `Channels` reports every change to this module, and performs the
+// evictions itself.
 
 import { recordOverhead } from '../log/block.js'
 import { earliestOf } from '../log/lamport-order.js'
@@ -11,13 +12,16 @@ import { Share } from './share.js'
 import { costs, type Usage } from './usage.js'
 
 /**
- * The newest messages of a store, up to this fraction of all that it retains, are not yet charged to their publishers,
- * like the admission window of W-TinyLFU (Einziger et al., 2017). Without that, one large message at a full node could
- * make its publisher the largest holder, and be evicted before any subscriber has received it.
+ * The newest messages of a store, up to this fraction of all retained messages, are not yet charged to their
+ * publishers, like the admission window of W-TinyLFU (Einziger et al., 2017). Otherwise, one large message at a full
+ * node could make its publisher the heaviest one, and be evicted before any subscriber has received it.
  */
 export const recentShare = 1 / 8
 
-/** A publisher loses at most this fraction of its messages in one run, before the largest holder is chosen again. */
+/**
+ * At most this fraction of a publisher's retained bytes is evicted in one go. Then the heaviest publisher is determined
+ * again.
+ */
 export const runShare = 1 / 64
 
 /**
@@ -52,7 +56,7 @@ class MessageList {
   }
 }
 
-/** The shares of one tenant, and the accounts of its publishers. */
+/** One tenant's memory usage for retained messages, and the accounts of the tenant's publishers. */
 interface TenantAccounts extends Retained {
   readonly name: string
   readonly publishers: Map<string, Account>
@@ -64,11 +68,14 @@ const createShares = (whole: Retained, owner?: Evictable): Retained => ({
   channels: new Share(whole.channels, owner),
 })
 
-/** What one publisher holds in one tenant. A channel belongs to the publisher of its latest message. */
+/**
+ * The retained messages and channels of one publisher in one tenant. A channel belongs to the publisher of its latest
+ * message.
+ */
 class Account implements Evictable {
   readonly shares: Retained
   readonly messages = new MessageList()
-  /** The publisher's channels that have no messages left, in the order in which they lost the last one. */
+  /** The publisher's channels that have no messages left, in the order in which they became empty. */
   dead: { readonly channels: Set<Channel>; readonly share: Share<Evictable> } | undefined
 
   constructor(
@@ -98,26 +105,32 @@ class Account implements Evictable {
   }
 }
 
-/** The accounts of all publishers of one store. */
+/** Tracks the memory usage of each publisher in one message store. */
 export class Accounts {
   readonly #tenants = new Map<string, TenantAccounts>()
   readonly #recent = { bytes: 0, heap: 0 }
-  /** True while this store is in `Eviction.uncharged`. */
+  /**
+   * True while this store is listed in `Eviction.uncharged`, because it may have messages that are not yet charged to
+   * their publishers.
+   */
   #isListed = false
-  /** The size of all retained messages, and the heap that they take. */
+  /** The total size of all retained messages (`bytes`), and the heap memory that they use (`#heap`). */
   bytes = 0
   #heap = 0
 
   constructor(
     private readonly usage: Usage,
     private readonly orderedLog: OrderedLog,
-    /** Evicts a message with up to `bytesMax` of its run, or removes a channel that has none. */
+    /**
+     * `evict` evicts a message, together with up to `bytesMax` bytes of the following messages in its run. `drop`
+     * removes a channel that has no messages.
+     */
     readonly store: { evict(entry: Entry, bytesMax: number): void; drop(channel: Channel): void },
   ) {}
 
   /**
-   * Accounts for messages: `count` is 1 when they are retained, and -1 when they are evicted. Pinned ones are skipped,
-   * because their channels pay for them.
+   * Updates the memory accounting for messages: `count` is 1 when they are retained, and -1 when they are evicted.
+   * Pinned messages are skipped, because their memory is charged to their channels.
    */
   countMessages(entries: readonly Entry[], count: 1 | -1): void {
     const charged: Entry[] = []
@@ -134,8 +147,8 @@ export class Accounts {
   }
 
   /**
-   * Charges one run that is no longer among the newest messages, and returns its length. If that is 0, the caller must
-   * unlist this store.
+   * Charges the next run of messages to its publisher, if the run is no longer among the store's newest messages.
+   * Returns the number of messages charged. If that is 0, the caller must remove this store from `Eviction.uncharged`.
    */
   chargeNext(countMax: number): number {
     const { bytes, heap } = this.#recent
@@ -159,8 +172,8 @@ export class Accounts {
   }
 
   /**
-   * Moves the oldest recent message, and up to `bytesMax` of its run, to its publisher's account, where they can be
-   * evicted. Returns their number.
+   * Charges the oldest uncharged message, and up to `bytesMax` bytes of its run, to the publisher's account, which
+   * makes these messages eligible for eviction. Returns the number of messages charged.
    */
   chargeOldestRecent(bytesMax = 0): number {
     const oldest = earliestOf(this.orderedLog.origins.map((origin) => origin.oldestRecent()))
@@ -170,7 +183,10 @@ export class Accounts {
     return run.length
   }
 
-  /** Adds messages to their publishers' accounts, or removes them. Neighbours of one publisher are booked together. */
+  /**
+   * Adds messages to their publishers' accounts, or removes them. Consecutive messages of one publisher are handled in
+   * a single update.
+   */
   #charge(entries: readonly Entry[], count: 1 | -1): void {
     for (let i = 0; i < entries.length; ) {
       const { tenant, publisher } = entries[i] as Entry
@@ -192,7 +208,8 @@ export class Accounts {
   }
 
   /**
-   * Charges a channel to a publisher, or to nobody. It must be called whenever the channel's latest message changes.
+   * Charges a channel's memory to a publisher, or to nobody if `publisher` is undefined. Must be called whenever the
+   * channel's latest message changes.
    */
   assign(channel: Channel, publisher: string | undefined): void {
     if (channel.publisher === publisher && channel.ring.length > 1) return
@@ -213,8 +230,8 @@ export class Accounts {
     const { channels } = account.shares
     const isFirst = channels.amount === 0
     channels.add(count * (costs.channel + name.length))
-    // An account stays open while it has channels, even without messages, so its own memory is charged with its first
-    // channel and released with its last.
+    // An account exists as long as it has channels, even without messages. So the account's own overhead is charged
+    // with its first channel, and released with its last channel.
     if (isFirst || channels.amount === costs.account) {
       channels.add(count * costs.account)
       this.usage.memory.add(tenant, count * costs.account)
@@ -239,7 +256,7 @@ export class Accounts {
     if (tenant.publishers.size === 0) this.#tenants.delete(tenant.name)
   }
 
-  /** Withdraws all messages from the node's accounts, because the store is being discarded. */
+  /** Subtracts all of this store's messages from the node's memory accounting, because the store is being discarded. */
   close(): void {
     const { uncharged } = this.usage.eviction
     if (this.#isListed) uncharged.splice(uncharged.indexOf(this), 1)

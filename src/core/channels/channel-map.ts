@@ -33,7 +33,7 @@ class TenantChannels {
   }
 }
 
-/** Finds channels by name or by pattern, and the patterns of a channel. */
+/** Looks up channels by name or by pattern, and finds the patterns that match a channel. */
 export abstract class ChannelMap {
   readonly #tenants = new Map<string, TenantChannels>()
   /** The tenant that was looked up last, which is cached because most nodes have only one. */

@@ -13,12 +13,12 @@ import { Glob } from './glob.js'
 import { plainName } from './names.js'
 import type { Retention } from './retention.js'
 
-/** `Ring.since` checks this many of the newest records one by one before it falls back to a binary search. */
+/** `Ring.since` scans this many of the newest records linearly before it falls back to a binary search. */
 const nearby = 4
 
 /**
- * The kept messages of one channel, in the total order and each only once (invariant I9). Adding or removing at either
- * end takes constant time.
+ * The retained messages of one channel, in the total order and without duplicates (invariant I9). Adding or removing a
+ * message at either end takes constant time.
  */
 export class Ring {
   readonly #cells = new Int32Ring()
@@ -38,7 +38,7 @@ export class Ring {
     return this.length > 0 ? this.at(this.length - 1) : undefined
   }
 
-  /** Returns true if the record has become the newest of the ring. */
+  /** Inserts a record at its position in the total order. Returns true if it is now the newest record in the ring. */
   insert(entry: Entry): boolean {
     const { last } = this
     const isNewest = last === undefined || precedes(last, entry)
@@ -47,12 +47,15 @@ export class Ring {
     return isNewest
   }
 
-  /** Adds a record that comes after all others. */
+  /** Appends a record, which must be ordered after all records in the ring. */
   push(entry: Entry): void {
     this.#cells.push(entry.cell)
   }
 
-  /** Removes a record. After an exception it may be gone already, and no other record must go in its place. */
+  /**
+   * Removes a record from the ring. After an exception, the record may already have been removed. In that case, no
+   * other record must be removed instead.
+   */
   remove(entry: Entry): void {
     // Eviction nearly always removes the oldest record, which needs no search.
     if (this.#cells.at(0) === entry.cell) this.#cells.shift()
@@ -77,8 +80,8 @@ export class Ring {
   }
 
   /**
-   * A binary search: returns the index of the first record for which `below` is false. It must be false for all later
-   * records too.
+   * A binary search that returns the index of the first record for which `below` is false. `below` must also be false
+   * for all later records.
    */
   search(below: (entry: Entry) => boolean): number {
     let low = 0
@@ -108,7 +111,7 @@ const noFloors = new Map<OriginLog, LocalFloor>()
 
 const noPatterns: readonly Pattern[] = []
 
-/** One channel: its kept messages, its floors, and its waiting subscribers. */
+/** One channel: its retained messages, its floors (which record what it has evicted), and its waiting subscribers. */
 export class Channel implements ChannelRef {
   readonly ring: Ring
   floors = noFloors
@@ -116,9 +119,15 @@ export class Channel implements ChannelRef {
   subscribers: WaitingSubscription[] = []
   /** For each entry of `subscribers`, the index of this channel in that subscriber's own list of channels. */
   #indexes: number[] = []
-  /** The number of the last round of waking subscribers for which this channel has changed. */
+  /**
+   * The number of the last wake-up round in which this channel changed. Each round wakes the subscribers of the changed
+   * channels.
+   */
   changedIn = 0
-  /** The number of the last insertion or eviction of a run that had a message on this channel. */
+  /**
+   * The serial number of the last bulk insertion or eviction that affected this channel. It prevents one operation from
+   * updating the channel twice.
+   */
   metIn = 0
   /**
    * True while the channel counts towards the node's limit on channels: from its first message until it has neither
@@ -140,14 +149,14 @@ export class Channel implements ChannelRef {
   /** The user whose request created this channel, and who is charged its `heapBytes`. See `Usage`. */
   principal: string | undefined
   heapBytes = 0
-  /** The publisher in whose account this channel is. See `Accounts`. */
+  /** The publisher to whose account this channel is charged. See `Accounts`. */
   publisher: string | undefined
   /**
    * Until this time, in integer milliseconds, the channel is not removed even if it has neither messages nor
    * subscribers.
    */
   reservedUntilMs = 0
-  /** True while the ring holds a last value, which is then its only record. */
+  /** True while the channel has a last value, which is then the only record in its ring. */
   hasValue = false
 
   constructor(
@@ -160,9 +169,9 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * The floors that subscribers are checked against to detect missed messages. A channel that keeps only its
-   * newest message reports none while it has a message. It still records them in `floors`, because other nodes may have
-   * different retention rules.
+   * The floors that subscribers' cursors are compared with to detect missed messages. A channel that retains only its
+   * newest message returns no floors while it has a message. That channel still updates `floors`, because other nodes
+   * may have different retention rules.
    */
   get losses(): ReadonlyMap<OriginLog, LocalFloor> {
     return this.hasValue || (this.retention.isState && this.ring.length > 0) ? noFloors : this.floors
@@ -178,8 +187,8 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * True if the channel has evicted a message that came after this one. That happens when one of several publishers on
-   * the channel has to give way.
+   * True if the channel has evicted a message that is newer than `entry`. That happens when a channel has several
+   * publishers, and one publisher's messages are evicted early to free memory.
    */
   hasLostAfter(entry: Entry): boolean {
     const isLater = ([origin, { seq }]: [OriginLog, LocalFloor]): boolean => {
@@ -190,7 +199,7 @@ export class Channel implements ChannelRef {
     return this.losses.size > 0 && [...this.losses].some(isLater)
   }
 
-  /** True if the channel has no messages, and no longer remembers any that it evicted. */
+  /** True if the channel has no messages and no floors, so it no longer remembers any evictions. */
   get isEmpty(): boolean {
     return this.ring.length === 0 && this.floors.size === 0
   }
@@ -211,7 +220,7 @@ export class Channel implements ChannelRef {
     return this.subscribers.push(subscriber) - 1
   }
 
-  /** Removes the subscriber at this index in constant time, by moving the last subscriber into its place. */
+  /** Removes the subscriber at this index in constant time, by moving the last subscriber into the vacated slot. */
   leave(slot: number): void {
     const last = this.subscribers.pop()
     const index = this.#indexes.pop()
@@ -232,8 +241,8 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * Removes this channel's floors that are older than `atMs`, and raises each origin's `evictedUpTo` instead,
-   * which is one floor for all channels. This frees memory. It may cause false reports of missed messages, but never
+   * Removes this channel's floors that are older than `atMs`, and raises each origin's `evictedUpTo` instead, which is
+   * a single floor for all channels. Merging frees memory. It may cause false reports of missed messages, but never
    * hides a real loss.
    */
   mergeFloors(atMs: number): void {
@@ -276,7 +285,7 @@ export class Pattern extends Channel {
    * complete.
    */
   searchFrom: string | undefined
-  /** True if this pattern has matched only channels for last values so far. */
+  /** True if all channels that this pattern has matched so far are last-value channels. */
   isAllLastValue = true
 
   constructor(tenant: string, name: string, records: RecordStore) {
@@ -296,8 +305,8 @@ export class Pattern extends Channel {
 }
 
 /**
- * The channels of a message that was published to several channels at once. The message is stored once, and kept as
- * long as any of these channels retains it.
+ * The channels of a message that was published to several channels together. The message is stored once, and stays in
+ * memory as long as any of these channels retains it.
  */
 export class SharedChannels implements ChannelRef {
   /** The channels that have not evicted the message yet. */
@@ -327,9 +336,9 @@ export class TimeoutNode {
 }
 
 /**
- * A subscriber that waits for messages: a poll until it is answered, or a stream. It has read everything that this node
- * has committed, so it needs no position of its own. Only a subscriber whose cursor is ahead of this node keeps that
- * cursor, in `ahead`.
+ * A subscriber that waits for messages: either a long poll that has no response yet, or a stream. The subscriber has
+ * read everything that this node has committed, so its position need not be stored. The exception is a subscriber whose
+ * cursor is ahead of this node: that cursor is stored in `ahead`.
  */
 export class WaitingSubscription extends TimeoutNode {
   /**
@@ -338,13 +347,13 @@ export class WaitingSubscription extends TimeoutNode {
    */
   gap: GapReason | undefined
   /**
-   * True while the subscriber is reading missed messages, or was deferred. It is offered no new messages until it has
-   * polled again.
+   * True while the subscriber is catching up on missed messages, or was deferred to a later step. The subscriber
+   * receives no new messages until it has polled again.
    */
   isBehind = false
   /**
-   * The user who is charged for this subscription. It is copied here, because a stream's token may be replaced while it
-   * waits.
+   * The user who is charged for this subscription. The value is copied from the subscriber, because a stream's token
+   * may be replaced while the subscription exists.
    */
   readonly principal: string | undefined
   /** A temporary mark that `groupAudiences` uses while it groups the subscribers of changed channels. */
@@ -360,7 +369,7 @@ export class WaitingSubscription extends TimeoutNode {
     readonly subscriber: Subscriber,
     readonly channels: readonly Channel[],
     readonly limit: number,
-    /** When a poll times out and is answered without messages. */
+    /** The time at which a poll times out and receives an empty response. */
     readonly untilMs: number,
     readonly lenient: boolean,
     readonly ahead: Cursor | undefined,

@@ -1,6 +1,6 @@
-// Retention: which committed messages each channel keeps, and when they are evicted. The message store adds messages
-// here in the order of the log. Every eviction that a subscriber could notice raises the channel's floor for that
-// origin, so that a subscriber behind it receives a gap and never a silent loss.
+// Retention: which committed messages each channel retains, and when they are evicted. The message store adds messages
+// in the order of the log. Every eviction that a subscriber could notice raises the channel's floor for the message's
+// origin, so a subscriber whose cursor is below that floor receives a gap, and never misses a message silently.
 
 import { overUserQuota, type Refusal } from '../errors.js'
 import { byOrderPosition, compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
@@ -27,7 +27,7 @@ import { costs, Usage } from './usage.js'
 const floorRetentions = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
 const sweepCount = 4000
-/** The work of removing a channel, and of passing an eviction on to one pattern, in the units of `Eviction.work`. */
+/** The cost of removing a channel, and of propagating an eviction to one pattern, in the units of `Eviction.work`. */
 const removalWork = { channel: 8, pattern: 1 / 8 }
 
 /**
@@ -57,22 +57,30 @@ export type PresenceListener = (channel: Channel, isKept: boolean) => void
 
 /**
  * All channels of a store, with their retained messages. Each channel has a maximum number of messages. Age and total
- * size are limited across all channels, and `Eviction` chooses whose messages make space. Only committed messages
- * are kept here.
+ * size are limited across all channels, and `Eviction` chooses whose messages are evicted to free memory. Only
+ * committed messages are retained.
  */
 export class Channels extends ChannelMap {
   #dirty: Channel[] = []
-  /** Counts the calls of `takeDirty`. See `Channel.changedIn`. */
+  /** The number of the current wake-up round, which each call of `takeDirty` increments. See `Channel.changedIn`. */
   #round = 1
-  /** Numbers each insertion or eviction of a run, so that it updates each channel only once. See `Channel.metIn`. */
+  /**
+   * A serial number for each bulk insertion or eviction of messages, so that one operation updates each channel only
+   * once. See `Channel.metIn`.
+   */
   #pass = 1
-  /** The channels that have lost messages since the last call of `#finishEviction`. */
+  /** The channels from which messages were evicted since the last call of `#finishEviction`. */
   #losers: Channel[] = []
-  /** The messages that have left their last channel since that call, and are waiting to be freed. */
+  /**
+   * The messages that were evicted from all their channels since the last call of `#finishEviction`, and are waiting to
+   * be freed.
+   */
   #evicted: Entry[] = []
   readonly dedupKeys: DedupKeys
   readonly lastValues: LastValues
-  /** The discarded logs that still have records, each with the sequence number up to which those must go. */
+  /**
+   * The discarded logs that still have records, each with the sequence number up to which its records must be removed.
+   */
   readonly forgetting = new Map<OriginLog, number>()
   /** Channels that have neither messages nor subscribers any more, and are waiting to be removed. */
   readonly #released: Channel[] = []
@@ -80,13 +88,19 @@ export class Channels extends ChannelMap {
   /** A placeholder channel for records whose message has been evicted, but whose idempotency key is still kept. */
   #nowhere: ChannelRef = { tenant: '', name: '\0' }
   #nowMs = 0
-  /** The number of channels that the current sweep has yet to check, and the one whose check it had to interrupt. */
+  /**
+   * The number of channels that the current sweep has yet to check. The next field is the channel at which the sweep
+   * was interrupted.
+   */
   #sweepLeft = 0
   #interrupted: Channel | undefined
   readonly #accounts: Accounts
-  /** Learns of each floor that rises, so that it can pass the floor on to nodes that copy from this one. */
+  /**
+   * A listener that is called whenever a floor rises, so that it can forward the floor to the nodes that are copying
+   * from this node.
+   */
   floorListener: { raised(channel: Channel, origin: OriginLog, seq: number): void } | undefined
-  /** Functions that see each new message, while an operator measures rates. */
+  /** Callbacks that are invoked for each new message while an operator is measuring message rates. */
   readonly taps: ((entry: Entry) => void)[] = []
   count = 0
   /** The number of channels that have messages or floors. Only these count towards the limit on channels. */
@@ -105,7 +119,7 @@ export class Channels extends ChannelMap {
     this.#accounts = new Accounts(usage, orderedLog, { evict: this.#evict.bind(this), drop: this.#drop.bind(this) })
   }
 
-  /** The size of the retained messages. */
+  /** The total size of the retained messages, in bytes. */
   get bytes(): number {
     return this.#accounts.bytes
   }
@@ -217,7 +231,7 @@ export class Channels extends ChannelMap {
     this.#released.push(channel)
   }
 
-  /** Removes a channel or pattern now, unless it is in use, because another user needs its memory. */
+  /** Immediately removes a channel or pattern, unless it is in use, to reclaim its memory for another user. */
   takeBack(channel: Channel): void {
     if (channel instanceof Pattern && channel.subscribers.length === 0) channel.reservedUntilMs = 0
     this.#dropIfUnused(channel)
@@ -257,7 +271,10 @@ export class Channels extends ChannelMap {
     this.#giveBack(channel)
   }
 
-  /** Removes a channel without messages before its time, and keeps its floors in a coarser form. */
+  /**
+   * Removes a channel that has no messages, without waiting for its floors to expire. The floors are merged into
+   * coarser floors that cover several channels.
+   */
   #drop(channel: Channel): void {
     for (const [origin, { seq }] of channel.floors) {
       origin.prefixFloors.add(channel.tenant, channel.name, seq, origin.evictedUpTo)
@@ -305,15 +322,18 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Marks a channel and its patterns, so that their subscribers are woken. An eviction at this node needs no such mark:
-   * waiting subscribers have already received the message, or are about to be woken for it.
+   * Marks a channel and its patterns as changed, so that their subscribers are woken. A local eviction does not need to
+   * call this method: waiting subscribers have already received the evicted message, or are about to be woken for it.
    */
   #wake(channel: Channel): void {
     this.#touch(channel)
     for (const pattern of channel.patterns) this.#touch(pattern)
   }
 
-  /** Tells the accounts, presence and the patterns that a channel has gained or lost messages. */
+  /**
+   * Notifies the memory accounting, presence tracking and the matching patterns that a channel has gained or lost
+   * messages.
+   */
   #changed(channel: Channel, hasLost: boolean): void {
     const { last } = channel.ring
     if (!last) channel.hasValue = false
@@ -327,8 +347,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Adds a committed run to its channels. If its claim shows that it is a duplicate, returns the original instead. Only
-   * a run of one record can be a duplicate (see `MessageStore.runAt`).
+   * Adds a committed run of messages to their channels. If the dedup key shows that the run is a duplicate, returns the
+   * original message instead. Only a run with a single record can be a duplicate (see `MessageStore.runAt`).
    */
   keep(run: Run, nowMs: number): Repeat | undefined {
     this.#nowMs = nowMs
@@ -338,7 +358,10 @@ export class Channels extends ChannelMap {
     return first
   }
 
-  /** Adds a run that another node has already committed. That node's decision on duplicates is not reconsidered. */
+  /**
+   * Adds a run of messages that another node has already committed. That node has checked for duplicates, so the check
+   * is not repeated.
+   */
   adopt(run: Run, nowMs: number): void {
     this.#nowMs = nowMs
     this.dedupKeys.hold(run[0])
@@ -403,7 +426,10 @@ export class Channels extends ChannelMap {
     return channels
   }
 
-  /** Puts a record into its rings, does the bookkeeping of their channels, and adds those to `channels`. */
+  /**
+   * Inserts a record into the ring of each of its channels, updates the bookkeeping of those channels, and appends them
+   * to `channels`.
+   */
   #enter(entry: Entry, pass: number, channels: Channel[]): void {
     const { channelRef } = entry
     // Look up or create the record's channel, unless that was already done when the record arrived and the channel
@@ -411,7 +437,8 @@ export class Channels extends ChannelMap {
     if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
     for (const channel of channelsOf(entry)) {
       this.#count(channel)
-      // The run's further records can simply be appended, unless the run is late and the ring has newer ones.
+      // The remaining records of the run can simply be appended, unless the run arrived late and the ring already has
+      // newer records.
       if (channel.ring.insert(entry)) channel.metIn = pass
       this.#wake(channel)
       this.#changed(channel, false)
@@ -420,18 +447,19 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Evicts all records before a channel's latest last value, and that value too if a message follows it. This node's
-   * own retention rule is ignored, so that all nodes keep the same value.
+   * Evicts all records that precede a channel's newest last value. That last value is evicted too if an ordinary
+   * message follows it. This node's own retention rule is ignored, so that all nodes retain the same value.
    */
   #keepLatest(channel: Channel): void {
     const { ring } = channel
     const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byOrderPosition)
     const latest = entries.pop() as Entry
     channel.hasValue = latest.lastValue !== undefined
-    // Ordinary messages replace a value, but not each other.
+    // An ordinary message replaces a last value, but does not replace other ordinary messages.
     if (!channel.hasValue) entries.splice(entries.findLastIndex(({ lastValue }) => lastValue) + 1)
     for (const entry of entries) {
-      // A subscriber that lacks the original of a copy may skip the copy, so it needs a gap.
+      // If a last value is replaced by its own copy, a subscriber that has not received the original may skip the copy.
+      // So raise the floor, which gives that subscriber a gap.
       const { origin, seq } = entry
       if (compareOrderPositions(entry, orderPositionOf(latest)) === 0)
         origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
@@ -457,9 +485,9 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Evicts a message from all its channels, and with it the rest of its run, as far as `bytesMax` and the work of the
-   * step allow. An exception is logged instead of thrown, because all nodes evict the same message at about the same
-   * time, so a bug here would crash the whole cluster.
+   * Evicts a message from all its channels, together with as much of its run as `bytesMax` and the step's work budget
+   * allow. An exception is logged instead of thrown, because all nodes evict the same message at about the same time,
+   * so a bug here would crash the whole cluster.
    */
   #evict(first: Entry, bytesMax = 0): void {
     const { eviction } = this.usage
@@ -497,7 +525,8 @@ export class Channels extends ChannelMap {
     this.usage.eviction.work += 1 + Math.floor(channel.patterns.length * removalWork.pattern)
     channel.ring.remove(entry)
     const isReplaced = entry.isPinned || (channel.retention.isState && channel.ring.length > 0)
-    // Cursors that lack a forgotten log, or the original of a carried value, get their gap without the channel's help.
+    // The channel needs no floor if the record belongs to a forgotten log, or is a last value that was copied out of a
+    // dead node's log. Subscribers who missed such a record receive a gap anyway.
     const { origin, seq, lastValue } = entry
     const isMarked = origin.slot < 0 || (lastValue && (lastValue.original || seq <= origin.evictedUpTo))
     if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced)))
@@ -517,7 +546,7 @@ export class Channels extends ChannelMap {
   #finishEviction(): void {
     if (this.#losers.length === 0) return
     const { losers, evicted } = this.#takeEvicted()
-    // The accounts come first, so that after an exception further down no message is evicted a second time.
+    // Update the accounts first, so that no message is evicted a second time if the code below throws.
     this.#charge(evicted, -1)
     for (const entry of evicted) entry.kept = false
     for (const channel of losers) this.#changed(channel, true)
@@ -581,8 +610,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Cleans up the next few channels: removes their expired messages, merges their old floors into the floor for
-   * all channels, and removes idle channels. With `isNew` false, it only finishes what the last sweep has left.
+   * Cleans up the next few channels: removes their expired messages, merges their old floors into the floor for all
+   * channels, and removes idle channels. If `isNew` is false, only the unfinished work of the previous sweep is done.
    */
   sweep(nowMs: number, isNew = true): void {
     this.#nowMs = nowMs
@@ -611,10 +640,10 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Evicts a channel's oldest messages while they have expired. A presence message is kept for `pinnedMs` regardless of
-   * its time to live, because after a network split it must still override an older presence message from the other
-   * side. A last value stays until its end for the same reason.
-   * Returns false if the work of this step is used up before the channel is done.
+   * Evicts a channel's expired messages, oldest first. A presence message is retained for `pinnedMs` regardless of its
+   * time to live, because after a network partition it must still override an older presence message from the other
+   * side. For the same reason, a last value is retained until its own expiry time. Returns false if the step's work
+   * budget runs out before the channel is done.
    */
   #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
@@ -628,7 +657,8 @@ export class Channels extends ChannelMap {
 
   /**
    * Removes the messages and idempotency keys of one node's log, up to `seq`, because the cluster has agreed to discard
-   * that log. Later steps remove what this one has no time for, and the sweep removes the log's floors.
+   * that log. Work that exceeds the current step's budget continues in later steps, and the sweep removes the log's
+   * floors.
    */
   forget(origin: OriginLog, seq = Number.POSITIVE_INFINITY): void {
     // Drop uncommitted records directly from the log, because no channel holds them yet.
@@ -637,7 +667,10 @@ export class Channels extends ChannelMap {
     this.removeForgotten()
   }
 
-  /** Continues the work of `forget` within this step's budget. If `isBounded` is false, it finishes that work. */
+  /**
+   * Continues removing the records of discarded logs (see `forget`), within this step's work budget. If `isBounded` is
+   * false, the budget is ignored and all those records are removed.
+   */
   removeForgotten(isBounded = true): void {
     const { eviction } = this.usage
     for (const [origin, seq] of this.forgetting) {

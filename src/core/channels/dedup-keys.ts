@@ -1,17 +1,20 @@
-// Recognizes a message that is published again, so that a publisher can safely repeat a request at any node.
+// Deduplication: recognizes a message that is published again, so that a publisher can safely retry a request at any
+// node.
 //
-// A message can carry a claim: an idempotency key that the application chose, or the id of a producer together with a
-// sequence number, as in Kafka's idempotent producer (KIP-98). The node remembers a claim by keeping a committed record
-// that carries it, which is called its holder. A holder stays in the log after its content is evicted, and so reaches
-// nodes that join. A key needs one holder. A producer needs only a few, because each of its holders vouches for a whole
-// range of numbers that are known to be stored. With a high-water mark instead, the retry of a message that was lost on
-// the way, or that only the other side of a split has stored, would be dropped as a duplicate.
+// A message can carry a dedup key: an idempotency key that the application chose, or the id of a producer together with
+// a sequence number, as in Kafka's idempotent producer (KIP-98). The node remembers a dedup key by retaining a
+// committed record that carries it, which is called a dedup record. A dedup record stays in the log after its payload
+// is evicted, so joining nodes receive it too. An idempotency key needs one dedup record. A producer needs only a few,
+// because each dedup record covers a whole range of sequence numbers that are known to be stored. A simple high-water
+// mark would not work: if a message was lost in transit, or was stored only on the other side of a partition, its retry
+// would be dropped as a duplicate.
 //
-// A repeat is recognized in two steps, and is then answered with the id of the first message instead of being stored:
-// 1. The node that accepts a publish looks for a holder (`find`). If there is none, it notes in the claim the Lamport
-//    time up to which it has committed the order.
-// 2. When the record is committed, every node looks for a holder with a later Lamport time (`admit`). This depends on
-//    the log alone and not on a node's clock, so all nodes decide alike.
+// A duplicate is not stored, and its publisher receives the id of the original message. Duplicates are detected in two
+// steps:
+// 1. The node that accepts a publish looks for a dedup record (`find`). If there is none, the node notes in the dedup
+//    key the Lamport time up to which it has committed the log.
+// 2. When the record is committed, every node looks for a dedup record with a later Lamport time (`admit`). This check
+//    depends only on the log and not on a node's clock, so all nodes reach the same decision.
 import { ackedNumber, keyConflict, type Refusal } from '../errors.js'
 import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
@@ -23,14 +26,15 @@ import type { DedupAccount, DedupQuota, DedupRecords } from './dedup-quota.js'
 import type { Eviction } from './eviction.js'
 
 /**
- * The holder of an idempotency key is kept this long after the key expires, so that all nodes still recognize a retry
- * that was in flight.
+ * The dedup record of an idempotency key is retained for this long after the key expires, so that all nodes still
+ * recognize a retry that was in flight.
  */
 const graceMs = 10_000
 
 /**
- * The maximum number of holders that remember which sequence numbers one producer has used. A producer comes near it
- * only if it skips numbers, or never confirms that it has received its results.
+ * The maximum number of dedup records per producer. These records remember which sequence numbers the producer has
+ * used. A producer approaches this limit only if it skips sequence numbers, or never acknowledges the results of its
+ * publishes.
  */
 export const dedupRecordsMax = 4096
 
@@ -38,7 +42,7 @@ export const dedupRecordsMax = 4096
 export interface Repeat {
   readonly id: string
   /**
-   * Set if the publish must be refused instead of answered as a duplicate: either its content differs from the
+   * Set if the publish must be refused instead of acknowledged as a duplicate: either its content differs from the
    * original's, or the original's id is no longer known.
    */
   readonly conflict?: Refusal | undefined
@@ -46,14 +50,16 @@ export interface Repeat {
 
 /**
  * The maximum number of records that are examined to find the message id for a producer's sequence number. Normally the
- * first record has the answer, and more are needed only after a network split.
+ * first record is enough, and more are needed only after a network partition.
  */
 const searchedMax = 16
 
 interface DedupContext {
   readonly orderedLog: OrderedLog
   readonly budgets: { readonly keys: DedupQuota; readonly producers: DedupQuota }
-  /** How long an idempotency key is remembered if its record gives no time of its own, as on JetStream. */
+  /**
+   * How long an idempotency key is remembered if its record does not specify a deduplication window, as on JetStream.
+   */
   readonly holdMs: number
 }
 
@@ -63,11 +69,17 @@ interface DedupContext {
  */
 export class DedupKeys {
   readonly #context: DedupContext
-  /** For each origin, the sequence number up to which its holders have expired. */
+  /** For each origin, the sequence number up to which its dedup records have expired. */
   readonly #expiredUpTo = new WeakMap<OriginLog, number>()
-  /** The last result of `#findAccount`. The messages of a producer's request share one `DedupKey`, and so one lookup. */
+  /**
+   * The cached result of the last `#findAccount` call. All messages in a producer's request share one `DedupKey`
+   * object, so they need only one lookup.
+   */
   #recent: { readonly dedupKey: DedupKey; readonly account: DedupAccount } | undefined
-  /** The producer's `DedupKey` that `hold` saw last. A different object means that a new request begins. */
+  /**
+   * The producer's `DedupKey` object from the last call of `hold`. A different object means that a new request has
+   * begun.
+   */
   #lastHeld: DedupKey | undefined
 
   constructor(context: DedupContext) {
@@ -80,8 +92,8 @@ export class DedupKeys {
   }
 
   /**
-   * True if neither this message nor a later one of its producer can be a duplicate, so that a whole block needs no
-   * further check.
+   * True if neither this message nor any later message from the same producer can be a duplicate, so that the rest of
+   * the block need not be checked.
    */
   areNew({ tenant, dedupKey, number = 0 }: Block | Entry): boolean {
     if (!dedupKey) return true
@@ -133,8 +145,8 @@ export class DedupKeys {
       const isOther = first && first.contentBytes > 0 && differs(first.borrow(), message)
       return { id: idBefore(later, distance), conflict: isOther ? keyConflict : undefined }
     }
-    // The original was stored, but its exact id is no longer known. Answer with the id of a later message from the same
-    // producer, which is still a valid cursor.
+    // The original was stored, but its exact id is no longer known. Respond with the id of a later message from the
+    // same producer, which is still a valid cursor.
     const ackedBelow = this.#entryOrNone(cells.at(-1))?.dedupKey?.ackedBelow ?? 0
     return {
       id: formatId(dedupRecord),
@@ -142,13 +154,14 @@ export class DedupKeys {
     }
   }
 
-  /** Makes a record a holder of its claim, and lets go of the holders that it makes unnecessary. */
+  /** Retains a record as the dedup record for its dedup key, and releases the dedup records that it makes redundant. */
   hold(entry: Entry): void {
     const { tenant, dedupKey } = entry
     if (!dedupKey) return
     const account = this.#findAccount(tenant, dedupKey)
     if (dedupKey.digest !== undefined) {
-      // There may be a million keys, so each keeps only the fields that it needs, and shares its account's user.
+      // There may be a million idempotency keys, so store only the necessary fields for each key, and reuse the
+      // account's `user` string.
       entry.dedupKey = { user: account.user, key: dedupKey.key, digest: dedupKey.digest, holdMs: dedupKey.holdMs }
       this.#add(account, dedupKey, entry, true)
       return
@@ -159,8 +172,8 @@ export class DedupKeys {
   }
 
   /**
-   * Lets the last record of a producer's run vouch for the whole run. It replaces the run's first record, which `admit`
-   * must already have made a holder.
+   * Makes the last record of a producer's run the dedup record that covers the whole run. The last record replaces the
+   * run's first record, which `admit` must already have made a dedup record.
    */
   holdRun(run: Run): void {
     const { tenant, dedupKey } = run[0]
@@ -170,14 +183,15 @@ export class DedupKeys {
     this.#extend(this.#findAccount(tenant, dedupKey), dedupKey, lastOf(run), run.length - 1)
   }
 
-  /** Adds a holder, and charges the account for the change in the number of its holders. */
+  /** Adds a dedup record, and charges the account for the resulting change in its number of dedup records. */
   #add(account: DedupAccount, dedupKey: DedupKey, entry: Entry, isNewRequest: boolean): void {
     const cells = listCells(account.dedupKeys.get(dedupKey.key))
     const before = cells.length
     if (!this.#insert(cells, entry)) return
     if (isNewRequest) {
       if (dedupKey.ackedBelow) this.#dropAcked(cells, dedupKey.ackedBelow)
-      // This moves the claim to the end of the map, which a full budget evicts last.
+      // Deleting and reinserting moves the dedup key to the end of the map, so it is evicted last when the budget is
+      // full.
       account.dedupKeys.delete(dedupKey.key)
     }
     if (cells.length > dedupRecordsMax) this.#drop(cells, cells[0] === entry.cell ? 1 : 0)
@@ -185,14 +199,18 @@ export class DedupKeys {
     account.budget.add(account, cells.length - before)
   }
 
-  /** Adds a record to the holders of its claim. Returns false if its number already has a better holder. */
+  /**
+   * Adds a record to the dedup records of its dedup key. Returns false if a better dedup record already exists for the
+   * same sequence number.
+   */
   #insert(cells: number[], entry: Entry): boolean {
     const index = this.#search(cells, entry.number)
     this.#joinRanges(cells, index, entry)
     const rival = this.#entryOrNone(cells[index])
     if (rival?.number === entry.number) {
-      // Both sides of a network split may have accepted the same key or number. Every node then keeps the same holder:
-      // the one from which more message ids can be computed, or else the later one.
+      // Both sides of a network partition may have accepted the same idempotency key or sequence number. Every node
+      // then chooses the same dedup record: the record from which more message ids can be computed or, in a tie, the
+      // later record.
       if (rival.preceding === entry.preceding ? !precedes(rival, entry) : rival.preceding > entry.preceding) {
         rival.since = entry.since
         entry.dedupKey = undefined
@@ -205,7 +223,10 @@ export class DedupKeys {
     return true
   }
 
-  /** Gives a new holder at `index`, and the earlier holders in its range, the same start, as `#cover` expects. */
+  /**
+   * Merges the sequence number range of a new dedup record at `index` with the earlier ranges that it overlaps or
+   * touches. All dedup records in the merged range get the same `since`, as `#cover` expects.
+   */
   #joinRanges(cells: readonly number[], index: number, entry: Entry): void {
     const { number, since } = entry
     const previous = this.#entryOrNone(cells[index - 1])
@@ -217,8 +238,8 @@ export class DedupKeys {
   }
 
   /**
-   * Makes `entry` the producer's last holder in place of the present one, so that a long request needs only one holder.
-   * Returns false, and changes nothing, unless the present holder lies exactly `distance` records before `entry`.
+   * Replaces the producer's last dedup record with `entry`, so that a long request needs only one dedup record. Returns
+   * false, and changes nothing, unless the current dedup record lies exactly `distance` records before `entry`.
    */
   #extend({ dedupKeys }: DedupAccount, dedupKey: DedupKey, entry: Entry, distance = 1): boolean {
     const dedupRecords = dedupKeys.get(dedupKey.key)
@@ -236,8 +257,9 @@ export class DedupKeys {
   }
 
   /**
-   * Drops the holders of numbers below `ackedBelow`, which the producer will not retry (as in RIFL, Lee et al., SOSP
-   * 2015). A holder stays unless the next one covers its number, so that a delayed old attempt is still recognized.
+   * Drops the dedup records for sequence numbers below `ackedBelow`, which the producer will not retry (as in RIFL, Lee
+   * et al., SOSP 2015). A dedup record is dropped only if the next dedup record covers its sequence number, so that a
+   * delayed old attempt is still recognized.
    */
   #dropAcked(cells: number[], ackedBelow: number): void {
     const end = this.#search(cells, ackedBelow)
@@ -254,7 +276,7 @@ export class DedupKeys {
     letGo(this.#entry(cells.splice(index, 1)[0]))
   }
 
-  /** Releases the holders that have expired. Those of one origin expire in the order of its log. */
+  /** Releases the dedup records that have expired. The dedup records of one origin expire in log order. */
   expire(nowMs: number, eviction: Eviction): void {
     const { orderedLog, budgets } = this.#context
     const hasDedupRecords = budgets.keys.dedupRecords + budgets.producers.dedupRecords > 0
@@ -268,7 +290,7 @@ export class DedupKeys {
       else this.#expiredUpTo.set(origin, origin.committed)
   }
 
-  /** Releases the holders of an origin up to `seq`, because its log is being discarded. */
+  /** Releases an origin's dedup records up to `seq`, because the origin's log is being discarded. */
   forget(origin: OriginLog, seq: number): void {
     this.#releaseWhile(origin, (entry) => entry.seq <= seq)
   }
@@ -301,8 +323,8 @@ export class DedupKeys {
   }
 
   /**
-   * Returns the `DedupAccount` that holds this user's keys or producers, or a new empty one. A new account is
-   * registered in the budget only when its first holder is added.
+   * Returns the `DedupAccount` for this user's idempotency keys or producers, or a new empty account. A new account is
+   * registered in the budget only when its first dedup record is added.
    */
   #findAccount(tenant: string, dedupKey: DedupKey): DedupAccount {
     if (this.#recent?.dedupKey === dedupKey && this.#recent.account.size > 0) return this.#recent.account
@@ -315,8 +337,8 @@ export class DedupKeys {
   }
 
   /**
-   * Returns the holder which proves that this producer's message with sequence number `number` is stored, or undefined
-   * if there is none. For an idempotency key, `number` is always 0.
+   * Returns the dedup record which proves that this producer's message with sequence number `number` is stored, or
+   * undefined if there is none. For an idempotency key, `number` is always 0.
    */
   #cover(tenant: string, dedupKey: DedupKey, number: number): Entry | undefined {
     const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
@@ -324,7 +346,7 @@ export class DedupKeys {
     return dedupRecord && dedupRecord.since <= number ? dedupRecord : undefined
   }
 
-  /** Returns the index of the first holder in `cells` whose producer sequence number is at least `number`. */
+  /** Returns the index of the first dedup record in `cells` whose producer sequence number is at least `number`. */
   #search(cells: readonly number[], number: number): number {
     let low = 0
     let high = cells.length
@@ -354,11 +376,13 @@ export class DedupKeys {
 }
 
 /**
- * Returns the conflict of each message of a request, if it has one: with the stored message in `repeats`, or with an
- * earlier message of the request. At the commit, it would be too late to refuse the request's other messages.
+ * Checks each message of a request for a dedup key conflict, either with the stored message in `repeats` or with an
+ * earlier message of the same request. Returns each message's conflict, if any. The check cannot wait until the commit,
+ * when it would be too late to refuse the request's other messages.
  */
 export const findConflicts = (messages: readonly NewMessage[], repeats: readonly (Repeat | undefined)[]) => {
-  // A producer's consecutive numbers cannot collide, so most batches need no search.
+  // A producer's consecutive sequence numbers cannot conflict with each other, so only batches with idempotency keys
+  // need to be searched.
   const hasKeys = messages.length > 1 && messages.some(({ dedupKey }) => dedupKey && dedupKey.ackedBelow === undefined)
   const firsts = hasKeys ? new Map<string, NewMessage>() : undefined
   return messages.map((message, i): Refusal | undefined => {
@@ -394,15 +418,15 @@ const follows = (previous: Entry, entry: Entry, distance: number): boolean =>
   previous.time + distance === entry.time
 
 /**
- * True if a retry has another channel or payload than the stored message. It compares without copying the payload,
+ * True if a retry has a different channel or payload than the stored message. The payload is compared without copying,
  * because one batch may repeat hundreds of megabytes of stored messages.
  */
 const differs = (first: NewMessage, { channel, tail }: NewMessage): boolean =>
   first.tail.length !== tail.length || first.channel !== channel || `${first.tail}` !== `${tail}`
 
 /**
- * Returns a function that copies a claim and adds `keyCheckedUpTo` and `holdMs` to it. Consecutive messages that share
- * a claim object also share the copy.
+ * Returns a function that copies a dedup key and adds `keyCheckedUpTo` and `holdMs` to the copy. Consecutive messages
+ * that share a `DedupKey` object also share the copy.
  */
 export const completeDedupKeys = (
   keyCheckedUpTo: number,

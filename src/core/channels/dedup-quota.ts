@@ -1,13 +1,13 @@
 // Limits the memory used for deduplication, with one budget for idempotency keys and one for producers. A full budget
-// never causes a publish to be refused. Instead, it forgets the least recently used entries of the user who has the
-// most, so that one busy publisher cannot push out the keys of the others.
+// never causes a publish to be refused. Instead, the node evicts the least recently used entries of the user who has
+// the most entries, so that one busy publisher cannot push out other users' keys.
 
 import { missing } from '../log/missing.js'
 import type { Results } from '../results.js'
 
 /**
- * The cells of the holders of one idempotency key or producer, in ascending order of sequence number. A single cell is
- * stored without an array, which saves a fifth of a key's memory.
+ * The cells (storage addresses) of the dedup records of one idempotency key or producer, in ascending order of sequence
+ * number. A single cell is stored without an array, which saves a fifth of a key's memory.
  */
 export type DedupRecords = number | number[]
 
@@ -21,9 +21,12 @@ export interface DedupAccount {
   readonly user: string
   readonly budget: DedupQuota
   readonly store: { releaseAll(dedupRecords: DedupRecords): void }
-  /** The holders of each idempotency key or producer of this user, the least recently used first. */
+  /**
+   * The dedup records of each of this user's idempotency keys or producers, with the least recently used key or
+   * producer first.
+   */
   readonly dedupKeys: Map<string, DedupRecords>
-  /** The number of holders of this user's idempotency keys or producers. */
+  /** The total number of dedup records for this user's idempotency keys or producers. */
   size: number
 }
 
@@ -34,31 +37,31 @@ export const accountCost = 1.25
  * each round has to sort all users by their usage.
  */
 const freedShare = 0.01
-/** While a budget stays full, the node logs that at most once in this many milliseconds. */
+/** While a deduplication budget stays full, the node logs the evictions at most once in this many milliseconds. */
 const reportMs = 60_000
 
 export class DedupQuota {
   readonly accounts = new Map<string, DedupAccount>()
   dedupRecords = 0
-  /** The number of keys or producers that were forgotten before their time because the budget was full. */
+  /** The number of idempotency keys or producers that were evicted before they expired, because the budget was full. */
   evicted = 0
   #reportedMs = Number.NEGATIVE_INFINITY
 
   constructor(
     private readonly kind: 'keys' | 'producers',
-    /** The maximum number of holders of keys or producers, over all users. */
+    /** The maximum number of dedup records in this budget, across all users. */
     private readonly max: number,
   ) {}
 
   /**
-   * The used part of the budget, measured in holders. The overhead of the first account is not counted, so that a
+   * The used part of the budget, measured in dedup records. The overhead of the first account is not counted, so that a
    * single publisher can use the whole limit.
    */
   get used(): number {
     return this.dedupRecords + accountCost * Math.max(0, this.accounts.size - 1)
   }
 
-  /** Adds `count` to the number of an account's holders. `count` is negative when holders are released. */
+  /** Adds `count` to an account's number of dedup records. `count` is negative when dedup records are released. */
   add(account: DedupAccount, count: number): void {
     if (account.size === 0) this.accounts.set(account.name, account)
     account.size += count

@@ -1,6 +1,6 @@
-// Decides who gives way when retained messages or their channels take too much memory: the tenant that holds most of
-// the scarce resource, and within it the publisher that holds most. It also limits how much one step removes, for
-// whatever reason. On JetStream, all tenants share one instance.
+// Decides whose messages are evicted when retained messages or their channels use too much memory. It picks the tenant
+// that uses the most of the scarce resource, and then that tenant's heaviest publisher. This module also limits the
+// total removal work in one step, whatever the reason for a removal. On JetStream, all tenants share one instance.
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import { Share } from './share.js'
@@ -11,70 +11,96 @@ export interface Evictable {
   readonly publisher: string
   readonly shares: Retained
   /**
-   * Takes one step towards evicting the publisher's oldest message, and up to `bytesMax` of its run. Returns false if
-   * there is none.
+   * Evicts the publisher's oldest message and up to `bytesMax` bytes of its run, or does preparatory work for that
+   * eviction. Returns false if there is nothing to evict.
    */
   evictOldest(bytesMax?: number): boolean
-  /** Removes channels without messages, the oldest first, while that is needed. Returns false if there are none. */
+  /**
+   * Removes the publisher's empty channels, oldest first, while `isNeeded` returns true. Returns false if the publisher
+   * has no empty channels.
+   */
   dropDead(isNeeded: () => boolean): boolean
 }
 
-/** The three resources that retained messages take, in bytes: their size, their heap, and the heap of their channels. */
+/**
+ * The three resources that retained messages use, in bytes: the total message size, the heap memory of the messages,
+ * and the heap memory of their channels.
+ */
 export type Retained = Readonly<Record<'bytes' | 'heap' | 'channels', Share<Evictable>>>
 
-/** A limit that the channels of retained messages share with those of subscribers. */
+/** A limit that applies jointly to channels with retained messages and to channels that exist for subscribers. */
 interface ChannelLimit {
   readonly limit: { readonly max: number; readonly share: number; capacityFor(tenant: string): number }
   /** The bytes that correspond to one unit of the limit. */
   readonly unitBytes: number
-  /** Channels give way when less than this fraction of the limit is free, which is before any request is refused. */
+  /**
+   * Channels are evicted when less than this fraction of the limit is free. Eviction thus starts before any request has
+   * to be refused.
+   */
   readonly free: number
 }
 
 /**
- * Channels give way only while they hold more than this fraction of a scarce limit. Below it, subscribers have caused
- * the shortage. A channel without messages goes much sooner, because its removal loses nothing.
+ * When a limit is nearly reached, publishers' channels are evicted only while they use more than this fraction of the
+ * limit. Otherwise subscribers have caused the shortage. The threshold for empty (`dead`) channels is much lower,
+ * because removing them loses no messages.
  */
 export const channelShares = { withMessages: 0.5, dead: 0.05 }
 
 /**
- * When only the fraction `free` of a limit is left, a publisher also gives way if it alone holds more than `own`. It may
- * have created its channels at an emptier node, which had no reason to refuse them.
+ * When only the fraction `free` of a limit is left, a publisher's channels are also evicted if that publisher alone
+ * uses more than the fraction `own`. The publisher may have created those channels at a less loaded node, which had no
+ * reason to refuse them.
  */
 const lastResort = { free: 0.1, own: 0.25 }
 
 /**
- * Messages are charged to their publishers only while they take more than these fractions of their limits, which saves a
- * node with capacity a fifth of the core's work. Charging begins early enough to be complete when a limit is reached,
- * and for the heap so early that the accounts fit even if each message has a publisher of its own.
+ * Messages are charged to their publishers only while they use more than these fractions of their limits, which saves a
+ * fifth of the core's work on a node with spare capacity. Charging begins early enough to be complete when a limit is
+ * reached. The heap threshold is lower, so that the accounts fit into memory even if each message has a different
+ * publisher.
  */
 const chargedFrom = { bytes: 0.75, heap: 0.2 }
-/** The work of charging one message, in the units of `Eviction.work`. */
+/** The cost of charging one message to its publisher, in the units of `Eviction.work`. */
 const chargeWork = 0.25
 
-/** If channels grow by this factor while they are scarce, capacity is made without waiting for the next sweep. */
+/**
+ * If the memory of channels grows by this factor while a channel limit is nearly reached, eviction starts without
+ * waiting for the next sweep.
+ */
 const urgentGrowth = 1.02
 
-/** While publishers have to give way, the node logs that at most once in this many milliseconds. */
+/**
+ * While messages are being evicted to free memory, the node logs the evictions at most once in this many milliseconds.
+ */
 const reportMs = 60_000
 
 export class Eviction implements Retained {
   readonly bytes = new Share<Evictable>()
   readonly heap = new Share<Evictable>()
   readonly channels = new Share<Evictable>()
-  /** The part of `channels` that has no messages left. */
+  /** The part of the `channels` memory that is used by channels without any messages. */
   readonly dead = new Share<Evictable>()
-  /** The stores that may have messages to charge to their publishers before the largest account can be chosen. */
+  /**
+   * The stores that may have messages which are not yet charged to their publishers. Those messages must be charged
+   * before the heaviest publisher can be determined.
+   */
   readonly uncharged: { chargeNext(countMax: number): number }[] = []
-  /** The size and the heap of all retained messages, including the recent ones that are in no account yet. */
+  /**
+   * The total size and heap memory of all retained messages, in bytes, including recent messages that are not yet
+   * charged to a publisher.
+   */
   readonly total = { bytes: 0, heap: 0 }
-  /** The work that the current step has spent on removals. One unit is one message that leaves one ring. */
+  /** The work that the current step has spent on removals. One unit is the removal of one message from one channel. */
   work = 0
-  /** True if a step has left something that is due for removal. The engine then asks for a tick immediately. */
+  /**
+   * True if a step ended before it had removed everything that is due for removal. The engine then requests an
+   * immediate tick.
+   */
   isBehind = false
   /** The account from which a message was most recently evicted. It is cleared once `report` has logged it. */
   #loser: Evictable | undefined
-  /** The heap of channels when `fitChannels` last looked at it. */
+  /** The heap memory of publishers' channels, in bytes, when `fitChannels` last checked it. */
   #fitted = 0
   #reportedMs = Number.NEGATIVE_INFINITY
 
@@ -84,13 +110,19 @@ export class Eviction implements Retained {
     private readonly channelLimits: readonly ChannelLimit[],
   ) {}
 
-  /** The bytes by which retained messages exceed their limits until eviction has caught up. */
+  /**
+   * The number of bytes by which retained messages currently exceed their limits, because eviction has not caught up
+   * yet.
+   */
   get excess(): number {
     const { bytes, heap } = this.total
     return Math.max(0, bytes - this.options.retentionBytes, heap - this.heapMax)
   }
 
-  /** Must be asked before each removal. Returns false if the removal has to wait for a later step. */
+  /**
+   * Must be called before each removal. Returns false if the step's work budget is used up, so that the removal has to
+   * wait for a later step.
+   */
   mayContinue(): boolean {
     if (this.work < this.options.stepWorkMax) return true
     this.isBehind = true
@@ -98,8 +130,9 @@ export class Eviction implements Retained {
   }
 
   /**
-   * Evicts messages until they fit their limits. The excess counts as unacknowledged, which slows publishers down. If it
-   * still outgrows that limit, as it may while a node copies from a larger one, a long step is better than a crash.
+   * Evicts messages until they fit within their limits. Any remaining excess counts towards `unacknowledgedBytes`,
+   * which applies backpressure to publishers. If the excess outgrows that limit too, as it may while a node copies from
+   * a larger node, the step's work budget is ignored: a long step is better than a crash.
    */
   fitMessages(): void {
     const { total, options } = this
@@ -115,7 +148,10 @@ export class Eviction implements Retained {
     return this.excess > this.options.unacknowledgedBytes || this.mayContinue()
   }
 
-  /** Brings the accounts up to date. Returns false if that has to continue in a later step. */
+  /**
+   * Charges all eligible messages to their publishers' accounts. Returns false if the work has to continue in a later
+   * step.
+   */
   #chargeAll(): boolean {
     while (this.uncharged.length > 0) {
       if (!this.#mayFit()) return false
@@ -127,8 +163,9 @@ export class Eviction implements Retained {
   }
 
   /**
-   * Makes space for new channels. The largest holder first loses its dead channels, and then its oldest messages, which
-   * leaves more channels dead. But no message goes while the dead channels of others take much capacity.
+   * Frees capacity for new channels. The heaviest publisher first loses its empty channels, and then its oldest
+   * messages, which empties more channels. However, no message is evicted while other publishers' empty channels still
+   * use significant capacity.
    */
   fitChannels(): void {
     for (let account = this.channels.largest; account; account = this.channels.largest) {
@@ -152,7 +189,7 @@ export class Eviction implements Retained {
     this.isBehind ||= this.channels.amount > this.#fitted * urgentGrowth && this.#isCrowded(tenant, channelShares.dead)
   }
 
-  /** Tells the operator who has lost messages before their time. */
+  /** Logs which publisher's messages were evicted early to free memory. */
   report(results: Pick<Results, 'nowMs' | 'report'>): void {
     if (!this.#loser || results.nowMs < this.#reportedMs + reportMs) return
     results.report('messages_evicted', { tenant: this.#loser.tenant.name, user: this.#loser.publisher })
@@ -160,7 +197,10 @@ export class Eviction implements Retained {
     this.#loser = undefined
   }
 
-  /** True if a limit is scarce for this tenant, and these channels of publishers take more than `fraction` of it. */
+  /**
+   * True if this tenant has nearly reached a channel limit, and the publishers' channels counted in `channels` use more
+   * than `fraction` of that limit.
+   */
   #isCrowded(tenant: string, fraction: number, channels = this.channels, freeMax = 1): boolean {
     return this.channelLimits.some(({ limit, unitBytes, free }) => {
       const whole = limit.max * limit.share

@@ -1,8 +1,8 @@
 // Matches names against patterns in which `*` stands for any characters.
 
 /**
- * A pattern in which each `*` matches any characters, or none. Token rights, subscriptions and retention rules all use
- * it. Each part between two stars is searched only once, so matching never backtracks.
+ * A pattern in which each `*` matches zero or more characters. Globs are used for token permissions, subscriptions and
+ * retention rules. Each part between two stars is searched only once, so matching never backtracks.
  */
 export class Glob {
   /** The part of the pattern before its first star. */

@@ -88,8 +88,8 @@ const auditOrigin = (origin: OriginLog): string[] => {
 }
 
 /**
- * Checks that each holder of a key or producer is listed by its account, in the order of their numbers, and that the
- * budgets count exactly these holders (invariant I11).
+ * Checks that each dedup record is listed in its account, in the order of sequence numbers, and that the budgets count
+ * exactly these dedup records (invariant I11).
  */
 export const auditDedupRecords = (stores: readonly Channels[], { budgets }: Usage): string[] => {
   const broken: string[] = []

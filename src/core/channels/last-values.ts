@@ -1,9 +1,9 @@
-// Last values: the newest message of a channel with a rule such as `sensor:*=newest:30d`.
+// Last values. A last value is the newest message of a channel with a retention rule such as `sensor:*=newest:30d`.
 //
-// `Channels` keeps these records pinned in their rings, and reports them here. Nothing evicts a last value to make
-// room, so this file refuses those that exceed their share of the memory. It also makes the copies by which values move
-// out of the log of a dead node, and lists the copies in the order in which subscribers read them. The README has
-// the rules.
+// `Channels` pins these records in their rings, and reports them to this module. Last values are never evicted to free
+// memory, so this module refuses new values that would exceed their share of the memory. It also creates the copies
+// that move last values out of a dead node's log, and lists those copies in the order in which subscribers read them.
+// The README has the rules.
 import type { Refusal } from '../errors.js'
 import { splitAll } from '../log/block.js'
 import { ticksPerMs } from '../log/lamport-order.js'
@@ -19,8 +19,9 @@ import { hasLastValueRule } from './retention.js'
 import { costs, type Usage } from './usage.js'
 
 /**
- * - `share`: the fraction of the memory for channels, and of their number, that last values may take.
- * - `leastBytes`: the smallest size that a payload is charged, so that a deletion fits in the place of any value.
+ * - `share`: the fraction of the channel memory limit, and of the channel count limit, that last values may use.
+ * - `leastBytes`: the minimum size that is charged for a payload, so that any value can be replaced by a deletion
+ *   without needing more memory.
  */
 export const lastValueLimits = { share: 0.5, leastBytes: 512 }
 
@@ -36,18 +37,18 @@ const shared: Refusal = {
   reason: 'a last value (--channel-retention with an age) has one channel: publish one message for each channel',
 }
 
-/** Memory that is set aside for a value between its acceptance at this node and its commit. */
+/** Memory that is reserved for a last value from when this node accepts the value until it is committed. */
 type Reservation = Pick<Entry, 'origin' | 'seq' | 'tenant' | 'publisher'> & { readonly bytes: number }
 
-/** The accounts and the index of the last values in one store. */
+/** Tracks the memory usage of the last values in one store, and indexes them. */
 export class LastValues {
-  /** The number of values, including deleted ones. */
+  /** The number of last values, including values that mark a deletion. */
   count = 0
   readonly #channels: ChannelMap
   readonly #hasRules: boolean
   readonly #quota: Quota<never>
   readonly #reservations = new Set<Reservation>()
-  /** The copies, sorted by the places of their originals. */
+  /** The last values that were copied out of dead nodes' logs, sorted by the order positions of their originals. */
   readonly #copies = new NameIndex<{ readonly name: string; readonly channel: Channel }>()
 
   constructor(channels: ChannelMap, options: CoreOptions, usage: Usage) {
@@ -62,7 +63,7 @@ export class LastValues {
     return this.#hasRules || this.count > 0
   }
 
-  /** Returns a refusal unless the last values among the messages of one publish can all be kept. */
+  /** Returns a refusal unless there is capacity to retain all last values in one publish. */
   check(blocks: readonly Block[]): Refusal | undefined {
     if (!this.isInUse) return undefined
     for (const reservation of this.#reservations) {
@@ -87,19 +88,22 @@ export class LastValues {
     return this.#channels.find(tenant, name)?.isLastValue ?? 'lastsMs' in this.#channels.retentionOf(tenant, name)
   }
 
-  /** Makes a record that this node has just accepted a last value, and reserves its memory until it is committed. */
+  /** Marks a newly accepted record as a last value, and reserves memory for the record until it is committed. */
   accept(entry: Entry, channel: Channel): void {
     const { origin, seq, time, publisher } = entry
     const untilMs = Math.ceil(time / ticksPerMs) + (channel.retention.lastsMs ?? 0)
-    // The new value must not expire before the one that it replaces, even if this node's rule has a shorter age.
-    // Otherwise a node that was away could bring the replaced value back.
+    // The new value must not expire before the value that it replaces, even if this node's retention rule has a shorter
+    // age. Otherwise a node that was disconnected could bring the replaced value back.
     entry.lastValue = { untilMs: Math.max(untilMs, channel.value?.lastValue?.untilMs ?? 0) }
     const bytes = growthOf(entry, channel)
     this.#reservations.add({ origin, seq, tenant: channel.tenant, publisher, bytes })
     this.#quota.add(channel.tenant, bytes, principalOf(entry))
   }
 
-  /** Updates the accounts for a value: `count` is 1 when its channel takes it, and -1 when it is removed. */
+  /**
+   * Updates the memory accounting for a last value: `count` is 1 when the value is added to its channel, and -1 when it
+   * is removed.
+   */
   charge(entry: Entry, count: 1 | -1): void {
     const channel = entry.channelRef as Channel
     this.count += count
@@ -111,8 +115,8 @@ export class LastValues {
   }
 
   /**
-   * Yields the copies whose originals come after this Lamport time and origin, in the order of the originals. The default
-   * origin sorts after every node id.
+   * Yields the copied last values whose originals are ordered after this Lamport time and origin, in the order of the
+   * originals. The default origin sorts after every node id.
    */
   *copiesAfter(time: number, origin = '~'): Generator<Entry, undefined> {
     for (const { channel } of this.#copies.from(`${keyOf(time, origin)}\0`)) yield channel.value as Entry
@@ -131,7 +135,7 @@ export function* copyValues(origins: readonly OriginLog[], nowMs: number): Gener
     }
 }
 
-/** Returns a text that sorts like the place of a record. */
+/** Returns a string key that sorts in the same way as a record's position in the total order. */
 const keyOf = (time: number, origin: string): string => String(time).padStart(16, '0') + origin
 
 const principalOf = ({ tenant, publisher }: Pick<Entry, 'tenant' | 'publisher'>): string => `${tenant}\0${publisher}`
@@ -139,8 +143,8 @@ const principalOf = ({ tenant, publisher }: Pick<Entry, 'tenant' | 'publisher'>)
 type Sized = Pick<Entry, 'channel' | 'contentBytes' | 'attributes'>
 
 /**
- * Returns the bytes that a value counts towards the share. Its content is rounded up to a power of two, so that a value
- * of about the same size can replace it when the share is full.
+ * Returns the bytes that a last value counts towards the memory limit for last values. The payload size is rounded up
+ * to a power of two, so that a value of about the same size can replace it even when the limit is reached.
  */
 const costOf = ({ channel, contentBytes, attributes = '' }: Sized): number => {
   const bytes = Math.max(lastValueLimits.leastBytes, contentBytes + attributes.length)

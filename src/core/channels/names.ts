@@ -26,7 +26,7 @@ export const isJoined = (channel: string): boolean => channel.includes(separator
 export const namesIn = (channel: string): readonly string[] =>
   isJoined(channel) ? channel.split(separator) : [channel]
 
-/** A channel with this prefix carries lists of members. Only nodes publish there. */
+/** A channel with this prefix carries the member lists of a presence room. Only nodes can publish to such a channel. */
 export const presencePrefix = 'presence:'
 
 export const isPresenceName = (name: string): boolean => name.startsWith(presencePrefix)

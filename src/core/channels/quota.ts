@@ -5,25 +5,31 @@
 // nothing can be taken back. docs/reference/limits.md lists what each of them guards.
 
 export const shareLimits = {
-  /** A user who holds at most this fraction of a limit holds little. Nothing is ever taken back from such a user. */
+  /**
+   * A user who uses at most this fraction of a limit counts as a light user. Capacity is never reclaimed from a light
+   * user.
+   */
   little: 0.005,
-  /** While capacity is scarce, a user may hold this fraction of what is still free. */
+  /** While capacity is scarce, one user may use at most this fraction of the capacity that is still free. */
   ofFree: 0.25,
   /**
-   * A user gives way only if it holds this many times as much as the user who asks, and as the average user. Otherwise
-   * the equal users of a full node would evict each other in turn.
+   * Capacity is reclaimed from a user only if that user's usage is this many times that of the requesting user, and of
+   * the average user. Otherwise users with equal usage on a full node would evict each other in turn.
    */
   excess: 1.5,
-  /** Room is scarce when less than this fraction is free, if everything that users hold can be taken back. */
+  /**
+   * Capacity counts as scarce when less than this fraction of a limit is free. This threshold applies to limits where
+   * all usage can be reclaimed.
+   */
   narrowReserve: 0.1,
-  /** Replaces `narrowReserve` if some of what users hold cannot be taken back. */
+  /** The threshold that is used instead of `narrowReserve` for limits where some usage cannot be reclaimed. */
   wideReserve: 0.25,
 }
 
 /**
  * A limit that several groups share. A group is a tenant, an address or a principal. Each group may use the fraction
- * `share` of what the others have not taken. So some capacity always remains for the next group, while a single group
- * can use nearly the whole limit.
+ * `share` of the capacity that the other groups are not using. So some capacity always remains for the next group,
+ * while a single group can use nearly the whole limit.
  */
 export class SharedLimit {
   used = 0
@@ -31,11 +37,11 @@ export class SharedLimit {
 
   constructor(
     public max: number,
-    /** The fraction, from 0 to 1, that one group may use of what the other groups leave. */
+    /** The fraction, from 0 to 1, that one group may use of the capacity that the other groups are not using. */
     readonly share: number,
   ) {}
 
-  /** The capacity of the group that uses most, which is the first to be refused. */
+  /** The remaining capacity of the group with the highest usage, which is the first group to be refused. */
   get leastCapacity(): number {
     return this.#capacityBeside([...this.#byGroup.values()].reduce((a, b) => Math.max(a, b), 0))
   }
@@ -70,14 +76,18 @@ interface Held<Item> {
 }
 
 /**
- * What each principal holds. Trusted clients have no principal, and are not listed. Quotas that count the same items share one
- * instance, because a map for each quota would cost a long poll a tenth more time in cache misses.
+ * Tracks the items and the quota usage of each principal. Trusted clients have no principal, and are not listed. Quotas
+ * that count the same items share one instance, because the cache misses of a separate map per quota would make a long
+ * poll 10% slower.
  */
 export class Holdings<Item> {
   readonly #byPrincipal = new Map<string | undefined, Held<Item>>()
   readonly #zeros: number[] = []
 
-  /** Makes space for the amounts of one more quota, and returns their index. Nothing may be held yet. */
+  /**
+   * Adds a column for the usage of one more quota, and returns the column's index. Must be called before any usage is
+   * recorded.
+   */
   addColumn(): number {
     return this.#zeros.push(0) - 1
   }
@@ -95,7 +105,7 @@ export class Holdings<Item> {
     return this.#byPrincipal.get(principal)?.amounts[column] ?? 0
   }
 
-  /** Changes one amount of a principal, and returns the result. */
+  /** Adds `amount` to a principal's usage of the quota in `column`, and returns the new usage. */
   add(principal: string, column: number, amount: number): number {
     const held = this.#open(principal)
     const sum = (held.amounts[column] as number) + amount
@@ -130,23 +140,29 @@ export class Holdings<Item> {
 }
 
 /**
- * A limit that tenants and their users share. The caller asks `admits`, counts what it allocates, and then ends the
- * items that `takeBack` yields. In this order, nothing vanishes while a request is being handled, and nobody loses
- * anything for a request that fails for another reason.
+ * A limit that tenants and their users share. The caller first calls `admits`, then records what it allocates, and
+ * finally ends the items that `takeBack` yields. This order ensures that no item disappears while a request is being
+ * handled, and that no user is evicted for a request that then fails for another reason.
  */
 export class Quota<Item> extends SharedLimit {
   readonly #column: number
-  /** The number of principals that hold anything, and what they hold together. */
+  /** The number of principals that use any of this quota, and their total usage. */
   readonly #principals = { count: 0, used: 0 }
-  /** The few principals who hold more than a little, each with its tenant. A full node searches only these. */
+  /**
+   * The few principals whose usage exceeds `shareLimits.little`, each with its tenant. A full node reclaims capacity
+   * only from these principals.
+   */
   readonly #large = new Map<string, string>()
-  /** Set if a request was admitted at the expense of `principal`, who must give way until only `level` is used. */
+  /**
+   * Set if a request was admitted at the expense of `principal`, whose items must be evicted until the total usage has
+   * dropped to `level`.
+   */
   debt: { readonly principal: string; readonly level: number } | undefined
 
   constructor(
     max: number,
     { maxTenantShare }: { readonly maxTenantShare: number },
-    /** What can be taken back. */
+    /** The items of each principal that can be evicted to reclaim capacity. */
     readonly holdings = new Holdings<Item>(),
     private readonly reserve = shareLimits.narrowReserve,
   ) {
@@ -158,7 +174,7 @@ export class Quota<Item> extends SharedLimit {
     return this.holdings.amountOf(principal, this.#column)
   }
 
-  /** Adds `amount` to the usage of a tenant, and `charged` to that of a principal. Negative amounts release them. */
+  /** Adds `amount` to a tenant's usage, and `charged` to a principal's usage. Negative amounts release capacity. */
   override add(tenant: string, amount: number, principal?: string, charged = amount): void {
     super.add(tenant, amount)
     if (principal === undefined) return
@@ -170,7 +186,8 @@ export class Quota<Item> extends SharedLimit {
   }
 
   /**
-   * True if `add` may be called with these arguments, because there is capacity, or because a larger principal gives way.
+   * True if `add` may be called with these arguments, either because there is free capacity, or because capacity can be
+   * reclaimed from a heavier user.
    */
   admits(tenant: string, amount: number, principal?: string, charged = amount): boolean {
     const capacity = this.capacityFor(tenant)
@@ -183,7 +200,10 @@ export class Quota<Item> extends SharedLimit {
     return largest !== undefined
   }
 
-  /** Returns the principal who must give way to a user of this tenant who wants to hold `own`, if there is one. */
+  /**
+   * Returns the principal, if any, from whom capacity should be reclaimed for a user of this tenant whose usage would
+   * grow to `own`.
+   */
   #findLargest(tenant: string, own: number): string | undefined {
     const principals = this.#principals
     let largest: string | undefined
@@ -199,7 +219,10 @@ export class Quota<Item> extends SharedLimit {
     return most > averageOfOthers * shareLimits.excess ? largest : undefined
   }
 
-  /** Yields the oldest items of the principal who has to give way. The caller must end each before it takes the next. */
+  /**
+   * Yields the items to evict, oldest first, from the principal whose capacity is being reclaimed. The caller must end
+   * each item before it requests the next item.
+   */
   *takeBack(): Generator<Item> {
     const { principal, level = 0 } = this.debt ?? {}
     this.debt = undefined
@@ -212,15 +235,18 @@ export class Quota<Item> extends SharedLimit {
 }
 
 /**
- * Keeps the last part of a queue for users who add little to it. A queue empties by itself, so it is enough to count
- * what each user has added since capacity became scarce, and a queue with capacity costs no accounting.
+ * Reserves the last part of a queue's capacity for light users. A queue drains by itself, so it is enough to count what
+ * each user has added since capacity became scarce. While the queue has enough free capacity, no per-user accounting is
+ * done.
  */
 export class Headroom {
   readonly #added = new Map<string | undefined, number>()
 
   constructor(private readonly max: number) {}
 
-  /** Returns true, and charges the principal, if it may add `amount` to a queue that holds `used`. */
+  /**
+   * Returns true, and charges the principal, if the principal may add `amount` to a queue whose current size is `used`.
+   */
   take(principal: string | undefined, amount: number, used: number): boolean {
     const capacity = this.max - used
     if (amount > capacity) return false
@@ -235,6 +261,6 @@ export class Headroom {
   }
 }
 
-/** True if a user may hold `own` of a limit although only `capacity` is left of it. */
+/** True if a user's usage `own` is small enough to be allowed when only `capacity` of the limit `max` is still free. */
 const isModest = (own: number, capacity: number, max: number): boolean =>
   own <= Math.max(1, max * shareLimits.little, capacity * shareLimits.ofFree)

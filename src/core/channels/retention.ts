@@ -1,4 +1,4 @@
-// Decides how many messages each channel keeps, from the rules of `--channel-retention`.
+// Decides how many messages each channel retains, according to the rules of `--channel-retention`.
 
 import { missing } from '../log/missing.js'
 import type { CoreOptions } from '../options.js'
@@ -7,19 +7,22 @@ import { isLeaseTenant, isPresenceName } from './names.js'
 import { keptMsOf, revocationTenant } from './revocations.js'
 
 /**
- * The retention rule of one channel: how many messages it keeps, and whether subscribers are told when they have missed
- * older ones.
+ * The retention rule of one channel: how many messages the channel retains, and whether subscribers are told when they
+ * have missed older messages.
  */
 export interface Retention {
   readonly count: number
   /** True if the newest message replaces all earlier ones. A replaced message is skipped, and no gap is reported. */
   readonly isState: boolean
   /**
-   * Set for presence channels, whose messages are kept for this long and are never evicted to make space for other
+   * Set for presence channels, whose messages are retained for this long and are never evicted to make space for other
    * messages.
    */
   readonly pinnedMs?: number
-  /** Set if the messages that this node accepts for the channel are last values, which are kept for this long. */
+  /**
+   * Set for last-value channels: each message that this node accepts for the channel becomes a last value, which is
+   * retained for this long.
+   */
   readonly lastsMs?: number
 }
 
@@ -37,11 +40,11 @@ export const parseRetentionRule = (text: string): (Retention & { readonly glob: 
 export const hasLastValueRule = (rules: readonly string[]): boolean =>
   rules.some((text) => parseRetentionRule(text)?.lastsMs !== undefined)
 
-/** Returns a function that finds the retention of a channel. The first rule that matches counts. */
+/** Returns a function that finds the retention rule of a channel. The first matching rule applies. */
 export const createRetentionLookup = (options: CoreOptions): ((tenant: string, name: string) => Retention) => {
   const rules = options.channelRetention.flatMap((text) => parseRetentionRule(text) ?? [])
   const usual = { count: options.retentionCount, isState: false }
-  // Keep presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough. A
+  // Retain presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough. A
   // proxy may keep the user's old connection open for that long, and the node must not renew the membership for that
   // connection.
   const lease = { count: 1, isState: true, pinnedMs: 2 * options.presenceTimeoutMs }

@@ -1,5 +1,6 @@
-// Which users are locked out. Each revocation is a last value in a hidden tenant, so it reaches every node, and
-// outlives rolling restarts, by the same code as any other value. This file indexes those values by user.
+// Tracks which users are banned or have had their tokens revoked. Each revocation is stored as a last value in a hidden
+// tenant, so it is replicated to every node and survives rolling restarts like any other last value. This file indexes
+// the revocations by user.
 import type { Refusal } from '../errors.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
@@ -11,17 +12,26 @@ export const allTenants = '*'
 
 const yearMs = 365 * 86_400_000
 
-/** How long each kind of revocation is kept, and how many a node may hold: in total, and per byte of `maxMemory`. */
+/**
+ * How long each kind of revocation is retained, and the maximum number of revocations at a node: both as an absolute
+ * count, and per byte of `maxMemory`.
+ */
 export const revocationLimits = { keptMs: { tokens: yearMs, ban: 100 * yearMs }, count: 100_000, perByte: 1 / 16_384 }
 
-/** The two kinds are separate values, so that revoking tokens at one node cannot overwrite a ban at another. */
+/**
+ * A token revocation or a ban. The two kinds are stored as separate last values, so that revoking tokens at one node
+ * cannot overwrite a ban made at another node.
+ */
 export interface Revocation {
   readonly kind: 'tokens' | 'ban'
   readonly tenant: string
   readonly user: string
-  /** When the revocation was made, in milliseconds since 1970. `tokens` refuses all that were issued earlier. */
+  /**
+   * When the revocation was made, in milliseconds since 1970. A revocation of kind `tokens` rejects all tokens that
+   * were issued before this time.
+   */
   readonly atMs: number
-  /** When it ends. It is 0 for a ban that was lifted. */
+  /** When the revocation expires, in milliseconds since 1970. The value is 0 for a ban that was lifted. */
   readonly untilMs: number
 }
 
@@ -58,7 +68,8 @@ export class Revocations {
   }
 
   /**
-   * Returns a refusal unless there is capacity for this many more revocations. No other traffic can take that capacity.
+   * Returns a refusal unless there is capacity for `count` more revocations. Revocations have their own limit, which
+   * other traffic cannot use up.
    */
   checkCapacity(count: number): Refusal | undefined {
     return count > 0 && this.#count + count > this.#max ? full : undefined
@@ -76,15 +87,16 @@ export class Revocations {
     else this.byUser.delete(user)
   }
 
-  /** True if this node has exactly this revocation, or one that has replaced it. */
+  /** True if this node has exactly this revocation, or a newer revocation that has replaced it. */
   has({ user, kind, tenant, atMs, untilMs }: Revocation): boolean {
     const own = this.byUser.get(user)?.find((each) => each.kind === kind && each.tenant === tenant)
     return own !== undefined && (own.atMs > atMs || (own.atMs === atMs && own.untilMs === untilMs))
   }
 
   /**
-   * Returns the revocation that keeps a user out of a wanted tenant, if there is one. `issuedMs` is undefined
-   * for a token without `iat`. Such a token counts as old until an operator lifts the user's ban.
+   * Returns the revocation, if any, that denies a user access to a tenant for which `isWanted` is true. `issuedMs` is
+   * undefined for a token without `iat`. Such a token counts as issued before the revocation, until an operator lifts
+   * the user's ban.
    */
   find(
     user: string,

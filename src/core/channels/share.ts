@@ -1,12 +1,16 @@
-// Counts how much of one resource each holder has, and finds the largest holder without a search. Shares form a tree:
-// for retained messages, the node's total consists of the shares of tenants, and those of the shares of publishers.
+// Tracks how much of one resource each owner uses, and finds the heaviest owner without a search. Shares form a tree.
+// For retained messages, the node's total is the sum of the tenants' shares, and each tenant's share is the sum of its
+// publishers' shares.
 
-/** An amount of one resource, which also counts towards the share `whole`. Only the leaves of the tree have a holder. */
+/**
+ * An amount of one resource, which also counts towards the parent share `whole`. Only the leaves of the tree have an
+ * owner.
+ */
 export class Share<Owner> {
   amount = 0
-  /** The parts of this share that are not zero, as a binary max-heap. */
+  /** The child shares whose amount is not zero, as a binary max-heap. */
   readonly #parts: Share<Owner>[] = []
-  /** The index of this share among the parts of `whole`. */
+  /** The index of this share in the heap of its parent share, `whole`. */
   #index = 0
 
   constructor(
@@ -14,24 +18,30 @@ export class Share<Owner> {
     readonly owner?: Owner,
   ) {}
 
-  /** The holder that is reached by following the largest part at each level, or undefined if nothing is held. */
+  /**
+   * The owner that is reached by following the largest child share at each level of the tree, or undefined if the
+   * resource is unused.
+   */
   get largest(): Owner | undefined {
     return this.owner ?? this.#parts[0]?.largest
   }
 
-  /** Adds a non-zero integer, which is negative for a release. The time is logarithmic in the number of holders. */
+  /**
+   * Adds a non-zero integer amount, which is negative for a release. The running time is logarithmic in the number of
+   * owners.
+   */
   add(amount: number): void {
     const { whole } = this
     if (whole && this.amount === 0) this.#index = whole.#parts.push(this) - 1
     this.amount += amount
     if (!whole) return
-    // A share that has become zero leaves the heap, and the last share takes its place.
+    // A share that has dropped to zero is removed from the heap, and the heap's last share moves into its slot.
     const moved = this.amount === 0 ? (whole.#parts.pop() as Share<Owner>) : this
     if (moved.amount > 0) whole.#sift(moved, this.#index)
     whole.add(amount)
   }
 
-  /** Moves a part up or down from this index until the heap is in order again. */
+  /** Moves a child share up or down from this index until the max-heap order is restored. */
   #sift(part: Share<Owner>, from: number): void {
     let index = from
     while (index > 0 && this.#amountAt((index - 1) >> 1) < part.amount) index = this.#move((index - 1) >> 1, index)
@@ -48,7 +58,7 @@ export class Share<Owner> {
     return this.#parts[index]?.amount ?? 0
   }
 
-  /** Moves a part to another index, and returns the index that has become free. */
+  /** Moves a child share to another index of the heap, and returns the index that has become free. */
   #move(from: number, to: number): number {
     const part = this.#parts[from] as Share<Owner>
     this.#parts[to] = part

@@ -1,6 +1,6 @@
-// Memory accounting: what channels, subscribers and messages cost, and whether there is capacity for more. Stores and
-// presence ask here before they keep anything for a client. `quota.ts` has the rule by which tenants and users
-// (principals) share each limit.
+// Memory accounting: what channels, subscribers and messages cost, and whether there is capacity for more. Message
+// stores and presence tracking check with this module before they allocate anything for a client. `quota.ts` has the
+// rule by which tenants and users (principals) share each limit.
 import { overQuota, overUserQuota, type Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
@@ -27,12 +27,12 @@ export const costs = {
   /** The cost of recording that one pattern matches one channel. */
   match: 50,
   origin: 110,
-  /** The cost of knowing what one publisher holds. */
+  /** The memory of one publisher's account, which tracks that publisher's retained messages and channels. */
   account: 800,
 } as const
 
 /**
- * The fraction of `maxMemory` for retained messages, beyond which some are evicted. It is fixed, so that
+ * The fraction of `maxMemory` that retained messages may use before eviction starts. The fraction is fixed, so that
  * messages and subscribers never compete for memory.
  */
 const messageShare = 0.25
@@ -53,12 +53,12 @@ const dedupShares = { keys: 0.25, producers: 0.1 }
 export const subscriptionsPerPrincipal = 250_000
 
 /**
- * The fraction of its memory and of its connections that a node does not offer as capacity for subscribers. Clients
- * differ in what they need, so a node refuses some of them before it has quite reached these limits.
+ * The fraction of its memory limit and connection limit that a node does not advertise as capacity for subscribers.
+ * Clients vary in their resource needs, so a node starts to refuse some clients shortly before it reaches these limits.
  */
 export const capacityMargin = 0.05
 
-/** What the node can take back from a user: a waiting poll or stream, or a pattern. */
+/** A resource that the node can reclaim from a user: a waiting poll or stream, or a pattern subscription. */
 export type Holding = WaitingSubscription | Channel
 
 /**
@@ -79,7 +79,7 @@ export class Usage {
    * Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited.
    */
   readonly maintenance = new Holdings<Channel>()
-  /** Shares the bytes of the messages that wait for confirmation. */
+  /** Shares the byte limit for unacknowledged messages fairly between users. */
   readonly unconfirmed: Headroom
 
   constructor(options: CoreOptions) {
@@ -107,8 +107,8 @@ export class Usage {
   }
 
   /**
-   * Returns a refusal unless `principal` may take `amount` more of a limit. Its status is 429 if only this user is refused,
-   * and 503 if the node is full. See `Quota.add` for `charged`.
+   * Returns a refusal unless `principal` may use `amount` more of a limit. The refusal has HTTP status 429 if only this
+   * user is refused, and 503 if the node is full. See `Quota.add` for `charged`.
    */
   check(limit: QuotaName, tenant: string, amount: number, principal?: string, charged = amount): Refusal | undefined {
     if (this[limit].admits(tenant, amount, principal, charged)) return undefined
@@ -156,6 +156,9 @@ export type QuotaName = 'memory' | 'channels' | 'subscribers' | 'subscriptions'
 const bytesOf = ({ subscriber, ahead }: WaitingSubscription): number =>
   costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
 
-/** Returns the memory that a subscriber's principal is charged. It includes the channels, which may exist only for it. */
+/**
+ * Returns the memory that a subscriber's principal is charged, in bytes. The amount includes the subscriber's channels,
+ * which may exist only for this subscriber.
+ */
 export const chargeOf = (subscription: WaitingSubscription): number =>
   bytesOf(subscription) + subscription.channels.length * (costs.subscription + costs.channel)

@@ -1,6 +1,6 @@
-// Builds the answers to polls and streams. Given a subscriber's cursor and channels, it finds the messages that the
-// subscriber lacks, decides whether it must report a gap, and computes the next cursor. `Subscribers` calls it. A
-// cursor never moves past a lost message unless the same answer reports the gap.
+// Builds the deliveries for polls and streams. Given a subscriber's cursor and channels, it finds the messages that the
+// subscriber has not received, decides whether a gap must be reported, and computes the next cursor. `Subscribers`
+// calls this module. A cursor never moves past a lost message unless the same delivery reports the gap.
 
 import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from '../channels/channel.js'
 import type { Channels, PresenceListener } from '../channels/channels.js'
@@ -56,7 +56,10 @@ const freshStartWork = 6
  */
 export const deliveryWork = { message: 8, byte: 1 / 128, origin: 3 }
 
-/** Resolves a subscriber's position, finds the messages that it has not received, and turns them into answers. */
+/**
+ * Resolves a subscriber's position, finds the messages that the subscriber has not received, and builds deliveries from
+ * them.
+ */
 export class DeliveryBuilder {
   /** The cursor that was parsed last. It is cached because many subscribers come back with the same cursor. */
   #parsed: { readonly text: string; readonly cursor: Cursor } | undefined
@@ -104,8 +107,8 @@ export class DeliveryBuilder {
   }
 
   /**
-   * Returns the position of a waiting subscriber, either now or as of `before`. It may be ahead of this node, if the
-   * subscriber came from another node.
+   * Returns the position of a waiting subscriber, either now or as of `before`. The position may be ahead of this
+   * node's log, if the subscriber came from another node.
    */
   ofSubscription({ ahead }: WaitingSubscription, before?: Position): ReadPosition {
     if (!ahead) return before ? this.at(before) : this.tip
@@ -137,7 +140,7 @@ export class DeliveryBuilder {
     }
   }
 
-  /** Returns an answer without messages, whose cursor is the current end of the log. */
+  /** Returns a delivery without messages, whose cursor is the current end of the log. */
   empty(): Delivery {
     return this.make([], this.tip, [], undefined)
   }
@@ -159,7 +162,7 @@ export class DeliveryBuilder {
    */
   find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
     const { options } = this.context
-    // A channel of a last value has only its last message, so any number of them can be read in ordinary pages.
+    // A last-value channel has only one message, so any number of such channels can be read with ordinary pagination.
     if (start.recentMs === undefined && (start.last === undefined || areManyLastValues(channels, options)))
       return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
@@ -187,8 +190,8 @@ export class DeliveryBuilder {
   }
 
   /**
-   * Returns the answer for a waiting poll after new commits, or an empty array if there is nothing to send. Only the
-   * changed `channels` are read, because the poll is up to date on all others.
+   * Returns the delivery for a waiting poll after new commits, or an empty array if there is nothing to send. Only the
+   * changed `channels` are read, because the poll is up to date on all other channels.
    */
   offer(poll: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Delivery[] {
     const reading = this.ofSubscription(poll, before)
@@ -198,7 +201,7 @@ export class DeliveryBuilder {
     return [this.make(channels, reading, found, gap)]
   }
 
-  /** Yields all messages since `before` as answers for streams, split into batches of limited size. */
+  /** Yields all messages since `before` as deliveries for streams, split into batches of limited size. */
   *pages(channels: readonly Channel[], before: Position): Generator<Delivery> {
     const page = this.#page(this.context.options.streamBatchMax)
     const at = this.at(before)
@@ -211,8 +214,8 @@ export class DeliveryBuilder {
   }
 
   /**
-   * Builds an answer from these messages, and advances `reading` past them. If no further messages are left, the cursor
-   * is the end of the log.
+   * Builds a delivery from these messages, and advances `reading` past them. If no further messages are left, the
+   * delivery's cursor is the end of the log.
    */
   make(
     channels: readonly Channel[],
@@ -232,7 +235,7 @@ export class DeliveryBuilder {
     const floorsHash = needsHash && hasValues ? hashFloors(channels, reading) : 0
     let last = ''
     // Fill the array in a loop instead of using `map`. In V8, `map` would give the array a different element kind,
-    // which makes the code that reads answers polymorphic.
+    // which makes the code that reads deliveries polymorphic.
     const messages = new Array<DeliveredMessage>(entries.length)
     let i = 0
     let isSelected: ((channel: Channel) => boolean) | undefined
@@ -252,12 +255,13 @@ export class DeliveryBuilder {
       if (entry.channelRef instanceof SharedChannels) {
         isSelected ??= selecting(reading.poll?.channels ?? channels.map(({ name }) => name))
         results.work += entry.channelRef.all.length
-        // List only the message's channels that the subscriber follows, so that it never learns the names of the
-        // others.
+        // List only those of the message's channels that the subscriber follows, so that the subscriber never learns
+        // the names of the other channels.
         const names = entry.channelRef.all.filter(isSelected).map(({ name }) => name)
         messages[i++] = onChannels(message, names)
       } else messages[i++] = message
-      // A subscriber that stands exactly at this message receives the rest of its run with the ordinary ids.
+      // Fast path: if the subscriber's cursor now equals this message's id, the remaining messages of the run are
+      // delivered with their ordinary ids.
       if (!entries[i]?.continues(entry) || reading.poll?.showsProvenance || last !== formatId(entry)) continue
       const run = restOfRun(entries, i)
       if (!run) continue
@@ -278,7 +282,8 @@ export class DeliveryBuilder {
     const oldestId = gap && this.#findOldestId(channels, entries)
     const delivery = results.makeDelivery(messages, isLast ? last : reading.text(), gap, oldestId)
     if (!reading.hasMore) return delivery
-    // The cursor becomes short again once the subscriber has passed all losses.
+    // Once the subscriber has read past all evicted messages, drop `reported` from its cursor, which makes the cursor
+    // short again.
     if (!hasValues && reading.reported && !hasLossesAhead(channels, reading)) reading.reported = undefined
     const nextHash = needsHash ? hashFloors(channels, reading) : 0
     const cursor = withReported(delivery.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined, nextHash)
@@ -286,7 +291,10 @@ export class DeliveryBuilder {
     return gap ? { ...delivery, cursor, more: true } : { messages, cursor, more: true }
   }
 
-  /** Returns the id of the oldest message that is left after a gap. A copy of a last value has no id of its own. */
+  /**
+   * Returns the id of the oldest message that is still available after a gap. Returns undefined if that message is a
+   * copy of a last value, because a copy has no id of its own.
+   */
   #findOldestId(channels: readonly Channel[], entries: readonly Entry[]): string | undefined {
     const isMany = countMatches(channels) > this.context.options.patternChannelsMax
     const first = oldest(isMany ? [] : listed(channels)) ?? entries[0]
@@ -299,8 +307,8 @@ const areManyLastValues = (channels: readonly Channel[], { lastChannelsMax }: Co
   channels.every((each) => (each instanceof Pattern ? each.isAllLastValue : each.retention.isState))
 
 /**
- * Returns a message that was published to several channels in the form for a subscriber that follows only `channels` of
- * them.
+ * Takes a message that was published to several channels, and returns it as seen by a subscriber that follows only the
+ * given `channels`.
  */
 export const onChannels = (message: DeliveredMessage, channels: readonly string[]): DeliveredMessage => {
   const [channel = ''] = channels
@@ -314,8 +322,8 @@ const oldest = (channels: readonly Channel[]): Entry | undefined =>
     .sort(byOrderPosition)[0]
 
 /**
- * True if this message's id equals the end of the log, so that the answer can use the id as its cursor instead of
- * formatting another.
+ * True if this message's id equals the end of the log, so that the delivery can reuse the id as its cursor instead of
+ * formatting a new cursor.
  */
 export const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {
   if (entry?.time !== orderedLog.lastTime || formatId(entry) !== id) return false
@@ -336,10 +344,16 @@ export const toDelivered = (
   attributes,
 })
 
-/** The most payload bytes that become one string. V8 would allocate fresh pages of memory for a much longer one. */
+/**
+ * The maximum number of payload bytes that are converted into a single string. V8 would allocate new memory pages for a
+ * much longer string.
+ */
 const sharedTextBytes = 2 ** 16
 
-/** Returns the records from the index `from` on that continue the one before it, if they are short and have one channel. */
+/**
+ * Returns the records from index `from` onwards that belong to the same run as the record before that index. Only
+ * records with a short payload and a single channel are included.
+ */
 const restOfRun = (entries: readonly Entry[], from: number): Run | undefined => {
   let end = from
   for (let bytes = 0; end < entries.length && bytes < sharedTextBytes; end++) {
@@ -367,6 +381,6 @@ const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): numbe
 
 const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance'] => ({
   publisher: entry.publisher,
-  // A copy of a last value is as old as its original.
+  // For a copy of a last value, report the age of the original message.
   ageMs: nowMs - entry.acceptedAtMs + (entry.time - orderPositionOf(entry).time) / ticksPerMs,
 })

@@ -1,8 +1,9 @@
-// The short way from a commit to the subscribers of a small channel, such as the channel of one user.
+// The fast path from a commit to the subscribers of a small channel, such as the channel of one user.
 //
 // `Subscribers.wake` normally groups the subscribers by their changed channels, and gives each group a read position.
-// That suits a broadcast, but not for a thousand users who each get a message of their own. This file builds the
-// same answer directly from the end of the channel's ring, and leaves every unusual case to the general way.
+// That is efficient for a broadcast, but not for a thousand users who each receive a different message. This file
+// builds the same delivery directly from the end of the channel's ring, and leaves every unusual case to the general
+// path.
 
 import type { Channel, WaitingSubscription } from '../channels/channel.js'
 import { formatId } from '../log/cursor.js'
@@ -13,15 +14,15 @@ import { findGap } from './gaps.js'
 import type { ReadPosition } from './read-position.js'
 
 /**
- * A channel is served directly if it has at most this many `subscribers`, each with at most this many `channels`, and
- * at most this many new `messages`. The work is thus bounded by a multiple of the commit's own work (promise 9).
+ * A channel uses the fast path if it has at most this many `subscribers`, each with at most this many `channels`, and
+ * at most this many new `messages`. The work of the fast path is thus bounded by a multiple of the work of the commit.
  */
 export const directMax = { subscribers: 4, channels: 32, messages: 32 }
 
-/** Builds the answers for one batch of commits, all of which must have been made in the total order. */
+/** Builds the deliveries for one batch of commits. All of these commits must have been made in the total order. */
 export class DirectPush {
   readonly #reading: ReadPosition
-  /** The cursor after the batch, which all answers share. */
+  /** The cursor after this batch of commits, which all deliveries share. */
   #cursor: string | undefined
 
   constructor(
@@ -31,7 +32,7 @@ export class DirectPush {
     this.#reading = builder.at(before)
   }
 
-  /** Returns the answer for all subscribers of a changed channel, or undefined if they need the general way. */
+  /** Returns one delivery for all subscribers of a changed channel, or undefined if the fast path cannot serve them. */
   answer(channel: Channel): Delivery | undefined {
     const { subscribers, ring } = channel
     if (subscribers.length > directMax.subscribers) return undefined
@@ -56,8 +57,8 @@ export class DirectPush {
 }
 
 /**
- * True if this subscriber lacks nothing but the new messages of `channel`. If another of its channels has changed too,
- * the messages of both must be merged into one order.
+ * True if the only messages that this subscriber still needs are the new messages of `channel`. If another of the
+ * subscriber's channels has changed too, the messages of both channels must be merged into one order.
  */
 const takesOnly = ({ isBehind, ahead, gap, channels }: WaitingSubscription, channel: Channel): boolean => {
   if (isBehind || ahead || gap || channels.length > directMax.channels) return false

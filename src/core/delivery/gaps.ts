@@ -1,11 +1,12 @@
-// Decides whether a subscriber receives a gap, and which losses its next cursor excuses.
+// Decides whether a subscriber receives a gap, and which evictions its next cursor marks as needing no further gap.
 //
-// A subscriber that reads history in pages can stay behind a floor for many pages, because a quiet channel keeps older
-// messages than a busy one. Its cursor prevents a gap on each page in one of two ways:
-// - After a gap, `reported` excuses all losses up to a position. The gap covers everything that was published before
-//   it.
-// - A subscriber that started without a cursor has received no gap, so it must learn of every later loss. Its cursor
-//   excuses the floors that existed at its start only while their hash, `floorsHash`, stays the same.
+// A subscriber that reads history in pages can stay behind a floor for many pages, because a quiet channel retains
+// older messages than a busy channel. The subscriber's cursor prevents a gap on every page in one of two ways:
+// - After a gap, the cursor's `reported` position suppresses further gaps for all losses up to that position. The gap
+//   covers everything that was published before it.
+// - A subscriber that started without a cursor has received no gap, so it must be told of every later loss. Its cursor
+//   suppresses gaps for the floors that existed when the subscriber started, but only while their hash, `floorsHash`,
+//   stays the same.
 
 import type { Channel } from '../channels/channel.js'
 import { missing } from '../log/missing.js'
@@ -42,12 +43,16 @@ const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boo
   return false
 }
 
-/** Patterns that match more channels than this get no hash, and hence a gap, because hashing would take too long. */
+/**
+ * If a subscriber's patterns match more channels than this, hashing the channels' floors would take too long, so the
+ * subscriber receives a gap instead.
+ */
 export const hashedChannelsMax = 40_000
 
 /**
- * Returns a positive hash of the floors that lie ahead of the subscriber, or 0 if there are none or they cannot be
- * excused. The hash is a sum, so that it is the same at all nodes, in whatever order they list a pattern's channels.
+ * Returns a positive hash of the floors that lie ahead of the subscriber's position, or 0 if there are no such floors
+ * or their gap cannot be suppressed. The hash is a sum, so that all nodes compute the same value, in whatever order
+ * they list a pattern's channels.
  */
 export const hashFloors = (channels: readonly Channel[], reading: ReadPosition): number => {
   if (!hasFloorAhead(channels, reading) || countMatches(channels) > hashedChannelsMax) return 0
@@ -55,9 +60,9 @@ export const hashFloors = (channels: readonly Channel[], reading: ReadPosition):
   for (const origin of reading.orderedLog.origins) {
     const floor = reading.mergedFloor(origin)
     if (!reading.lacks(origin, floor)) continue
-    // This floor stands for many channels, and stays the same when a further message below it is evicted. The hash
-    // would miss that loss. So the floor is excused only if the subscriber lacks just one message below it, and the
-    // node still has that message. This is the usual case after `Tombstones.forget`.
+    // This floor covers many channels, and does not change when another message below it is evicted, so the hash would
+    // miss that loss. The gap is therefore suppressed only if the subscriber has just one unread message up to the
+    // floor, and the node still retains that message. This is the usual case after `Tombstones.forget`.
     if (reading.lacks(origin, floor - 1) || !origin.at(floor)?.kept) return 0
     sum += scramble(floor)
   }
@@ -66,7 +71,10 @@ export const hashFloors = (channels: readonly Channel[], reading: ReadPosition):
   return sum
 }
 
-/** Mixes the bits of a number, so that a floor that has risen is unlikely to cancel out one that has disappeared. */
+/**
+ * Mixes the bits of a sequence number. In the sum of floors, a floor that has risen is then unlikely to cancel out a
+ * floor that was removed.
+ */
 const scramble = (seq: number): number => {
   const product = Math.imul(seq, 0x9e3779b1)
   return (product ^ (product >>> 15)) >>> 0
@@ -76,7 +84,10 @@ const scramble = (seq: number): number => {
 const highestFloor = (channels: readonly Channel[], reading: ReadPosition, origin: OriginLog): number =>
   channels.reduce((seq, { losses }) => Math.max(seq, losses.get(origin)?.seq ?? 0), reading.mergedFloor(origin))
 
-/** True if these channels have evicted anything after the subscriber's position, whether it is excused or not. */
+/**
+ * True if these channels have evicted any message after the subscriber's position, even if the cursor suppresses the
+ * gap for that eviction.
+ */
 export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
   const { orderedLog, seqs, time } = reading
   const isAhead = (origin: OriginLog): boolean =>
@@ -85,12 +96,13 @@ export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPositi
 }
 
 /**
- * Returns the value of `Cursor.reported` for a subscriber that starts to read in pages. It always covers the part of
- * each log that is already evicted completely, except for last values. If the answer has a gap, it also covers all
- * that the subscriber's channels have lost so far.
+ * Returns the value of `Cursor.reported` for a subscriber that starts to read in pages. The position always covers the
+ * part of each log that is already evicted completely, except for last values. If the delivery has a gap, the position
+ * also covers everything that the subscriber's channels have evicted so far.
  *
- * If the store has last values, the position's time is that of the oldest ordinary message. A subscriber may need
- * many pages for the older values, and must not receive a gap because the node forgets their dead origins meanwhile.
+ * If the store has last values, the position's time is that of the oldest ordinary message. A subscriber may need many
+ * pages for the older last values, and must not receive a gap just because the node forgets their dead origins in the
+ * meantime.
  */
 export const excusedLosses = (
   channels: readonly Channel[],

@@ -16,7 +16,7 @@ import { Subscribers } from './subscribers.js'
  */
 export interface CommitListener {
   commit(run: Run, nowMs: number): void
-  /** Called after `commit` if that record has turned out to be a duplicate. */
+  /** Called after `commit` if the committed record has turned out to be a duplicate. */
   repeats(): void
   /** Called when the log has changed by something other than a commit, so that observers must synchronize again. */
   restart(): void
@@ -32,8 +32,8 @@ export class MessageStore {
   readonly subscribers: Subscribers
   listener: CommitListener | undefined
   /**
-   * True if message ages come from a clock that all nodes share. Otherwise they compare different wall clocks, and
-   * cannot be trusted for a time to live.
+   * True if message ages are measured by a clock that all nodes share. Otherwise an age is the difference between two
+   * nodes' wall clocks, and is too unreliable for enforcing a time to live.
    */
   hasClusterClock = false
 
@@ -51,8 +51,8 @@ export class MessageStore {
   }
 
   /**
-   * Returns the uncommitted records from `first` on that can be committed together, as far as `accepts` allows. A record
-   * that is late or may be a duplicate stays alone.
+   * Returns the uncommitted records from `first` onwards that can be committed together, as long as `accepts` returns
+   * true. A record that arrived out of order, or may be a duplicate, is committed on its own.
    */
   runAt(first: Entry, accepts?: (next: Entry) => boolean): Run {
     const mayGrow = first.origin.at(first.seq + 1)?.continues(first) && this.orderedLog.inOrder(first)
@@ -98,7 +98,10 @@ export class MessageStore {
     this.listener?.restart()
   }
 
-  /** Adds a run that other nodes have already committed, and keeps their decision on duplicates. */
+  /**
+   * Adds a run of messages that other nodes have already committed. Those nodes have checked for duplicates, so the
+   * check is not repeated.
+   */
   adopt(run: Run): void {
     const { results } = this.context
     const { contentBytes, seq, origin } = run[0]

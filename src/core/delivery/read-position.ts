@@ -1,9 +1,10 @@
-// Compares a client's cursor with this node's log: what the subscriber has read, what it has lost, and its next cursor.
+// Compares a client's cursor with this node's log, to determine what the subscriber has read, what it has missed, and
+// its next cursor.
 //
-// `AnswerBuilder` creates a `ReadPosition` for each poll. A cursor is a version vector with one sequence number for
-// each origin, and may come from any node, even from the other side of a network split. The numbers of origins that
-// this node does not know are passed on unchanged (rule R7), so no message is delivered twice, and a message that can
-// never be delivered is reported as a gap exactly once.
+// `DeliveryBuilder` creates a `ReadPosition` for each poll. A cursor is a version vector with one sequence number for
+// each origin, and may come from any node, even from the other side of a network partition. The sequence numbers of
+// origins that this node does not know are passed on unchanged (rule R7), so no message is delivered twice, and a
+// message that can never be delivered is reported as a gap exactly once.
 
 import { Glob } from '../channels/glob.js'
 import { isPatternName, isPresenceName, plainName } from '../channels/names.js'
@@ -62,11 +63,14 @@ export class ReadPosition {
   /** See `Cursor.floorsHash`. It is 0 if the cursor has none. */
   floorsHash = 0
   /**
-   * If a scan of the log has used up its work budget, the last record that it examined. The next cursor continues after
-   * that record. For a last value that was carried over, it is the place of the original.
+   * If a scan of the log has used up its work budget, the last record that the scan examined. The next cursor continues
+   * after that record. For a copy of a last value, this is the order position of the original.
    */
   scanned: Entry | OrderPosition | undefined
-  /** See `Cursor.lastOrigin`. If it is undefined, all last values up to and including `time` have been passed. */
+  /**
+   * See `Cursor.lastOrigin`. If undefined, the subscriber has read all last values up to and including the Lamport time
+   * `time`.
+   */
   lastOrigin: NodeId | undefined
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
   hasMore = false
@@ -90,8 +94,8 @@ export class ReadPosition {
     if ('floorsHash' in cursor) reading.floorsHash = cursor.floorsHash
     if ('lastOrigin' in cursor) reading.lastOrigin = cursor.lastOrigin
     if (isOurs) return reading
-    // Track whether the cursor names any node that is known here. If it does, its unknown nodes are on the other side
-    // of a network split, and their messages are delayed but not lost.
+    // Track whether the cursor names any node that is known here. If so, the cursor's unknown nodes are on the other
+    // side of a network partition, and their messages are delayed but not lost.
     let isRelated = false
     cursor.origins.forEach((id, i) => {
       const seq = cursor.seqs[i] ?? missing()
@@ -148,7 +152,10 @@ export class ReadPosition {
       })
   }
 
-  /** True if the subscriber has passed this record, or if its origin is forgotten and it only awaits its removal. */
+  /**
+   * True if the subscriber has already read past this record, or if the record belongs to a forgotten origin and is
+   * only waiting to be removed.
+   */
   covers({ origin, seq }: Entry): boolean {
     return (this.seqs[origin.slot] ?? seq) >= seq
   }
@@ -158,8 +165,8 @@ export class ReadPosition {
   }
 
   /**
-   * True if the subscriber should receive this message: it has not read it, and it has not expired. A presence list
-   * that arrives late is skipped as outdated.
+   * True if the subscriber should receive this message, because the message is unread and has not expired. A presence
+   * list that arrives late is skipped as outdated.
    */
   wants(entry: Entry, nowMs: number): boolean {
     if (this.covers(entry) || entry.expiresMs <= nowMs) return false
@@ -170,17 +177,17 @@ export class ReadPosition {
   }
 
   /**
-   * True if the subscriber has not read this node's log up to `seq`, and has not been told that those messages are lost
-   * either.
+   * True if the subscriber has not read this origin's log up to `seq`, and has not been told that those messages are
+   * lost either.
    */
   lacks({ id, slot }: OriginLog, seq: number): boolean {
     return (this.seqs[slot] ?? seq) < seq && this.#reportedOf(id) < seq
   }
 
   /**
-   * Limits `reported`, the losses for which the subscriber gets no further gap, to the records that this node has
-   * committed. This page may move the cursor past last values that only another node has. That node must then report
-   * a gap, or it would skip or repeat those values silently.
+   * Caps `reported`, the position up to which the subscriber receives no further gap, at the records that this node has
+   * committed. This page may move the cursor past last values that only another node has. That other node must then
+   * report a gap, or it would silently skip or repeat those values.
    */
   limitExcuses(): void {
     if (!this.reported) return
@@ -194,8 +201,8 @@ export class ReadPosition {
   }
 
   /**
-   * Returns the sequence number up to which the subscriber's channels may have evicted unread messages of this log
-   * without a mark of their own.
+   * Returns the sequence number up to which the subscriber's channels may have evicted unread messages of this origin,
+   * without a per-channel floor that records the eviction.
    */
   mergedFloor({ evictedUpTo, prefixFloors, slot }: OriginLog): number {
     if (!this.poll || prefixFloors.highest <= Math.max(evictedUpTo, this.seqs[slot] ?? missing())) return evictedUpTo
@@ -231,7 +238,7 @@ export class ReadPosition {
 
   /**
    * Advances the subscriber to at least `position`. Returns true if the subscriber is now exactly at `position`, and
-   * false if it was already further in some respect.
+   * false if any part of its cursor was already further ahead.
    */
   merge(position: Position): boolean {
     const exact = position.origins === this.orderedLog.ids ? this.#mergeSlots(position.seqs) : this.#mergeIds(position)
@@ -262,8 +269,8 @@ export class ReadPosition {
 
   /**
    * Positions the subscriber just before this message, so that everything earlier in the order counts as read. The
-   * message's own id cannot be used for this: after a network split, the id covers only the messages of the side that
-   * accepted it.
+   * message's own id cannot be used for this: after a network partition, the id covers only the messages of the side
+   * that accepted the message.
    */
   startAt({ time, origin: { id } }: OrderPosition): void {
     for (const origin of this.orderedLog.origins)
@@ -278,7 +285,10 @@ export class ReadPosition {
     return isExact ? formatId(entry) : this.text()
   }
 
-  /** Advances the subscriber past a record or a place. Returns true if it is now exactly at the id of that record. */
+  /**
+   * Advances the subscriber past a record or an order position. Returns true if the subscriber's cursor now equals the
+   * id of that record.
+   */
   pass(orderPosition: OrderPosition & { readonly position?: Position | undefined }): boolean {
     const { time, origin, seq, position } = orderPosition
     if (this.#isBefore(orderPosition)) this.lastOrigin = origin.id
@@ -358,7 +368,7 @@ interface UnknownOriginsOptions {
   readonly graceMs: number
   /** Returns the latest time, by the monotonic clock, at which this node is sure to have known all members. */
   readonly currentMs?: () => number
-  /** True while this node may be about to join an older cluster, whose members are all unknown to it. */
+  /** True while this node may be about to join an older cluster, none of whose members this node knows yet. */
   readonly expectsCluster?: () => boolean
   readonly originsMax: number
   /**
@@ -371,7 +381,7 @@ interface UnknownOriginsOptions {
 /**
  * Decides whether an unknown node id in a cursor means that the subscriber has missed messages. Usually it does,
  * because the id comes from an earlier or different cluster. But the id may also belong to a new member that this node
- * has not heard of yet. So a node that started after the current view began gets a grace period before a gap is
+ * has not discovered yet. So a node that started after the current view began gets a grace period before a gap is
  * reported.
  */
 export class UnknownOrigins {

@@ -1,6 +1,6 @@
-// The polls and streams that wait for messages. The message store calls this file with each new poll, and after each
-// batch of commits. Subscribers at the same position share one answer. A subscriber either receives every later message
-// of its channels in order, or a gap; work beyond a step's budget is deferred, never dropped.
+// Manages the polls and streams that wait for messages. The message store calls this module for each new poll, and
+// after each batch of commits. Subscribers at the same position share one delivery. A subscriber receives either every
+// later message of its channels in order, or a gap. Work that exceeds a step's budget is deferred, never dropped.
 
 import { type Audience, type Channel, groupAudiences, type Pattern, WaitingSubscription } from '../channels/channel.js'
 import { isPatternName, isPresenceName } from '../channels/names.js'
@@ -25,18 +25,18 @@ const gapDueMs = 1000
 const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is invalid: send one from a response, unchanged' }
 
 /**
- * The cost of sending an answer to one subscriber, in units of the per-step work budget. Building the answer is charged
- * separately.
+ * The cost of sending a delivery to one subscriber, in units of the per-step work budget. Building the delivery is
+ * charged separately.
  */
 const sendWork = 100
 
-/** Subscribers that are woken together and receive identical answers, so that the answers are built only once. */
+/** Subscribers that are woken together and receive identical deliveries, so that the deliveries are built only once. */
 interface Group {
   readonly isStream: boolean
   readonly deliveries: readonly Delivery[]
   /**
-   * The work that building the answers took. Each user in the group is charged the full amount, because the answers may
-   * have to be encoded separately for that user.
+   * The work that building the deliveries took. Each user in the group is charged the full amount, because the
+   * deliveries may have to be encoded separately for that user.
    */
   readonly work: number
   readonly subscribers: Subscriber[]
@@ -53,8 +53,9 @@ interface Waking {
 }
 
 /**
- * Answers polls and streams. A subscriber reads the available messages and starts waiting within one engine step, so it
- * cannot miss a message in between. While it waits, it is offered every newly committed message on its channels.
+ * Serves polls and streams. A subscriber reads the available messages and starts waiting within one engine step, so it
+ * cannot miss a message in between. While the subscriber waits, it receives every newly committed message on its
+ * channels.
  */
 export class Subscribers {
   readonly builder: DeliveryBuilder
@@ -103,8 +104,8 @@ export class Subscribers {
   }
 
   /**
-   * Finds the channels that the poll's patterns match, and returns true when that is complete. Otherwise the poll has
-   * been refused or deferred.
+   * Finds the channels that the poll's patterns match. Returns true if the search is complete, and false if the poll
+   * was refused or deferred to a later step.
    */
   openPatterns(poll: Poll): boolean {
     const { subscriber, tenant } = poll
@@ -137,7 +138,7 @@ export class Subscribers {
     this.#results.refuse(poll, refusal)
   }
 
-  /** Returns the first messages of a poll, or refuses it. */
+  /** Returns the first page of messages for a poll, or refuses the poll and returns undefined. */
   #find(poll: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
     const found = this.builder.find(poll, start, channels)
     if (found) return found
@@ -170,8 +171,8 @@ export class Subscribers {
   }
 
   /**
-   * Returns the gap to report to a Tryton client, or `deferred`. These clients ignore the cursor and the gap in an
-   * empty answer. So if the search has used up its work budget without finding a message, the poll is deferred to a
+   * Returns the gap to report to a Tryton client, or `deferred`. Tryton clients ignore the cursor and the gap in an
+   * empty response. So if the search has used up its work budget without finding a message, the poll is deferred to a
    * later step, and its gap is saved until then.
    */
   #readLeniently({ subscriber }: Poll, start: ReadPosition, channels: readonly Channel[], found: readonly Entry[]) {
@@ -207,8 +208,8 @@ export class Subscribers {
     this.#results.emit({ type: 'subscribed', subscriber, cursor, channels })
     if (poll.from === 'now') this.#pushLists(subscriber, stream.channels, cursor)
     if (!ahead) return
-    // Register the subscriber like a poll instead of a stream until this node has caught up with its cursor. A
-    // subscriber that is ahead of this node cannot share the answers of other streams.
+    // Register the subscriber as a poll instead of a stream until this node has caught up with the subscriber's cursor.
+    // A subscriber that is ahead of this node cannot share the deliveries of other streams.
     this.cancel(subscriber)
     this.#wait(poll, this.context.channels.openAll(poll), ahead.cursor())
   }
@@ -258,7 +259,7 @@ export class Subscribers {
     return stream
   }
 
-  /** Returns the position of the subscriber if it is ahead of this node. */
+  /** Returns the subscriber's position if that position is ahead of this node's log, and otherwise undefined. */
   #aheadOf(start: ReadPosition, gap: GapReason | undefined): ReadPosition | undefined {
     if (start.isFresh) return undefined
     if (gap === 'unknown_cursor') start.markGapReported()
@@ -277,9 +278,10 @@ export class Subscribers {
   }
 
   /**
-   * Delivers the messages committed since `before` to the subscribers of the changed channels. Thousands may need
-   * answers of their own, so those beyond the step's work budget are deferred. Pass `isInOrder` if nothing
-   * but commits in the total order has happened since `before`, so that small channels can be served directly.
+   * Delivers the messages committed since `before` to the subscribers of the changed channels. Thousands of subscribers
+   * may each need a different delivery, so the subscribers that exceed the step's work budget are deferred. Pass
+   * `isInOrder` if the only changes since `before` are commits in the total order, so that small channels can use the
+   * fast path.
    */
   wake(before: Position, isInOrder = false): void {
     let changed = this.context.channels.takeDirty()
@@ -297,7 +299,10 @@ export class Subscribers {
     if (waking.deferred.length > 0) this.#defer(waking)
   }
 
-  /** Serves all subscribers of a channel directly, and returns false if that is not possible. */
+  /**
+   * Serves all subscribers of a channel through the fast path (`DirectPush`). Returns false if the fast path cannot be
+   * used.
+   */
   #push(channel: Channel, direct: DirectPush, waking: Waking): boolean {
     const { results } = this.context
     try {
@@ -321,7 +326,8 @@ export class Subscribers {
   }
 
   /**
-   * Charges a subscriber's principal for an answer. Returns false if that principal had already used up its work in this step.
+   * Charges the work of a delivery to the subscriber's principal. Returns false if that principal had already used up
+   * its work budget in this step.
    */
   #charge({ principal }: WaitingSubscription, work: number, { workByPrincipal }: Waking): boolean {
     if (principal === undefined) return true
@@ -380,7 +386,7 @@ export class Subscribers {
     return { isStream, deliveries, work: this.#results.work - work, subscribers: [] }
   }
 
-  /** Sends the current cursor to those of these streams that have received all messages. */
+  /** Sends the current cursor to each of the given streams that has received all messages. */
   refreshCursors(subscribers: readonly Subscriber[]): void {
     const current = subscribers.filter(
       ({ subscription }) => subscription instanceof WaitingSubscription && subscription.isCurrent,
@@ -388,7 +394,7 @@ export class Subscribers {
     if (current.length > 0) this.#results.push(current, this.builder.empty())
   }
 
-  /** Answers the polls whose timeout has passed, with no messages but a current cursor. */
+  /** Ends each poll whose timeout has passed, with a response that has no messages but a current cursor. */
   expire(nowMs: number): void {
     this.#endPolls(this.#waiting.due(nowMs))
   }
@@ -409,7 +415,7 @@ export class Subscribers {
     for (const poll of polls) {
       const { isBehind, ahead, gap, subscriber, channels } = poll
       this.#end(poll)
-      // Skip a deferred poll, which is about to be repeated and gets its answer then.
+      // Skip a deferred poll, because it is about to be resubmitted and receives its response then.
       if (isBehind) continue
       if (!ahead && !gap) plain.push(subscriber)
       else {
@@ -421,8 +427,8 @@ export class Subscribers {
   }
 
   /**
-   * Returns true and ends the poll if this answer should be sent to it. A Tryton client is never sent an answer without
-   * messages: its gap is saved for the next message instead.
+   * Returns true and ends the poll if this delivery should be sent to it. A Tryton client is never sent a delivery
+   * without messages: the gap is saved for the client's next message instead.
    */
   #takes(poll: WaitingSubscription, { messages, gap }: Delivery): boolean {
     if (poll.lenient && messages.length === 0) {

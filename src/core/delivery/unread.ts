@@ -1,8 +1,9 @@
 // Finds the next messages that a subscriber has not read, in the total order, within the limits of one page.
 //
-// `AnswerBuilder` calls these functions for every poll. They merge the rings of the subscriber's channels, or scan the
-// log if a pattern matches too many channels for that. Each search counts its work and stops at the limit of a step. It
-// then sets `reading.hasMore`, so that a costly poll continues later instead of blocking other clients.
+// `DeliveryBuilder` calls these functions for every poll. They merge the rings of the subscriber's channels, or scan
+// the log if a pattern matches too many channels for a merge. Each search counts its work and stops when the step's
+// work budget is used up. The search then sets `reading.hasMore`, so that an expensive poll continues later instead of
+// blocking other clients.
 
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
 import type { LastValues } from '../channels/last-values.js'
@@ -43,14 +44,17 @@ const smallRing = 4
  */
 const namedOriginsMax = 16_000
 
-/** From this many channels on, a search first tries to read the log instead of merging their rings. */
+/**
+ * If a subscriber has at least this many channels, a search first tries to read the log directly instead of merging the
+ * channels' rings.
+ */
 export const denseChannelsMin = 8
 
 const nothing: readonly Entry[] = []
 
 /**
- * Returns the bytes that a message counts towards the size of a page. For a message on several channels, that includes
- * their names, which the answer may have to list.
+ * Returns the bytes that a message counts towards the size of a page. For a message on several channels, the size
+ * includes the channel names, which the delivery may have to list.
  */
 export const bytesOf = ({ contentBytes, channelRef }: Entry): number =>
   contentBytes + (channelRef instanceof SharedChannels ? channelRef.name.length : 0)
@@ -127,8 +131,8 @@ export const recent = (
 }
 
 /**
- * Returns the first page for a subscriber without a cursor. It cannot have missed older messages, but it must learn of
- * a hole among those that it receives.
+ * Returns the first page for a subscriber without a cursor. Evictions before the first delivered message are no gap for
+ * such a subscriber, but evictions between the delivered messages must be reported.
  */
 const startFresh = (
   channels: readonly Channel[],
@@ -219,8 +223,8 @@ const siftDown = (heap: Head[], from: number): void => {
 }
 
 /**
- * Yields the unread messages of several channels in order, each once, by a k-way merge. It is lazy, because a
- * subscriber may have a thousand full channels and takes only the first page.
+ * Yields the unread messages of several channels in order and without duplicates, using a k-way merge. The merge is
+ * lazy, because a subscriber may have a thousand full channels but reads only the first page.
  */
 function* merged(
   channels: readonly Channel[],
@@ -243,11 +247,12 @@ function* merged(
 }
 
 /**
- * Reads a page straight from the log, which is cheaper than a merge if the subscriber wants most of its records. Returns
- * undefined as soon as that turns out not to be so.
+ * Reads a page directly from the log, which is cheaper than merging channels if most records in the log are on the
+ * subscriber's channels. Returns undefined as soon as too many records turn out to be on other channels.
  */
 const readDense = (channels: readonly Channel[], reading: ReadPosition, page: PageBudget): Entry[] | undefined => {
-  // A last value is read at the place of its original, which the log does not show.
+  // Do not read last values directly from the log. A copied last value must be delivered at the order position of its
+  // original, which differs from its position in the log.
   if (recordsAfter(reading) < channels.length || channels.some(({ hasValue }) => hasValue)) return undefined
   const followed = new Set<unknown>(channels)
   const heads = firstUnread(reading)
@@ -270,7 +275,8 @@ const isPattern = (channel: Channel): boolean => channel instanceof Pattern
 
 /** Returns these channels with each pattern replaced by the channels that it matches. */
 export const listed = (channels: readonly Channel[]): readonly Channel[] => {
-  // `flatMap` is several times slower, and each page of a read from `last` may list tens of thousands of channels.
+  // Use a loop, because `flatMap` is several times slower, and each page of a `from=last` read may list tens of
+  // thousands of channels.
   const all: Channel[] = []
   for (const channel of channels)
     if (channel instanceof Pattern) for (const match of channel.channels) all.push(match)
@@ -295,8 +301,8 @@ const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number
 const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
 
 /**
- * Yields the records after the subscriber's position, each with the place at which it is met. A copy of a last value
- * is met twice: at the place of its original, and again in its log.
+ * Yields the records after the subscriber's position, each with the order position at which it is visited. A copy of a
+ * last value is visited twice: at the order position of its original, and again at its own position in the log.
  */
 function* walk(reading: ReadPosition, lastValues: LastValues): Generator<readonly [Entry, OrderPosition]> {
   const heads = firstUnread(reading)

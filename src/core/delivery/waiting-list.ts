@@ -8,7 +8,10 @@ const bucketMs = 20
  * must be served in between.
  */
 const dueMax = 200
-/** Limits the total number of channels of the polls in `dueMax`, because a poll has to leave each of its channels. */
+/**
+ * The maximum total number of channels across the polls that are timed out in one step (see `dueMax`), because each
+ * poll has to be removed from each of its channels.
+ */
 const dueChannelsMax = 10_000
 
 /** The sentinel of a circular linked list, which holds the polls whose timeouts fall into the same 20 ms. */
@@ -23,7 +26,9 @@ const link = (before: TimeoutNode, after: TimeoutNode): void => {
   after.last = before
 }
 
-/** The waiting polls by their timeout, and all streams. Adding or removing a subscription takes constant time. */
+/**
+ * All waiting polls, indexed by their timeout, and all streams. Adding or removing a subscription takes constant time.
+ */
 export class Timeouts {
   readonly #buckets = new Map<number, TimeoutBucket>()
   /** Streams never time out, so they have a list of their own. */
@@ -72,7 +77,10 @@ export class Timeouts {
     if (next === last && next instanceof TimeoutBucket && next !== this.#recent) this.#buckets.delete(next.number)
   }
 
-  /** Returns some of the polls that have timed out. The caller must remove them before it calls again. */
+  /**
+   * Returns some of the polls that have timed out. The caller must remove these polls before it calls this method
+   * again.
+   */
   due(nowMs: number): WaitingSubscription[] {
     if (nowMs < this.nextMs) return []
     const subscribers: WaitingSubscription[] = []
@@ -106,8 +114,8 @@ function* members(bucket: TimeoutBucket): Generator<WaitingSubscription> {
 }
 
 /**
- * Adds and removes waiting subscriptions in all places together: in the timing wheel, in their channels, and in the node's
- * limits.
+ * Adds and removes waiting subscriptions, and keeps the timing wheel, the channels' subscriber lists and the node's
+ * quotas consistent.
  */
 export class WaitingList extends Timeouts {
   constructor(readonly channels: Channels) {

@@ -1,8 +1,8 @@
-// Keeps the payloads of messages outside the JavaScript heap, in large reusable regions of memory.
+// Stores the payloads of messages outside the JavaScript heap, in large reusable regions of memory.
 //
-// `RecordStore` owns one `Arena`, and stores in its own columns where each payload lies. The arena copies the payloads
-// of a block in together, but releases each on its own and compacts its regions incrementally. So one long-lived message
-// does not keep its block in memory.
+// `RecordStore` owns one `Arena`, and records the location of each payload in its own columns. The arena copies all
+// payloads of a block in one operation, but releases each payload separately and compacts its regions incrementally. So
+// one long-lived message does not keep its whole block in memory.
 
 import { copyContent } from './block.js'
 import { missing } from './missing.js'
@@ -18,7 +18,10 @@ const keptCapacity = 64
  * by the garbage collector.
  */
 export class Int32Ring {
-  /** The slots. Their number is 0 or a power of two, so that an index wraps around with a bit mask. */
+  /**
+   * The slots of the ring buffer. The number of slots is 0 or a power of two, so that an index can wrap around with a
+   * bit mask.
+   */
   #ring: Int32Array = none
   #head = 0
   length = 0
@@ -48,14 +51,17 @@ export class Int32Ring {
     if (length > keptCapacity && this.length < length / 4) this.#resize(length / 2)
   }
 
-  /** Inserts a number at this index, and moves all later numbers back by one. */
+  /** Inserts a number at this index, and shifts all later numbers one slot towards the end. */
   insert(index: number, cell: number): void {
     this.push(cell)
     for (let i = this.length - 1; i > index; i--) this.put(i, this.at(i - 1) ?? missing())
     this.put(index, cell)
   }
 
-  /** Removes the number at this index, and closes the gap from the nearer end unless that part wraps around. */
+  /**
+   * Removes the number at this index by shifting the elements on its shorter side, unless that side wraps around the
+   * end of the buffer.
+   */
   remove(index: number): void {
     const ring = this.#ring
     const [slot, last] = [this.#slot(index), this.#slot(this.length - 1)]
@@ -185,8 +191,8 @@ export class Arena {
   }
 
   /**
-   * Stores `head` followed by `tail` as the payloads of these records, whose `lengths` must be set. It makes one copy
-   * for each region that they reach.
+   * Stores `head` followed by `tail` as the payloads of these records, whose `lengths` must already be set. The data is
+   * copied in one operation for each region that the payloads occupy.
    */
   hold(rows: readonly { readonly slab: TextColumns; readonly index: number }[], tail: string | Piece, head = ''): void {
     let filled: Buffer | undefined

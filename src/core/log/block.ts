@@ -1,11 +1,15 @@
-// Joins messages into blocks, measures blocks, and splits them again where messages must be judged one by one.
+// Joins messages into blocks, measures blocks, and splits blocks again when their messages must be checked
+// individually.
 import { missing } from './missing.js'
 import { type Block, type Mutable, type NewMessage, type Owned, Piece, type StampedBlock } from './record.js'
 
-/** The bytes that each record is charged beside its payload and the name of its channel. */
+/** The fixed overhead that each record is charged, in bytes, in addition to its payload and its channel name. */
 export const recordOverhead = 200
 
-/** A longer payload stays a block of its own, because copying it would cost more than joining it saves. */
+/**
+ * A message whose payload is longer than this many bytes is not joined with other messages into a block, because
+ * copying the payload would cost more than joining saves.
+ */
 export const joinedBytesMax = 2048
 
 export const countOf = ({ columns }: Block): number => columns?.lengths.length ?? 1
@@ -25,14 +29,17 @@ export const sizeOf = ({ head, tail, channel, columns }: Block): number => {
 
 export const sizeOfAll = (blocks: readonly Block[]): number => blocks.reduce((sum, each) => sum + sizeOf(each), 0)
 
-/** Copies a payload from its byte `from` on into a buffer, as far as it fits. Returns the number of bytes copied. */
+/**
+ * Copies a payload, starting at byte offset `from`, into a buffer until the payload ends or the buffer is full. Returns
+ * the number of bytes copied.
+ */
 export const copyContent = (content: string | Piece, target: Buffer, at: number, from = 0): number => {
   if (content.length === 0) return 0
   if (typeof content === 'string') return target.write(content.slice(from), at, 'latin1')
   return content.bytes.copy(target, at, content.at + from, content.at + content.length)
 }
 
-/** Copies the payloads of these blocks side by side into a new buffer. */
+/** Concatenates the payloads of these blocks into a new buffer. */
 export const joinContent = (blocks: readonly Block[]): Buffer => {
   const content = Buffer.allocUnsafe(blocks.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0))
   let at = 0
@@ -46,7 +53,7 @@ export const joinContent = (blocks: readonly Block[]): Buffer => {
 const isJoinable = ({ head, tail, lastValue }: NewMessage): boolean =>
   head === '' && tail.length <= joinedBytesMax && !lastValue
 
-/** True if two neighbours in one request differ only in their channel and payload. */
+/** True if two consecutive messages of one request differ only in their channel and payload. */
 const areAlike = (previous: NewMessage, message: NewMessage): boolean =>
   isJoinable(previous) &&
   isJoinable(message) &&
@@ -64,7 +71,10 @@ const toBlock = (messages: readonly NewMessage[]): Block => {
   return { ...first, tail: new Piece(content, 0, content.length), columns }
 }
 
-/** Joins the messages of one request into as few blocks as possible. Only a block of one may exceed `bytesMax`. */
+/**
+ * Joins the messages of one request into as few blocks as possible. Only a block with a single message may exceed
+ * `bytesMax`.
+ */
 export const joinMessages = (messages: readonly NewMessage[], bytesMax: number): Block[] => {
   const blocks: Block[] = []
   let from = 0
@@ -80,7 +90,7 @@ export const joinMessages = (messages: readonly NewMessage[], bytesMax: number):
   return blocks
 }
 
-/** Returns the messages of these blocks as blocks of one. Their payloads are not copied. */
+/** Splits these blocks into single-message blocks. The payloads are not copied. */
 export const splitAll = <Kind extends Block>(blocks: readonly Kind[]): readonly Kind[] =>
   blocks.some(({ columns }) => columns) ? blocks.flatMap(splitBlock) : blocks
 
@@ -106,8 +116,8 @@ export const blocksAfter = (blocks: readonly StampedBlock[], seq: number): reado
 }
 
 /**
- * V8 replicas a substring that is shorter than this. A longer substring is a view, which keeps the whole original
- * string in memory.
+ * V8 copies a substring that is shorter than this. A longer substring is a view, which keeps the whole original string
+ * in memory.
  */
 const pieceLength = 13
 
@@ -129,6 +139,9 @@ export const detachBlock = <Kind extends Block>(block: Kind): Owned<Kind> => {
   return { ...block, head: detachBytes(head), tail: typeof tail === 'string' ? detachBytes(tail) : tail.toString() }
 }
 
-/** True if `joinMessages` has given this block a buffer that holds nothing else. A small one lies in a shared pool. */
+/**
+ * True if `joinMessages` has given this block a dedicated buffer. Small buffers are not dedicated, because they are
+ * allocated from a shared pool.
+ */
 export const hasOwnBuffer = ({ columns, tail }: Block): boolean =>
   columns !== undefined && tail instanceof Piece && tail.length === tail.bytes.buffer.byteLength

@@ -1,9 +1,8 @@
 // Maps the sequence numbers of one node's records to their cells, which are their addresses in the record store.
 //
-// The sequence numbers are sparse: a quiet channel keeps an old record while millions of newer ones come and go, and a
-// JetStream log reserves a whole range of numbers for each batch. So the index is a pair of sorted arrays, whose size
-// depends on how many records are stored and not on the range of their numbers. In this file, a "place" is an index
-// into those arrays.
+// The sequence numbers are sparse: a quiet channel retains an old record while millions of newer records come and go,
+// and a JetStream log reserves a whole range of numbers for each batch. So the index is a pair of sorted arrays, whose
+// size depends on how many records are stored and not on the range of their numbers.
 import { missing } from './missing.js'
 
 const leastCapacity = 16
@@ -63,8 +62,8 @@ export class CellIndex {
   compact(): void {
     const capacity = 2 * this.#count + leastCapacity
     const [seqs, cells] = [new Float64Array(capacity), new Int32Array(capacity)]
-    // Usually the oldest records are removed first. The remaining ones then have no holes between them, and are copied
-    // in one piece.
+    // Usually the oldest records are removed first. The remaining records are then contiguous, and can be copied in one
+    // operation.
     let end = this.#end - this.#start === this.#count ? this.#count : 0
     seqs.set(this.#seqs.subarray(this.#start, this.#start + end))
     cells.set(this.#cells.subarray(this.#start, this.#start + end))
@@ -100,8 +99,8 @@ export class CellIndex {
   }
 
   /**
-   * Returns the first array index at or after `from` that holds a record. It updates the skip counts of the empty slots
-   * that it passes, so that the next call jumps over them all at once.
+   * Returns the first array index at or after `from` that holds a record. Also updates the skip counts of the empty
+   * slots that it passes, so that the next call skips all those slots in one jump.
    */
   #skipRemoved(from: number): number {
     const cells = this.#cells

@@ -1,7 +1,7 @@
 // Cursors, which are also the ids of messages: their text format, formatting and parsing. A cursor is a vector clock:
-// for each origin (one run of one node), it holds how many of that origin's records the subscriber has passed. Any node
-// can therefore tell exactly what a subscriber still lacks. Parsing accepts only text that formatting could have
-// produced.
+// for each origin (one incarnation of a node), it holds how many of that origin's records the subscriber has passed.
+// Any node can therefore tell exactly which messages a subscriber still needs. Parsing accepts only text that
+// formatting could have produced.
 
 import { missing } from './missing.js'
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
@@ -23,14 +23,15 @@ export interface Cursor extends Position {
    */
   readonly reported?: Position
   /**
-   * Of the last values with exactly the cursor's Lamport time, only those up to this origin have been passed. In the
-   * text, it follows `reported` as a third position with this one origin.
+   * A tie-breaker for last values whose Lamport time equals the cursor's: the subscriber has read only the values from
+   * origins up to and including this origin. In the cursor's text, this field follows `reported`, as a third position
+   * that has only this origin.
    */
   readonly lastOrigin?: NodeId
   /**
-   * A hash of the floors that lay ahead of a subscriber when it started without a cursor. They cause no gap as long as
-   * they stay the same. See `delivery/gaps.ts`. In the text, the hash shares the part of `lastOrigin`, where it takes
-   * the place of the Lamport time.
+   * A hash of the floors that lay ahead of a subscriber when it started without a cursor. Those floors cause no gap as
+   * long as they stay the same. See `delivery/gaps.ts`. In the cursor's text, the hash is stored in the same part as
+   * `lastOrigin`, in the field for the Lamport time.
    */
   readonly floorsHash?: number
 }
@@ -59,7 +60,7 @@ const none: readonly NodeId[] = []
 const scratch = Buffer.allocUnsafeSlow(2 ** 17)
 const digits = Buffer.from(alphabet)
 
-/** Writes a number in base 64 without leading zeros, and returns where it ends. */
+/** Writes a number in base 64 without leading zeros, and returns the offset after its last digit. */
 const writeNumber = (number: number, from: number): number => {
   // Bit operations work on 32 bits, so the number is split in two.
   const high = Math.floor(number / 2 ** 24)
@@ -104,7 +105,7 @@ const format = (
   return scratch.toString('latin1', 0, writeChecksum(0, at))
 }
 
-/** Appends the checksum to the cursor between these offsets, and returns where it ends. */
+/** Appends a checksum to the cursor that lies between these two offsets, and returns the offset after the checksum. */
 const writeChecksum = (from: number, end: number): number => {
   let hash = emptyHash
   for (let i = from; i < end; i++) hash = Math.imul(hash ^ (scratch[i] ?? missing()), prime)
@@ -133,8 +134,8 @@ export const formatId = (entry: Entry): string => {
 }
 
 /**
- * Returns the ids of a committed run. Neighbours differ only in the last digits of their time and sequence number, so an
- * id is copied from the one before it, unless one of those digits overflows.
+ * Returns the ids of a run of committed messages. Consecutive ids differ only in the last digits of their Lamport time
+ * and sequence number, so each id is derived from the previous id, unless one of those digits overflows.
  */
 export const formatIds = (run: Run): string[] => {
   const { origin, seq, time, positionSource } = run[0]
@@ -190,7 +191,7 @@ export const idBefore = (entry: Entry, distance: number): string => {
 const tilde = 0x7e
 const nought = alphabet.charCodeAt(0)
 
-/** Reads the numbers of a cursor. */
+/** Parses the base-64 numbers in a cursor's text. */
 class CursorParser {
   at = version.length
 
@@ -226,7 +227,10 @@ const originAt = (text: string, from: number, expected: NodeId | undefined): Nod
 
 const reportedMark = '..'
 
-/** Appends the optional parts of a `Cursor` to its text. Without `reported`, the other two parts are left out. */
+/**
+ * Appends the optional parts of a `Cursor` to its text. If `reported` is undefined, `lastOrigin` and `floorsHash` are
+ * omitted too.
+ */
 export const withReported = (cursor: string, reported?: Position, lastOrigin?: NodeId, floorsHash = 0): string => {
   if (!reported) return cursor
   const text = cursor + reportedMark + formatPosition(reported)

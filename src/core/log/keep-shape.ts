@@ -6,5 +6,8 @@
 
 const kept: object[] = []
 
-/** Keeps these instances, and so the shapes of their classes, for the life of the process. */
+/**
+ * Keeps these instances alive for the lifetime of the process, so that V8 does not discard the shapes (hidden classes)
+ * of their classes.
+ */
 export const keepShapes = (...instances: object[]): void => void kept.push(...instances)

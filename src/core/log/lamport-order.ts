@@ -1,4 +1,4 @@
-// The total order of all records, and the logical clock from which it follows (Lamport, 1978).
+// The total order of all records, and the logical clock that defines this order (Lamport, 1978).
 import type { OrderPosition } from './record.js'
 import type { Entry } from './record-store.js'
 
@@ -23,13 +23,18 @@ export const earliestOf = (heads: readonly (Entry | undefined)[]): Entry | undef
 
 export const byOrder = (a: Entry, b: Entry): number => (precedes(a, b) ? -1 : a.is(b) ? 0 : 1)
 
-/** Returns where subscribers see a record in the order. A copy of a last value stands where its original stood. */
+/**
+ * Returns the position in the total order at which subscribers see a record. A copy of a last value has the position of
+ * its original.
+ */
 export const orderPositionOf = (entry: Entry): OrderPosition => entry.lastValue?.original ?? entry
 
 export const compareOrderPositions = (a: OrderPosition, b: OrderPosition): number =>
   a.time - b.time || Number(a.origin.id > b.origin.id) - Number(a.origin.id < b.origin.id)
 
-/** Sorts records as subscribers see them. Copies of the same value follow each other in the order of the log. */
+/**
+ * Compares records by the order in which subscribers see them. Copies of the same last value are sorted in log order.
+ */
 export const byOrderPosition = (a: Entry, b: Entry): number =>
   compareOrderPositions(orderPositionOf(a), orderPositionOf(b)) || byOrder(a, b)
 
@@ -70,12 +75,15 @@ export class Lamport {
     return nowMs + this.#offsetMs
   }
 
-  /** Returns the current Lamport time without advancing it. No later record of this node gets an earlier time. */
+  /**
+   * Returns the current Lamport time without advancing the clock. All future records of this node get at least this
+   * time.
+   */
   at(nowMs: number): number {
     return Math.max(this.#time, Math.floor(this.clockMs(nowMs)) * ticksPerMs)
   }
 
-  /** Takes `count` consecutive Lamport times for new records, and returns the first. */
+  /** Allocates `count` consecutive Lamport times for new records, and returns the first of these times. */
   stamp(nowMs: number, count = 1): number {
     const first = Math.max(this.#time + 1, Math.floor(this.clockMs(nowMs)) * ticksPerMs)
     this.#time = first + count - 1

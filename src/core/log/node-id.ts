@@ -1,8 +1,9 @@
-// Creates and parses the ids that name a source of messages (an "origin"): one run of a node, or one JetStream stream.
+// Creates and parses the ids that name a source of messages (an "origin"): one incarnation of a node, or one JetStream
+// stream.
 
 /**
- * Identifies one run of a node, from start to exit: 8 characters for its start time and 6 random characters. Older ids
- * sort first as strings.
+ * Identifies one incarnation of a node, from start to exit: 8 characters for its start time and 6 random characters.
+ * Older ids sort first as strings.
  */
 export type NodeId = string & { readonly __node: unique symbol }
 
@@ -21,8 +22,8 @@ const digits = (number: number, width: number): string => {
 }
 
 /**
- * Creates the id for a new run of a node, from the wall-clock time in milliseconds and a source of random numbers in
- * [0, 1).
+ * Creates the id for a new incarnation of a node, from the wall-clock time in milliseconds and a source of random
+ * numbers in [0, 1).
  */
 export const makeNodeId = (wallMs: number, random: () => number): NodeId =>
   (digits(wallMs, 8) + digits(Math.floor(random() * 2 ** 36), 6)) as NodeId

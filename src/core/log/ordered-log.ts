@@ -26,7 +26,9 @@ export class OrderedLog {
    * for an older cursor has the reason `data_lost`.
    */
   lossHorizon = 0
-  /** Returns the time of the cluster's clock in milliseconds, or 0 while this node cannot trust its copy of it. */
+  /**
+   * Returns the time of the cluster's clock in milliseconds, or 0 while this node's copy of that clock is not reliable.
+   */
   clockMs = (): number => 0
   readonly records = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
@@ -130,7 +132,10 @@ export class OrderedLog {
     return entry.time > this.lastTime || (entry.time === this.lastTime && entry.origin.id > this.lastOrigin)
   }
 
-  /** Makes a run the next in the order. Its records get their position from this log, unless one is given. */
+  /**
+   * Commits a run of records as the next records in the total order. Unless `position` is given, their position is
+   * computed from this log.
+   */
   commit(run: Run, position?: PositionSource): void {
     this.advance(lastOf(run))
     const positionSource = position ?? this.positionSourceOf(lastOf(run))
@@ -145,8 +150,8 @@ export class OrderedLog {
   }
 
   /**
-   * Marks all records of an origin up to `seq` as committed, including those that another node evicted before this one
-   * could copy them.
+   * Marks all records of an origin up to `seq` as committed, including records that another node evicted before this
+   * node could copy them.
    */
   advanceTo(origin: OriginLog, seq: number): void {
     if (seq <= origin.committed) return
@@ -168,8 +173,8 @@ export class OrderedLog {
   }
 
   /**
-   * Returns the position for a record that is committed out of order, after a network split. For each origin node, the
-   * position names the last committed record that does not sort after `entry`.
+   * Returns the position for a record that is committed out of order, after a network partition. For each origin node,
+   * the position names the last committed record that does not sort after `entry`.
    */
   cut(entry: Entry): Position {
     const seqs = this.origins.map((origin) =>

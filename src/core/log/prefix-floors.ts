@@ -1,25 +1,28 @@
-// Remembers, in constant space, what the channels that were removed for lack of memory had evicted from one log.
+// Preserves, in constant space, the floors for one log of the channels that were removed early to free memory.
 //
 // The floors of channels with similar names are merged into one floor for their common prefix, as a router aggregates
 // routes. So a flood of channels `job:…` causes false gaps only for old cursors on other channels `job:…`, and not for
-// the rest of its tenant or for other tenants.
+// the rest of the tenant or for other tenants.
 import { missing } from './missing.js'
 
-/** The number of prefixes for one log. Beyond it, the two prefixes that have most in common are merged. */
+/** The maximum number of prefixes for one log. Above this limit, the two most similar prefixes are merged. */
 export const prefixFloorsMax = 32
 
 /** A prefix begins with the tenant, followed by a null character. */
 const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
 
 export class PrefixFloors {
-  /** Sorted by prefix. `common` is the number of characters that a prefix shares with the one before it. */
+  /**
+   * The floors, sorted by prefix. `common` is the number of leading characters that a prefix shares with the previous
+   * prefix.
+   */
   #floors: { prefix: string; seq: number; common: number }[] = []
   /** The highest sequence number that any removed channel had evicted. */
   highest = 0
 
   /**
-   * Takes over the floor `seq` of a channel. Floors up to `evictedUpTo`, the log's floor for all channels, are no longer
-   * needed, and make space.
+   * Adds the floor `seq` of a channel that is being removed. Floors up to `evictedUpTo`, the log's floor for all
+   * channels, are redundant and are dropped to make space.
    */
   add(tenant: string, name: string, seq: number, evictedUpTo: number): void {
     const prefix = keyOf(tenant, name)
@@ -48,7 +51,7 @@ export class PrefixFloors {
 
   /**
    * Returns the sequence number up to which the channel `name` may have evicted messages. If `isPrefix` is true, the
-   * answer covers all channels whose names begin with `name`.
+   * result covers all channels whose names begin with `name`.
    */
   of(tenant: string, name: string, isPrefix: boolean): number {
     const key = keyOf(tenant, name)

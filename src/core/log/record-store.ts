@@ -2,11 +2,11 @@
 //
 // A slab is a table of 1,024 records, and a cell is the integer address of one row. `RecordStore` allocates cells,
 // `Entry` is a temporary accessor for one cell, and `OriginLog` finds one node's records by sequence number. Payloads
-// are stored in the `Arena`. Logs and channels refer to records by cell, so a node can keep millions of messages
+// are stored in the `Arena`. Logs and channels refer to records by cell, so a node can retain millions of messages
 // without slowing down the garbage collector. A released cell stays readable until the current engine step ends.
 //
-// Records enter and leave a log as blocks. In between, neighbours that still form a block are called a run, and the
-// core orders, claims, sends and evicts a run at once.
+// Records enter and leave a log as blocks. While they are stored, consecutive records that still form a block are
+// called a run. The core orders, deduplicates, sends and evicts the records of a run together.
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { countOf, recordOverhead } from './block.js'
 import { CellIndex } from './cell-index.js'
@@ -29,7 +29,10 @@ import {
 /** The maximum number of empty slabs (record tables) that are kept for reuse. */
 const spareMost = 4
 
-/** The first contents of a slab's columns. Copying them is several times faster than filling new ones. */
+/**
+ * Templates for the initial contents of a slab's columns. Copying a template is several times faster than filling a new
+ * array.
+ */
 const emptyColumn = Array.from({ length: slabCells }, () => undefined)
 const allFree = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
 
@@ -43,7 +46,10 @@ export class Slab {
   readonly acceptedAtMs = new Float64Array(slabCells)
   /** The size that each record is charged against the retention limit, in bytes. */
   readonly sizes = new Int32Array(slabCells)
-  /** The region of the `Arena` in which each record's payload lies. `ats` and `lengths` say where within it. */
+  /**
+   * The region of the `Arena` that holds each record's payload. `ats` and `lengths` give the payload's offset and
+   * length within that region.
+   */
   readonly regions = new Int32Array(slabCells).fill(noRegion)
   readonly ats = new Int32Array(slabCells)
   readonly lengths = new Int32Array(slabCells)
@@ -57,7 +63,7 @@ export class Slab {
   /** The time to live of each record in milliseconds, or -1 if it has none. */
   readonly ttls = new Int32Array(slabCells)
   readonly batchRemainders = new Uint16Array(slabCells)
-  /** For each record, 1 if it came in one block with the record before it. */
+  /** For each record, 1 if it arrived in the same block as the previous record. */
   readonly joined = new Uint8Array(slabCells)
   readonly publishers: (string | undefined)[] = emptyColumn.slice()
   /** For each retained record, the cells of its neighbours in the list of its publisher's messages. See `Accounts`. */
@@ -131,7 +137,7 @@ export class RecordStore {
   /** The cells that were released in the current step, and become free when it ends. */
   #gone: number[] = []
   count = 0
-  /** Called with the exception when a bug has made a record lose its payload. */
+  /** Called with the exception when a bug has caused the loss of a record's payload. */
   onFailure: (error: unknown) => void = () => {}
 
   get size(): number {
@@ -166,7 +172,7 @@ export class RecordStore {
     return slab
   }
 
-  /** Releases the cell of a record. It can be reused from the next step on. */
+  /** Releases the cell (storage slot) of a record. The cell can be reused from the next engine step on. */
   release(cell: number): void {
     this.#gone.push(cell)
     this.count--
@@ -205,7 +211,10 @@ const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? miss
 const readPayload = (entry: Entry): string =>
   lengthOf(entry) === 0 ? '' : entry.origin.records.arena.read(entry.slab, entry.index)
 
-/** Stored records that came in one block and still differ only in their channel and payload. See `Entry.continues`. */
+/**
+ * Consecutive stored records that arrived in the same block, and still differ only in their channel and payload. See
+ * `Entry.continues`.
+ */
 export type Run = readonly [Entry, ...Entry[]]
 
 export const lastOf = (run: Run): Entry => run[run.length - 1] as Entry
@@ -363,7 +372,7 @@ export class Entry {
     return this.origin.records.entry(this.slab.newer[this.index] as number)
   }
 
-  /** Makes `newer` the successor of this record in a list of retained messages. */
+  /** Makes `newer` the successor of this record in a linked list of retained messages. */
   linkTo(newer: Entry): void {
     this.slab.newer[this.index] = newer.cell
     newer.slab.older[newer.index] = this.cell
@@ -403,7 +412,10 @@ export class Entry {
     return this.slab.numbers?.[3 * this.index] ?? 0
   }
 
-  /** Also resets `since` and `preceding`, so that the record vouches only for itself. */
+  /**
+   * Setting the producer sequence number also resets `since` and `preceding`, so that as a dedup record, this record
+   * covers only its own sequence number.
+   */
   set number(number: number) {
     if (number > 0) this.slab.numbers ??= new Float64Array(3 * slabCells)
     if (this.slab.numbers) this.slab.numbers[3 * this.index] = number
@@ -445,7 +457,8 @@ export class Entry {
   }
 
   /**
-   * Takes over the results of another node's commit of this record: its log position, and whether it is a duplicate.
+   * Copies the results of another node's commit of this record: the record's log position, and whether it is a
+   * duplicate.
    */
   decide(copy: StampedBlock): void {
     this.positionSource = copy.position
@@ -499,7 +512,10 @@ export class Entry {
     origin.records.onFailure(error)
   }
 
-  /** True if this record came in one block with `previous`, directly after it, and nothing has set them apart since. */
+  /**
+   * True if this record directly followed `previous` in the same block, and the two records can still be handled as one
+   * run.
+   */
   continues({ slab: other, index: at }: Entry): boolean {
     const { slab, index } = this
     return (
@@ -509,17 +525,21 @@ export class Entry {
       slab.acceptedAtMs[index] === other.acceptedAtMs[at] &&
       slab.positionSources[index] === other.positionSources[at] &&
       slab.dedupKeys[index] === other.dedupKeys[at] &&
-      // A committed record with a claim is a holder, which carries its own `since` and `preceding`.
+      // A committed record with a dedup key is a dedup record. It cannot be part of a run, because it has its own
+      // `since` and `preceding`.
       !(slab.dedupKeys[index] && slab.positionSources[index]) &&
       slab.lastValue?.[index] === other.lastValue?.[at] &&
-      // The payloads must still lie side by side in one region.
+      // The two payloads must still be adjacent in the same memory region.
       (slab.regions[index] as number) >= 0 &&
       slab.regions[index] === other.regions[at] &&
       slab.ats[index] === (other.ats[at] as number) + (other.lengths[at] as number)
     )
   }
 
-  /** Returns the run that begins here. It grows while its size stays within `bytesMax` and `accepts` returns true. */
+  /**
+   * Returns the run that begins with this record. Records are added while the run's size stays within `bytesMax` and
+   * `accepts` returns true.
+   */
   runWhile(bytesMax: number, accepts: (next: Entry) => boolean = () => true): Run {
     const run: [Entry, ...Entry[]] = [this]
     for (let last: Entry = this, bytes = this.size; ; ) {
@@ -552,7 +572,10 @@ export class Entry {
     return record
   }
 
-  /** Like `borrow`, but with the age and the position, as a node that catches up needs them. */
+  /**
+   * Returns this record or its run as a block, like `borrow`, but adds the age and the log position, which a node needs
+   * when it catches up.
+   */
   copy(nowMs: number, run?: Run): StampedBlock {
     const copy: Mutable<StampedBlock> = this.borrow(run)
     copy.ageMs = Math.max(0, Math.floor(nowMs - this.acceptedAtMs))
@@ -563,7 +586,10 @@ export class Entry {
   }
 }
 
-/** Finds the existing channels, so that their records share one object instead of each keeping the names. */
+/**
+ * Looks up existing channels, so that all records of a channel can share one object instead of each storing the tenant
+ * and channel names.
+ */
 interface ChannelFinder {
   find(tenant: string, name: string): ChannelRef | undefined
 }
@@ -585,7 +611,7 @@ export class OriginLog {
    * keeping track. A subscriber whose cursor is below the floor is told that it may have missed messages.
    */
   evictedUpTo = 0
-  /** The same kind of floor for groups of channels that were removed early, because memory was scarce. */
+  /** Floors like `evictedUpTo`, but each for a group of channels that were removed early because memory was low. */
   readonly prefixFloors = new PrefixFloors()
   /** The highest sequence number that the floor of any channel has reached. */
   highestFloor = 0
@@ -606,13 +632,13 @@ export class OriginLog {
    * this time.
    */
   touchedMs = 0
-  /** The sequence numbers of the last values that channels keep in this log. */
+  /** The sequence numbers of the records in this log that channels retain as last values. */
   readonly lastValueSeqs = new Set<number>()
   readonly slabsWithSpace: Slab[] = []
   readonly #cells = new CellIndex()
   /** Where `oldest()` starts its search: no record with a smaller sequence number can be evicted from a channel. */
   #oldest = 1
-  /** The same for `oldestRecent()`. */
+  /** The sequence number at which `oldestRecent()` starts its search. */
   #oldestRecent = 1
 
   constructor(
@@ -692,7 +718,8 @@ export class OriginLog {
   }
 
   /**
-   * Advances the end of the log to `seq` without records, because the node that it was copied from had evicted them.
+   * Advances the end of the log to `seq` without adding records, because the source node had evicted those records
+   * before this node could copy them.
    */
   skip(seq: number, time: number, nowMs: number): void {
     this.received = seq
@@ -719,7 +746,7 @@ export class OriginLog {
     this.received = this.committed
   }
 
-  /** Lets a log that holds no records continue after `seq`, which may be lower than its previous end. */
+  /** Resets an empty log so that it continues after `seq`, which may be lower than the log's previous end. */
   restart(seq: number): void {
     if (seq < this.received) this.#cells.compact()
     if (seq !== this.received) this.time = 0

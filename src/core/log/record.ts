@@ -47,8 +47,8 @@ export class Piece {
 }
 
 /**
- * What identifies a retry of a message: an idempotency key, or the id of a producer (a client that numbers its
- * messages). A producer's messages in one request share one such object. See `DedupKeys`.
+ * Identifies a message across retries: an idempotency key, or the id of a producer (a client that numbers its
+ * messages). All of a producer's messages in one request share one such object. See `DedupKeys`.
  */
 export interface DedupKey {
   /** The `sub` of the publisher's token, or the empty string. Each user has its own keys and producers. */
@@ -91,13 +91,13 @@ export interface NewMessage {
   readonly head: string
   readonly tail: string | Piece
   /**
-   * The user of the publisher's token or API key, by which every node knows whose messages fill its memory. Messages
-   * without one count as those of a single publisher.
+   * The user named by the publisher's token or API key, which lets every node attribute its memory usage to publishers.
+   * All messages without a user are attributed to a single publisher.
    */
   readonly publisher?: string
   /** Lets the cluster recognize the message if it is published again. */
   readonly dedupKey?: DedupKey
-  /** The sequence number of this message among those of the producer that `dedupKey` names. */
+  /** The sequence number that the producer (named by `dedupKey`) has assigned to this message. */
   readonly number?: number
   /**
    * JSON properties that subscribers receive beside the message, such as `traceparent`, each preceded by a comma. The
@@ -106,34 +106,37 @@ export interface NewMessage {
   readonly attributes?: string
   /** The time to live in milliseconds. An expired message is skipped, and no gap is reported. */
   readonly ttlMs?: number
-  /** Set for a last value, by the member that accepts it. */
+  /** Set if the message is a last value. The cluster member that accepts the message sets this field. */
   readonly lastValue?: LastValue
 }
 
-/** Where a record stands in the total order, and in the log of its origin. */
+/** The position of a record in the total order, and in the log of its origin. */
 export interface OrderPosition {
   readonly time: number
   readonly origin: { readonly id: NodeId }
   readonly seq: number
 }
 
-/** What makes a record a last value. See `LastValues`. */
+/** The additional fields of a record that is a last value. See `LastValues`. */
 export interface LastValue {
-  /** When the value ends, in integer milliseconds of the cluster's clock. */
+  /** When the last value expires, in integer milliseconds of the cluster's clock. */
   readonly untilMs: number
-  /** Set if the record is a copy that has carried the value out of a dead node's log: where it was first published. */
+  /**
+   * The order position at which the last value was first published. Set only if this record is a copy that moved the
+   * value out of a dead node's log.
+   */
   readonly original?: OrderPosition
 }
 
 /**
  * Consecutive messages that differ only in their channel and payload. The core accepts, stores and sends messages only
- * in this form, and a single message is a block of one. `channel` and `number` are those of the first message, and the
- * producer's numbers count up from there. `tail` holds all payloads side by side.
+ * in this form, and a single message is a block of length one. `channel` and `number` are those of the first message,
+ * and the producer's sequence numbers count up from there. `tail` holds the concatenated payloads.
  */
 export interface Block extends NewMessage {
   /**
-   * The channel and the length of the payload of each message, if there are several. Such a block has no `head`, no
-   * idempotency key and no last value.
+   * The channel and the payload length of each message, if the block has several messages. Such a block has no `head`,
+   * no idempotency key and no last value.
    */
   readonly columns?: { readonly channels: readonly string[]; readonly lengths: readonly number[] }
 }
@@ -158,9 +161,13 @@ export interface StampedBlock extends Block {
   readonly preceding?: number
   /** Set if the first record begins a batch: how many further records belong to that batch. */
   readonly batchRemaining?: number
-  /** In a page, the integer milliseconds since some node accepted the messages. A missing age counts as 0. */
+  /**
+   * Used in catch-up pages: the integer milliseconds since some node accepted the messages. A missing age counts as 0.
+   */
   readonly ageMs?: number
-  /** In a page, present if the sender has committed the records. */
+  /**
+   * The log position of the records. Present only in a catch-up page, and only if the sender has committed the records.
+   */
   readonly position?: PositionSource
 }
 

@@ -22,7 +22,7 @@ const renewedBelow = 0.75
 export const recoveryMs = 1500
 
 /**
- * One user's session to one presence room, with the subscribers that the session has on this node. This node renews the
+ * One user's presence session in one room, with the subscribers that the session has on this node. This node renews the
  * session's lease.
  */
 interface LocalSession extends Writer {
@@ -43,9 +43,9 @@ interface LocalSession extends Writer {
 }
 
 /**
- * The leases that this node renews. A lease is a message with a time to live, on a channel of its own. It belongs to a
- * session and not to a node or connection, so it needs no cleanup after a crash, and follows its client to another
- * node. If several nodes write it, the last write in the total order counts.
+ * The presence leases that this node renews. A lease is a message with a time to live, on a channel of its own. It
+ * belongs to a presence session and not to a node or connection, so it needs no cleanup after a crash, and follows its
+ * client to another node. If several nodes write the same lease, the last write in the total order wins.
  */
 export class Leases {
   readonly #localSessions = new Map<string, LocalSession>()
@@ -76,8 +76,8 @@ export class Leases {
   }
 
   /**
-   * True if a leave has ended the session of this lease. Leaving is final, even if a renewal of the lease is ordered
-   * after it.
+   * True if the user has explicitly left the presence session of this lease. Leaving is final, even if a renewal of the
+   * lease is ordered after the leave.
    */
   hasLeft({ tenant, name }: Pick<Channel, 'tenant' | 'name'>): boolean {
     return (this.find(tenant, siblingName(name, 'left'))?.ring.length ?? 0) > 0
@@ -118,7 +118,7 @@ export class Leases {
     }).length
   }
 
-  /** Records that a subscriber is now a member of the rooms in its poll, and of no others. */
+  /** Records that a subscriber is now a member of exactly the rooms that its poll names. */
   hold({ subscriber, tenant, memberships = [] }: Poll): void {
     this.release(subscriber, true)
     if (memberships.length === 0) return
@@ -179,8 +179,8 @@ export class Leases {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
     const { tenant, name, subscribers } = localSession
     const news = localSession.news === 'shortened' && localSession.hasFailed ? 'closed' : localSession.news
-    // Remove the subscribers whose polls have been answered. Unlike a disconnect, an answered poll causes no `cancel`
-    // input that would remove it.
+    // Remove the subscribers whose polls have received a response. Unlike a disconnect, a completed poll causes no
+    // `cancel` input that would remove the subscriber.
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
@@ -190,9 +190,9 @@ export class Leases {
     if (this.mayBeOutdated(nowMs)) {
       if (subscribers.size === 0) this.#localSessions.delete(localSession.key)
     } else if (this.hasLeft(localSession)) {
-      // A leave has ended the session, although a proxy may still hold its connection open. Overwrite its lease with
-      // one that expires immediately. After a network split, the old lease could otherwise outlast the record that says
-      // the session has ended.
+      // The user has left the presence session, although a proxy may still hold its connection open. Overwrite the
+      // session's lease with a lease that expires immediately. After a network partition, the old lease could otherwise
+      // outlast the record that says the session has ended.
       if (leftMs > 0) write(1)
       this.#localSessions.delete(localSession.key)
     } else if (subscribers.size > 0 || news === 'asked') {

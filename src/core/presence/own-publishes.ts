@@ -10,7 +10,7 @@ const bytesMax = 2 ** 18
 
 interface OwnBatch {
   readonly messages: NewMessage[]
-  /** The leases or rooms whose messages are in this batch, and that wait for its outcome. */
+  /** The leases or rooms that have a message in this batch, and are waiting for the outcome of its publish. */
   readonly writers: Writer[]
   bytes: number
 }

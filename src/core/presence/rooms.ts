@@ -1,6 +1,6 @@
 // Turns presence leases into the member lists that subscribers receive. `Engine` reports every change of a lease, and
-// calls `announce` several times a second. All nodes track the rooms, but only one of them, the announcer, publishes
-// lists. A member with a running lease is always listed, and no series of faults can keep a member listed for ever.
+// calls `announce` several times a second. All nodes track the rooms, but only one node, the announcer, publishes
+// lists. A member with an unexpired lease is always listed, and no series of faults can keep a member listed forever.
 import type { Channel } from '../channels/channel.js'
 import { isLeaseTenant, publicTenantOf, siblingName, splitPresenceName } from '../channels/names.js'
 import type { Entry } from '../log/record-store.js'
@@ -17,22 +17,30 @@ const listPauseMs = 1000
  * that tab's lease may still be in transit.
  */
 const handoverMs = 400
-/** The most leases and listed members that one step examines. The remaining rooms wait for the next step. */
+/**
+ * The maximum number of leases and listed members that one step examines. The remaining rooms wait for the next step.
+ */
 const checkedMax = 20_000
 /**
- * A list whose members take more bytes than this gives only their count, because NATS refuses a message above 1 MiB by
- * default.
+ * If the members in a list would take more bytes than this, the list contains only their count, because NATS refuses a
+ * message above 1 MiB by default.
  */
 export const listBytesMax = 750_000
 
 const never = Number.NEGATIVE_INFINITY
 
-/** One room: the channel of its member list, and the channels of its members' leases, leaves and states. */
+/**
+ * The state of one presence room: the channel for its member list, and the channels for its members' leases, leave
+ * records and presence states.
+ */
 interface RoomState extends Writer {
   readonly tenant: string
   readonly name: string
   list: Channel | undefined
-  /** The room's channels in the lease tenant, each with its lease's content if that was valid at the last check. */
+  /**
+   * The room's channels in the internal presence tenant. Each channel maps to the content of its lease, if that lease
+   * was valid at the last check.
+   */
   readonly records: Map<Channel, string | undefined>
   /** The earliest time at which the room's published list may be out of date, so that the room must be checked. */
   dueMs: number
@@ -47,9 +55,9 @@ interface RoomList {
   readonly members: ReadonlyMap<string, { readonly info?: unknown }> | undefined
 }
 
-/** What the records of a room say about its users, by their ids. */
+/** A summary of the presence records of one room, indexed by user id. */
 class Census {
-  /** One unexpired lease of each user who has any. */
+  /** For each user with at least one unexpired lease, one of those leases. */
   readonly leases = new Map<string, Entry>()
   /** The time until which each user counts as present. */
   readonly ends = new Map<string, number>()
@@ -68,8 +76,8 @@ interface Outage {
 
 /**
  * Tracks all presence rooms. One node, the announcer, publishes a room's member list whenever the room's unexpired
- * leases no longer match the last list. Each list is complete and so corrects any earlier mistake, which is why a new
- * announcer needs no state from the previous one.
+ * leases no longer match the last list. Each list is complete and so corrects any earlier error, which is why a new
+ * announcer needs no state from the previous announcer.
  */
 export class Rooms {
   readonly #rooms = new Map<string, RoomState>()
@@ -86,7 +94,10 @@ export class Rooms {
     private readonly options: CoreOptions,
     private readonly results: Pick<Results, 'contain'>,
     private readonly leases: Pick<Leases, 'hasLeft'>,
-    /** True if this node is the announcer of this tenant. Only JetStream has one for each tenant. */
+    /**
+     * True if this node is the announcer, the node that publishes member lists, for this tenant. Only on JetStream does
+     * each tenant have its own announcer.
+     */
     private readonly announces: (tenant: string) => boolean,
   ) {}
 
@@ -173,8 +184,8 @@ export class Rooms {
   }
 
   /**
-   * Marks the member lists of all rooms to be published again. This is needed after a network split, when subscribers
-   * have only their own side's list: the other side's lists arrive out of order, and are not delivered.
+   * Marks the member lists of all rooms to be published again. This is needed after a network partition, when
+   * subscribers have only their own side's list: the other side's lists arrive out of order, and are not delivered.
    */
   #repeatAll(nowMs: number): void {
     for (const room of this.#rooms.values()) {
@@ -217,7 +228,8 @@ export class Rooms {
    * this node may have missed during an outage. In that case the room is checked again when the extension ends.
    */
   #spares(room: RoomState, knownEndMs: number | undefined, nowMs: number): boolean {
-    // Expired leases are kept for one presence timeout, so a lease that is gone has ended at least that long ago.
+    // Expired leases are retained for one presence timeout, so a lease that is no longer stored expired at least that
+    // long ago.
     const endMs = knownEndMs ?? nowMs - this.options.presenceTimeoutMs - recoveryMs
     const outage = this.#outages.find(({ fromMs, untilMs }) => fromMs <= endMs && nowMs < untilMs)
     if (outage) room.dueMs = Math.min(room.dueMs, outage.untilMs)
@@ -271,12 +283,13 @@ export class Rooms {
   }
 }
 
-/** Returns the number of a room's members, and the ids of those who may be named. */
+/** Returns the number of a room's members, and the ids of the members that the next list may include. */
 const chooseMembers = ({ leases, ends }: Census, before: RoomList, isPresent: (id: string) => boolean) => {
   const spared = [...(before.members ?? ends).keys()].filter((id) => !leases.has(id) && isPresent(id))
   const count = leases.size + spared.length
   if (before.members) return { count, ids: [...leases.keys(), ...spared] }
-  // A list without ids does not say whether it included the users with expired leases, so they cannot raise the count.
+  // The previous list had only a count, so it is unknown whether it included the users with expired leases. Do not let
+  // those users raise the count.
   return { count: Math.min(count, Math.max(before.count, leases.size)), ids: [...leases.keys()] }
 }
 
@@ -291,7 +304,10 @@ const formatMembers = (ids: readonly string[], { leases, states }: Census, befor
   return members.length <= listBytesMax ? `[${members}]` : undefined
 }
 
-/** Returns the end of a list's JSON, which names the members that have joined and left since the previous list. */
+/**
+ * Returns the last part of a member list's JSON, which names the members that have joined and left since the previous
+ * list.
+ */
 const formatChanges = (ids: readonly string[], { members: earlier = new Map() }: RoomList): string => {
   const present = new Set(ids)
   const joined = stringify(ids.filter((id) => !earlier.has(id)))

@@ -9,7 +9,7 @@ import type { Entry } from '../log/record-store.js'
 export interface PresenceState {
   /** The version of the update that set this state. See `computeVersion`. */
   readonly version: number
-  /** A JSON object. It is empty once the member has left. */
+  /** The presence state as a JSON object, or the empty string once the member has left. */
   readonly text: string
   readonly record: Entry
 }
