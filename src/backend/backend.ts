@@ -13,7 +13,7 @@ import type { Tls } from '../runtime/tls.js'
 export interface Self {
   id: NodeId
   name: string
-  /** The `host:port` at which other nodes dial this one. It is empty on JetStream. */
+  /** The `host:port` at which other nodes dial this node. It is empty with the JetStream backend. */
   address: string
   /**
    * True if this node is an observer: it copies messages from other nodes and serves clients, but is not a cluster
@@ -22,7 +22,10 @@ export interface Self {
   readonly observes?: boolean
 }
 
-/** The credentials with which a node logs in to NATS, and the CA that it trusts there. Unused fields are empty. */
+/**
+ * The credentials with which a node logs in to NATS, and the CA that must have signed the NATS servers' certificates.
+ * Unused fields are empty.
+ */
 export interface NatsLogin {
   /** The server URLs of `--jetstream`, which may contain a user name and a password. */
   readonly servers: string
@@ -43,7 +46,7 @@ export interface BackendOptions {
   readonly natsLogin?: NatsLogin | undefined
   step(input: Input): void
   report(report: Report): void
-  /** Takes an operator's question, or a reply to one, from a neighbour. */
+  /** Called when a peer has sent a survey message: an operator's query, or a reply to such a query. */
   surveyed?(from: NodeId, survey: Survey): void
 }
 
@@ -77,7 +80,7 @@ export interface Backend {
    * publishers are handled elsewhere.
    */
   carryOut(effect: Effect): void
-  /** Sends a reply to the neighbour `to`, or a question to all neighbours. It may get lost. */
+  /** Sends a survey reply to the peer `to`, or a survey query to all peers. Delivery is not guaranteed. */
   survey(survey: Survey, to?: NodeId): void
   close(): Promise<void>
 }

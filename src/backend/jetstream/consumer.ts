@@ -8,13 +8,14 @@ import { formatStreamName, streamFrom, type TenantResult } from './streams.js'
 
 /** The metadata of a delivered message, which JetStream encodes in the message's reply subject. */
 export interface Delivered extends Omit<Delivery, 'batch'> {
-  /** How many messages in the stream are still waiting to be delivered after this one. */
+  /** The number of later messages in the stream that NATS has not delivered yet. */
   readonly pending: number
 }
 
 /**
- * The number of words in a reply subject,
- * `$JS.ACK.<stream>.<consumer>.<times>.<seq>.<delivery>.<nanoseconds>.<pending>`. Newer servers add words at both ends.
+ * The minimum number of tokens in a reply subject,
+ * `$JS.ACK.<stream>.<consumer>.<times>.<seq>.<delivery>.<nanoseconds>.<pending>`. Newer NATS servers add tokens at both
+ * ends.
  */
 const wordsMin = 9
 const wordsOfNewServers = 12
@@ -39,7 +40,7 @@ interface ConsumerOptions extends NatsAccess, Extract<LogRequest, { type: 'read'
   report(event: TenantResult): void
 }
 
-/** Returns the start position in the form that NATS expects. */
+/** Converts the position at which to start reading a stream into NATS consumer settings. */
 export const createStartConfig = (from: StreamStart): Partial<ConsumerConfig> =>
   typeof from === 'number'
     ? { deliver_policy: 'by_start_sequence', opt_start_seq: Math.max(1, from) }
@@ -54,7 +55,7 @@ export class StreamConsumer {
   readonly #options: ConsumerOptions
   readonly #stream: string
   readonly #subscription: Subscription
-  /** The messages that the core has not been given yet. */
+  /** The messages that have arrived from NATS but have not been passed to the core yet. */
   readonly #collected: Delivery[] = []
   #isReleased = false
   #name = ''
@@ -99,7 +100,7 @@ export class StreamConsumer {
     return { type: 'reading', epoch, stream, from: delivered.stream_seq + 1, pending, serverMs: Date.parse(created) }
   }
 
-  /** Gives the core the messages that have been collected, and stops holding further ones back. */
+  /** Passes the buffered messages to the core, and stops holding back later messages. */
   #release(): void {
     const { epoch, report } = this.#options
     const messages = this.#collected.splice(0)

@@ -29,12 +29,12 @@ import {
 import { fetchPage } from './pages.js'
 import { formatAnnouncementSubject, formatSurveySubject, openStream, store, type TenantResult } from './streams.js'
 
-/** Pause before the next attempt if the first connection fails. */
+/** The delay before the next attempt if the initial connection to NATS fails. */
 const retryMs = 1000
 /** How long a stopping node waits for the NATS server to receive the announcement that the node is leaving. */
 const flushMs = 300
 
-/** A request that the core expects a result for. */
+/** A request from the core to NATS for which the core expects a result. */
 type Question = Exclude<LogRequest, { type: 'announce' | 'close' }>
 
 interface JetStreamDependencies extends BackendOptions {
@@ -54,7 +54,7 @@ class JetStreamBackend implements Backend {
   readonly #consumers = new Map<string, StreamConsumer>()
   #secrets: NatsSecrets
   #connection: NatsConnection | undefined
-  /** Undefined while there is no working connection. */
+  /** The NATS connection and its API clients. Undefined while this node is not connected. */
   #access: NatsAccess | undefined
   #closed = false
   #timer: NodeJS.Timeout | undefined
@@ -89,7 +89,10 @@ class JetStreamBackend implements Backend {
     else void this.#answer(request)
   }
 
-  /** Passes on no question of another node, because NATS has already delivered it to all. */
+  /**
+   * Publishes a survey reply, or a survey query that this node has started. Queries from other nodes are not forwarded,
+   * because NATS has already delivered them to every node.
+   */
   survey(survey: Survey, to?: NodeId): void {
     if (to || survey.asker === this.#dependencies.self.id)
       this.#publish(formatSurveySubject(this.#prefix, to), encode(survey))
@@ -201,7 +204,10 @@ class JetStreamBackend implements Backend {
     report(result)
   }
 
-  /** Resolves with the result of a request. A read goes on afterwards, and passes its further events to `report`. */
+  /**
+   * Runs a request against NATS and resolves with its result. A `read` request continues afterwards, and passes its
+   * later events to `report`.
+   */
   async #run(access: NatsAccess, request: Question, report: (event: TenantResult) => void): Promise<TenantResult> {
     const { options } = this.#dependencies
     const prefix = this.#prefix

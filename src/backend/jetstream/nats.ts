@@ -17,14 +17,14 @@ export interface NatsAccess {
   readonly manager: JetStream.JetStreamManager
 }
 
-/** JetStream counts times in nanoseconds. */
+/** The JetStream API expresses times in nanoseconds. */
 export const nanosPerMs = 1_000_000
-/** Time limit for a request to the API of JetStream. */
+/** The timeout for a request to the JetStream API. */
 export const requestMs = 3000
 
 const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
 
-/** Loads the packages. Tests pass their own `load`. */
+/** Imports the optional NATS packages. Tests pass their own `load` function. */
 export const loadNats = async (
   load = (name: string): Promise<unknown> => import(/* webpackIgnore: true */ name),
 ): Promise<Nats> => {
@@ -88,7 +88,7 @@ export const connectionOptions = (
   nats: Nats,
   secrets: () => NatsSecrets,
 ): NodeConnectionOptions => {
-  // The node presents its own certificate to NATS servers that ask for one.
+  // The node presents its own certificate to NATS servers that request a client certificate.
   const tls = {
     get ca() {
       return secrets().natsLogin?.ca ?? ''
@@ -107,7 +107,7 @@ export const connectionOptions = (
     reconnectTimeWait: 250,
     reconnectJitter: 100,
     timeout: 3000,
-    // A connection without a response to two pings counts as lost.
+    // The NATS connection is considered lost after two unanswered pings.
     pingInterval: 2000,
     maxPingOut: 2,
     ...((jetstreamTlsCa !== '' || jetstream.includes('tls://')) && { tls }),

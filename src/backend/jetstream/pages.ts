@@ -20,8 +20,8 @@ export const pageLimits = {
   /** The maximum number of stream messages in one scanned page. */
   scanned: 1000,
   /**
-   * The most channels for which messages are looked up one by one. For a subscriber with more channels the stream is
-   * scanned instead, because each page would need at least one lookup per channel.
+   * The maximum number of channels for which messages are looked up individually. For a subscriber with more channels
+   * the stream is scanned instead, because each page would need at least one lookup per channel.
    */
   channels: 64,
   /**
@@ -65,7 +65,7 @@ const lookUp = async (
   const name = formatStreamName(prefix, tenant)
   const before = await manager.streams.info(name)
   const known = streamFrom(before)
-  // Fall back to a scan if messages were deleted by hand, or if a new stream leader has not caught up yet. Lookups
+  // Fall back to a scan if messages were deleted manually, or if a new stream leader has not caught up yet. Lookups
   // would silently skip such missing messages.
   if (deletedUpTo(known) >= known.first || known.last < until) return undefined
   const start = Math.max(from, known.first)
@@ -135,8 +135,8 @@ const scan = async (options: PageOptions): Promise<StreamPage> => {
 
 /**
  * Builds a page from scanned messages. The page ends at the first hole that a deleted message has left in the sequence
- * numbers. Throws if the scan is empty because a NATS replica is lagging, or the messages would seem to have been
- * deleted.
+ * numbers. Throws if the scan is empty because a NATS replica is lagging; otherwise the messages would appear to have
+ * been deleted.
  */
 export const toPage = (
   scanned: readonly StreamMessage[],

@@ -14,7 +14,9 @@ import { type JetStreamOptions, type NatsAccess, nanosPerMs, requestMs } from '.
  * underscore.
  */
 const plain = /^[A-Za-z0-9-][A-Za-z0-9_-]{0,63}$/
-/** Maximum length of an encoded name. NATS uses it as a directory name, which may have 255 bytes. */
+/**
+ * The maximum length of an encoded name. NATS uses the stream name as a directory name, which is limited to 255 bytes.
+ */
 const encodedMax = 160
 
 const encodeToken = (name: string): string => {
@@ -48,16 +50,19 @@ const channelOf = ({ messages }: StreamBatch): string | undefined => {
 /** Returns the subject on which nodes announce themselves. */
 export const formatAnnouncementSubject = (prefix: string): string => `${prefix}.nodes`
 
-/** Returns the subject of operators' questions, or that of the replies to the node `to`. */
+/** Returns the NATS subject for survey queries, or the subject for survey replies to the node `to`. */
 export const formatSurveySubject = (prefix: string, to = 'all'): string => `${prefix}.survey.${encodeToken(to)}`
 
-/** Returns the id of a stream. It includes the creation time, so a replaced stream has another id. */
+/**
+ * Returns the id of a stream. The id includes the creation time, so a stream that was deleted and recreated has a
+ * different id.
+ */
 const createStreamId = (name: string, created: string): NodeId => {
   const digest = createHash('sha256').update(`${name}\n${created}`).digest()
   return makeStreamId(Date.parse(created), digest.readUIntBE(0, 6) % 2 ** 36)
 }
 
-/** How often the request for a stream is repeated while the stream has no leader. */
+/** The interval at which a request for a stream's info is repeated while the stream has no leader. */
 const repeatMs = 200
 
 /**
@@ -111,8 +116,9 @@ const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_repli
 const leaseShare = 1 / 8
 
 /**
- * Creates a stream, and then fetches its info from the stream's leader. The response to the creation is not used: if
- * several nodes create the stream at once, it may have the wrong creation time, which would give a wrong stream id.
+ * Creates a stream, and then fetches its info from the stream's leader. The response to the create request is not used:
+ * if several nodes create the stream concurrently, that response may have the wrong creation time, which would give a
+ * wrong stream id.
  */
 const create = async (access: NatsAccess, options: JetStreamOptions, tenant: string): Promise<StreamInfo> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
@@ -162,9 +168,9 @@ export type TenantResult = WithoutTenant<TenantEvent>
  * How long the node waits for JetStream to acknowledge a stored message. After that, the core sends the message again.
  */
 const confirmMs = 2000
-/** Bytes of the header with the message id, which NATS counts as part of the message. */
+/** The bytes reserved for the message id header, which NATS counts towards the size of the message. */
 const headerBytes = 128
-/** Error code of JetStream: the message exceeds the limit of the stream. */
+/** The JetStream error code for a message that exceeds the stream's maximum message size. */
 const tooLarge = 10054
 
 interface Confirmation {

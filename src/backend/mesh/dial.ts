@@ -25,10 +25,10 @@ interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'>, Pick<Ha
   handshake(protocol: number): PeerHandshake
 }
 
-/** Why an attempt has produced no link: the close code of the WebSocket, or an error code of the operating system. */
+/** Why a connection attempt has failed: a WebSocket close code, or an error code of the operating system. */
 export interface DialFailure {
   readonly code: number | string
-  /** An explanation for the operator, if this side has detected the error itself. */
+  /** An explanation for the operator. It is set if this node, rather than the peer, has detected the error. */
   readonly reason?: string
 }
 
@@ -52,7 +52,7 @@ const answering =
     else done(null, address, family)
   }
 
-/** One attempt to link to an address: it connects, runs the handshake, and reports exactly one result. */
+/** One attempt to open a link to a peer address. It connects, runs the handshake, and reports exactly one result. */
 class Dial {
   readonly #dependencies: DialDependencies
   readonly #socket: WebSocket
@@ -64,13 +64,16 @@ class Dial {
    * reset from then on suggests that it has refused the certificate.
    */
   #isSecure = false
-  /** True from when the address accepts the connection until it agrees to the upgrade, or the time limit passes. */
+  /**
+   * True from when the TCP connection is accepted until the server accepts the WebSocket upgrade, or the attempt times
+   * out.
+   */
   #awaitsUpgrade = false
 
   constructor(dependencies: DialDependencies) {
     this.#dependencies = dependencies
     const { address, self, tls, protocols } = dependencies
-    // Request the path `/peer`. A peer port accepts any path, but a client port answers 404, which reveals that
+    // Request the path `/peer`. A peer port accepts any path, but a client port responds with 404, which reveals that
     // `--join` names the wrong port.
     this.#socket = new WebSocket(`${tls ? 'wss' : 'ws'}://${address}/peer`, {
       ...(tls ? peerDial(tls) : {}),
@@ -160,7 +163,10 @@ class Dial {
 }
 
 interface TlsServer {
-  /** When the server's certificate expires, in milliseconds since 1970. Undefined if it has shown none. */
+  /**
+   * When the server's certificate expires, in milliseconds since 1970. Undefined if the server has presented no
+   * certificate.
+   */
   readonly certificateEndMs?: number
 }
 
@@ -172,14 +178,15 @@ const detectTls = async ({ address, ip, options, signal }: DialDependencies): Pr
   const { host, port } = parseAddress(address) ?? { host: '', port: 0 }
   // The probe sends no data, so it need not verify the certificate.
   const socket = connect({ host, port, ...(ip && { lookup: answering(ip) }), rejectUnauthorized: false })
-  // Further errors may follow the one that ends the probe, and must not go unhandled.
+  // The socket may emit more errors after the first error has ended the probe. Ignore them, so that they are not thrown
+  // as unhandled.
   socket.on('error', () => {})
   try {
     await once(socket, 'secureConnect', { signal: AbortSignal.any([signal, AbortSignal.timeout(options.preauthMs)]) })
     return { certificateEndMs: Date.parse(socket.getPeerCertificate().valid_to) }
   } catch (error) {
-    // A TLS alert also proves that the server speaks TLS, for instance if it demands a certificate. Any other error
-    // means that it speaks something else.
+    // A TLS alert, such as a demand for a client certificate, also proves that the server speaks TLS. Any other error
+    // means that the server speaks another protocol.
     const { code = '' } = error as NodeJS.ErrnoException
     return code.includes('ALERT') ? {} : undefined
   } finally {
@@ -188,8 +195,8 @@ const detectTls = async ({ address, ip, options, signal }: DialDependencies): Pr
 }
 
 /**
- * Returns an explanation for the error `CERT_HAS_EXPIRED`. The error can mean that either the peer's certificate or its
- * CA has expired, and `endMs`, the certificate's expiry, tells which.
+ * Returns an explanation for the error `CERT_HAS_EXPIRED`, which means that either the peer's certificate or its CA has
+ * expired. `endMs`, the expiry time of the peer's certificate, distinguishes the two cases.
  */
 const expired = (endMs = Number.POSITIVE_INFINITY): string =>
   endMs < Date.now()

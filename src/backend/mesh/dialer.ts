@@ -18,21 +18,21 @@ export type Resolve = (host: string) => Promise<readonly string[]>
 /** The result of one attempt to connect to an address. */
 export type DialOutcome =
   /**
-   * A peer has answered at the address, and is now linked. `own` is true if the peer advertises this address itself,
-   * rather than being reached through an alias or a load balancer.
+   * A peer has responded at the address, and now has a link to this node. `own` is true if the peer advertises this
+   * address itself, rather than being reached through an alias or a load balancer.
    */
   | { readonly type: 'found'; readonly peer: NodeId; readonly own: boolean }
   | { readonly type: 'self' }
   /** The TCP connection was refused, so no process listens at the address. */
   | { readonly type: 'nobody' }
-  /** Something has answered at the address, but has rejected this node. */
+  /** A server has responded at the address, but has rejected this node. */
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'failed' }
 
 interface DialTarget {
   readonly address: string
   readonly seed: boolean
-  /** The IP address to dial, if `address` has a host name. Each IP address of a name has its own target. */
+  /** The IP address to dial, if `address` has a host name. Each IP address of a host name is a separate dial target. */
   readonly ip: string | undefined
   /** The peer that was last reached at this address, or that advertises this address. */
   peer: NodeId | undefined
@@ -58,10 +58,10 @@ interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
   linked(peer: NodeId): boolean
   /**
    * True if this node cannot join the cluster through this peer, because the peer is only an observer and this node is
-   * to be a full member.
+   * configured as a full member.
    */
   cannotJoin(peer: NodeId): boolean
-  /** Returns for how many more milliseconds this peer is blocked for having violated the protocol. */
+  /** Returns the remaining time, in milliseconds, for which this peer is blocked after a protocol violation. */
   blockedMs(peer: NodeId): number
   connect(address: string, ip?: string): Promise<DialOutcome>
   readonly resolve: Resolve
@@ -74,10 +74,13 @@ interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
 export class Dialer {
   readonly #dependencies: DialerDependencies
   readonly #targets = new Map<string, DialTarget>()
-  /** The peers whose links were recently closed by a protocol error, each with the timer that ends its entry. */
+  /**
+   * The peers whose links were recently closed by a protocol error, each with a timer that removes the peer from this
+   * map.
+   */
   readonly #incompatible = new Map<NodeId, { readonly reason: string; readonly timer: NodeJS.Timeout }>()
   #closed = false
-  /** True if one of the addresses has led to this node itself. */
+  /** True if one of the dialled addresses has turned out to be this node's own. */
   #hasFoundSelf = false
   /**
    * The last report to the core about addresses that have rejected this node, as JSON. It is kept so that only changes
@@ -121,8 +124,8 @@ export class Dialer {
   }
 
   /**
-   * Dials the `--join` addresses that may be load balancers again, even though they have already led to a linked peer.
-   * They may lead to other nodes too, and without this, groups of nodes could remain separate clusters.
+   * Redials the `--join` addresses that may be load balancers, even though they have already led to a linked peer. Such
+   * an address may lead to other nodes too. Without the redial, groups of nodes could remain separate clusters.
    */
   #dialShared(): void {
     const { self, connect, linked } = this.#dependencies
@@ -132,8 +135,8 @@ export class Dialer {
   }
 
   /**
-   * Resolves a host name, and dials each of its IP addresses. An IP address that the name no longer has is dropped,
-   * unless a node was found there.
+   * Resolves a host name, and dials each of its IP addresses. An IP address that has disappeared from DNS is no longer
+   * dialled, unless a node was found at that address.
    */
   async #lookUp(address: string): Promise<void> {
     const ips = await this.#dependencies.resolve(parseAddress(address)?.host ?? '').catch((): string[] => [])
@@ -145,8 +148,8 @@ export class Dialer {
   }
 
   /**
-   * Records the address that a peer advertises, and dials it. If two peers advertise the same address, the one that
-   * started later is assumed to be there.
+   * Records the address that a peer advertises, and dials it. If two peers advertise the same address, it is assumed to
+   * belong to the peer that started later.
    */
   learn(peer: NodeId, address: string): void {
     const target = this.#targets.get(address) ?? this.#add(address, false)
@@ -177,8 +180,8 @@ export class Dialer {
   }
 
   /**
-   * Reports a peer as refusing this node, because a protocol error has closed their link. A new link does not end the
-   * refusal, since the handshake succeeds even between nodes that cannot read each other's frames.
+   * Reports that a peer refuses this node, because a protocol error has closed the link between them. A new link does
+   * not clear that status, since the handshake succeeds even between nodes that cannot parse each other's frames.
    */
   markIncompatible(peer: NodeId, error: string): void {
     clearTimeout(this.#incompatible.get(peer)?.timer)
@@ -196,7 +199,7 @@ export class Dialer {
     for (const target of this.#targetsOf(peer)) if (!target.dialling) this.#retry(target)
   }
 
-  /** Dials a second link to a peer whose current link is silent or outdated. */
+  /** Dials a replacement link to a peer whose current link is silent or must be authenticated again. */
   again(peer: NodeId): void {
     for (const target of this.#targetsOf(peer)) if (!target.dialling) void this.#dialBeside(target, peer)
   }
@@ -252,8 +255,8 @@ export class Dialer {
       const reason = seed && peer && hasNoMember ? observerOnly : refusal
       return reason ? [{ address, reason }] : []
     })
-    // It is not yet known whether a cluster exists until every `--join` address has been tried. Other addresses do not
-    // count, because they can only have been learned from an existing cluster.
+    // Until every `--join` address has been tried, this node does not know whether a cluster exists. Other addresses do
+    // not matter here, because they can only have been learned from an existing cluster.
     const isUndecided = this.#unresolved.size > 0 || seeds.some(({ isTried }) => !isTried)
     const report = JSON.stringify([refusals, isUndecided])
     if (report === this.#reported) return
@@ -303,8 +306,8 @@ export class Dialer {
     target.isTried = true
     target.refusal = outcome.type === 'refused' ? outcome.reason : undefined
     this.#hasFoundSelf ||= outcome.type === 'self'
-    // Stop dialling an address that leads to this node itself, unless it comes from `--join`. That one may be a load
-    // balancer, where another node can answer next time.
+    // Stop dialling an address that leads to this node itself, unless it comes from `--join`. A `--join` address may be
+    // a load balancer, which can route the next attempt to another node.
     if (outcome.type === 'self' && !target.seed) {
       this.#remove(target)
       return

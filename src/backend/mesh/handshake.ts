@@ -53,8 +53,8 @@ export class PeerHandshake {
   readonly #secrets: readonly Uint8Array[]
   #theirHello: Uint8Array = new Uint8Array()
   /**
-   * The secret that matched the peer's proof, out of those that this node accepts. This node uses the same secret for
-   * its own proof.
+   * The secret, among those that this node accepts, that matched the peer's proof (HMAC). This node uses the same
+   * secret for its own proof.
    */
   #provenSecret: Uint8Array | undefined
 
@@ -105,7 +105,7 @@ export class PeerHandshake {
   }
 }
 
-/** Compares two proofs in constant time, so that the timing reveals nothing about the right one. */
+/** Compares two proofs in constant time, so that the timing reveals nothing about the expected proof. */
 const isSame = (a: Uint8Array, b: Uint8Array): boolean => a.length === b.length && timingSafeEqual(a, b)
 
 const tooManyBytes = (): PeerError => badFrame('too many bytes before authentication')
@@ -120,7 +120,7 @@ export interface HandshakeEvents {
   admit?(hello: Hello, decide: (refusal: PeerError | undefined) => void): void
   /** Called when both nodes are authenticated. From now on, the socket carries cluster messages. */
   greeted(connection: PeerConnection): void
-  /** Called when this side has refused the peer and closed the socket. */
+  /** Called when this node has refused the peer and closed the socket. */
   refused(refusal: PeerError): void
 }
 
@@ -190,8 +190,8 @@ export class HandshakeExchange {
     const hello = handshake.readHello(frame)
     if (hello instanceof PeerError) return hello
     this.#hello = hello
-    // Send our hello before deciding whether to refuse the peer. The dialling node must learn whom it has reached, for
-    // example to notice that it has dialled itself.
+    // Send our hello before deciding whether to refuse the peer. The dialling node must learn which node it has
+    // reached, for example to notice that it has dialled itself.
     if (handshake.role === 'accept') socket.send(handshake.hello)
     const refusal = on.met(hello)
     if (!refusal && handshake.role === 'dial') socket.send(handshake.proof())

@@ -1,35 +1,39 @@
 // The time limits and size limits of the links between nodes.
 
 /**
- * The limits of the peer port, with their defaults. The first three apply to unauthenticated peers, and the rest to
- * all.
+ * The default limits of the peer port. The first three limits apply to unauthenticated peers, and the rest to all
+ * peers.
  */
 export const peerDefaults = {
   /**
-   * The most bytes that a peer may send before it is authenticated. More close the connection with code 4400. The same
-   * limit applies to its HTTP headers, with status 431.
+   * The maximum number of bytes that a peer may send before it is authenticated. If it sends more, the connection is
+   * closed with code 4400. The same limit applies to the peer's HTTP headers, with status 431.
    */
   preauthBytes: 4096,
   /** The time limit for the whole handshake, after which the peer gets close code 4408. */
   preauthMs: 5000,
   /**
-   * The most unauthenticated connections. At the limit, the oldest connection of the address that has the most is
-   * closed, with status 503 or close code 1013.
+   * The maximum number of unauthenticated connections. At the limit, the node picks the remote address with the most
+   * such connections, and closes that address's oldest connection with status 503 or close code 1013.
    */
   unauthenticatedMax: 64,
-  /** The most bytes in one frame. A larger frame closes the link with code 1009. */
+  /** The maximum size of one frame, in bytes. A larger frame closes the link with code 1009. */
   frameBytes: 4 * 2 ** 20,
-  /** The most WebSocket fragments of one frame. More close the link with code 1008. */
+  /**
+   * The maximum number of WebSocket fragments in one frame. A frame with more fragments closes the link with code 1008.
+   */
   fragmentsMax: 64,
-  /** The most unsent bytes on one link. More close the link with code 1013. */
+  /**
+   * The maximum size of a link's send queue, in bytes. If the queue grows larger, the link is closed with code 1013.
+   */
   queueBytes: 64 * 2 ** 20,
-  /** The most links of one node. Further peers get close code 1013. */
+  /** The maximum number of links that a node accepts. Further peers are refused with close code 1013. */
   linksMax: 512,
-  /** The most addresses that a node dials, including those of `--join`. */
+  /** The maximum number of addresses that a node dials, including the `--join` addresses. */
   addressesMax: 1024,
   /**
-   * The longest delay before a lost link is dialled again. It is shorter than any restart, so if the peer has crashed,
-   * the attempt is refused and the crash is detected at once.
+   * The maximum delay before the first attempt to restore a lost link. No process restarts that quickly, so if the peer
+   * has crashed, the attempt is refused and the crash is detected immediately.
    */
   redialMs: 10,
   /** The delay before the second attempt to restore a lost link. */
@@ -37,15 +41,15 @@ export const peerDefaults = {
   /** The delay before the third attempt to restore a link. It doubles with each further attempt, up to `dialMaxMs`. */
   dialMinMs: 150,
   /**
-   * The longest delay between two attempts. It is well below `bootstrapMs` of the core, so that a cluster finds a
-   * restarted node before that node concludes that it is alone.
+   * The maximum delay between two connection attempts. It is well below the core's `bootstrapMs`, so that a cluster
+   * finds a restarted node before that node concludes that it is alone.
    */
   dialMaxMs: 1000,
   /** The interval between DNS lookups of the host names in `--join`. */
   resolveMs: 5000,
   /**
-   * How long an existing link may take to answer a ping when its peer dials again. If it does not answer, the new link
-   * replaces it.
+   * When a peer that already has a link dials again, the existing link is pinged. If no pong arrives within this time,
+   * the new link replaces the existing link.
    */
   probeMs: 500,
   /** A link is replaced if nothing, not even a pong, arrives for this long. */
@@ -58,8 +62,8 @@ export const peerDefaults = {
   /** How long new connections are refused from a peer that has violated the protocol. */
   blockedMs: 10_000,
   /**
-   * How long a peer counts as incompatible after a protocol error has closed its link. It is longer than `blockedMs`, so
-   * that a lasting incompatibility shows again on the next link before this time is over.
+   * How long a peer counts as incompatible after a protocol error has closed its link. This is longer than `blockedMs`,
+   * so that a persistent incompatibility recurs on the next link before the status expires.
    */
   incompatibleMs: 30_000,
   /** How long a closing link may take before its socket is destroyed. */

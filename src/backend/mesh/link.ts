@@ -19,7 +19,7 @@ export interface PeerInfo {
   readonly protocol: number
 }
 
-/** A WebSocket whose handshake has succeeded, the connection below it, and its peer. */
+/** A WebSocket whose handshake has succeeded, together with its underlying socket and the identity of the peer. */
 export interface PeerConnection {
   readonly socket: WebSocket
   readonly raw: Duplex
@@ -28,7 +28,7 @@ export interface PeerConnection {
 
 export interface LinkEvents {
   message(link: Link, message: LinkMessage): void
-  /** Called when bytes have arrived since the last periodic check, but have completed no frame. */
+  /** Called when bytes have arrived on the link since the last periodic check, but no complete frame has. */
   receiving(link: Link): void
   /** Called when the peer has sent an invalid message. The link is still open at that point. */
   broken(link: Link, refusal: PeerError): void
@@ -44,7 +44,10 @@ export interface LinkEvents {
 const headerBytes = (bytes: number, isMasked: boolean): number =>
   (bytes < 126 ? 2 : bytes < 65_536 ? 4 : 10) + (isMasked ? 4 : 0)
 
-/** Up to this size, copying a payload behind its header is cheaper than the two corked writes of `ws`. */
+/**
+ * For a payload of up to this many bytes, copying the header and the payload into one buffer is cheaper than the two
+ * corked writes that the `ws` library makes.
+ */
 export const shortFrameBytes = 4000
 
 /**
@@ -67,9 +70,9 @@ const createFrame = (payload: Uint8Array, isMasked: boolean): Buffer => {
  * which gives one every 250 ms by default.
  */
 export const checksUntilSilent = 32
-/** A link is pinged after this many checks without received bytes. */
+/** A link is pinged after this many periodic checks without received bytes. */
 const pingAfter = 2
-/** A link counts as quiet after this many checks without received bytes, which is one second by default. */
+/** A link counts as quiet after this many periodic checks without received bytes, which is one second by default. */
 const quietAfter = 4
 /**
  * While a link is quiet, each periodic check tries to open a replacement, until this many checks have passed without a
@@ -111,7 +114,8 @@ export class Link {
     this.#options = options
     this.#on = on
     this.#socket.on('message', (data, isBinary) => this.#receive(readFrame(data, isBinary)))
-    // Any bytes are a sign of life, because one large frame may take seconds on a narrow line.
+    // Any received bytes show that the link is working. Waiting for a complete frame would not do, because one large
+    // frame may take seconds on a slow link.
     raw.on('data', () => {
       this.#silentChecks = 0
     })
@@ -146,7 +150,7 @@ export class Link {
     return this.isQuiet && this.open && (this.#silentChecks < eagerChecks || this.#silentChecks % 4 === 0)
   }
 
-  /** The bytes that wait in this link's send queue. */
+  /** The number of bytes in this link's send queue. */
   get queued(): number {
     return this.#socket.bufferedAmount
   }
@@ -155,7 +159,8 @@ export class Link {
   send(bytes: Uint8Array): number {
     if (!this.open) return 0
     if (this.queued + bytes.length <= this.#options.queueBytes) {
-      // Without compression, `ws` queues nothing itself, so its frames stay in order with those written here.
+      // Without compression, the `ws` library has no send queue of its own, so the frames that it sends stay in order
+      // with the frames that are written directly to the socket here.
       if (bytes.length <= shortFrameBytes) this.#raw.write(createFrame(bytes, this.peer.dialled))
       else this.#socket.send(bytes)
       return bytes.length + headerBytes(bytes.length, this.peer.dialled)
@@ -182,7 +187,8 @@ export class Link {
   }
 
   /**
-   * Pings the peer, and calls `answer` once with whether it has replied in time. The link is destroyed if it has not.
+   * Pings the peer, and calls `answer` exactly once, with true if the pong has arrived in time. Otherwise the link is
+   * destroyed.
    */
   probe(answer: (alive: boolean) => void): void {
     const socket = this.#socket
@@ -206,8 +212,8 @@ export class Link {
   }
 
   /**
-   * Pings or ends a silent link. It is called at fixed intervals, and counts those calls instead of reading a clock, so
-   * that a pause of this process does not make all links look silent.
+   * Pings a silent link, and eventually drops it. This method is called at fixed intervals, and counts those calls
+   * instead of reading a clock, so that a pause of this process does not make all links look silent.
    */
   check(): void {
     if (this.#silentChecks === 0 && !this.#hadFrame) this.#on.receiving(this)

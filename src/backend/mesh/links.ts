@@ -40,13 +40,13 @@ const alreadyLinked = new PeerError(closeCodes.doubled, 'linked already')
 
 /**
  * All links of a node to its peers.
- * 1. A peer has at most one link. If both nodes dial at once, the link dialled by the node with the lower id is kept,
- *    unless it is dead.
- * 2. A node dials a peer only if it has no link to it, or a silent one. So when a peer dials again, its old link can be
- *    replaced without waiting for a TCP timeout.
+ * 1. A peer has at most one link. If both nodes dial simultaneously, the link dialled by the node with the lower id is
+ *    kept, unless that link is dead.
+ * 2. A node dials a peer only if it has no link to that peer, or only a silent link. So when a peer dials again, its
+ *    old link can be replaced without waiting for a TCP timeout.
  * 3. The accepting node decides last, by sending the final handshake frame. So the dialling node never has a link that
  *    the other node has refused.
- * 4. When a secret or CA is removed, all existing links are replaced by newly authenticated ones.
+ * 4. When a secret or CA is removed, all existing links are replaced by newly authenticated links.
  */
 export class Links {
   readonly #dependencies: LinksOptions
@@ -130,8 +130,8 @@ export class Links {
 
   /**
    * Returns the deadline for closing a link after a secret or CA was removed. Links between cluster members get a grace
-   * period to be replaced, because a member that lost all links would split off from the cluster. Links to observers
-   * are closed at once.
+   * period in which to be replaced, because a member that lost all its links would be partitioned from the cluster.
+   * Links to observers are closed immediately.
    */
   #endMsFor(isObserver: boolean): number {
     const { self, options } = this.#dependencies
@@ -173,7 +173,7 @@ export class Links {
     }
   }
 
-  /** Drops the link to this peer without sending what waits in it. The peer is then dialled again. */
+  /** Drops the link to this peer and discards its send queue. The peer is then dialled again. */
   reconnect(peer: NodeId): void {
     this.#links.get(peer)?.destroy()
   }
@@ -288,9 +288,9 @@ export class Links {
 
   /**
    * Decides whether to accept an incoming link when a link to that peer may already exist. If the peer dialled the old
-   * link, that link must be dead, or the peer would not dial again. If this node dialled it, both nodes may have
-   * dialled at once, and the link dialled by the lower node id wins. If that is the old link, a ping first checks that
-   * it still works.
+   * link, that link must be dead, or the peer would not dial again. If this node dialled the old link, both nodes may
+   * have dialled simultaneously, and the link dialled by the node with the lower id wins. If the old link wins, a ping
+   * first checks that it still works.
    */
   #admit(peer: NodeId, decide: (refusal?: PeerError) => void): void {
     const old = this.#links.get(peer)
@@ -299,8 +299,8 @@ export class Links {
   }
 
   /**
-   * Decides whether to keep a link that this node has dialled. If both nodes have dialled each other at once, the link
-   * dialled by the node with the lower id is kept.
+   * Decides whether to keep a link that this node has dialled. If both nodes have dialled each other simultaneously,
+   * the link dialled by the node with the lower id is kept.
    */
   #dialled(connection: PeerConnection, sinceMs: number): void {
     const { socket, peer } = connection
@@ -331,8 +331,8 @@ export class Links {
   }
 
   /**
-   * Makes a link of a connection that both nodes have authenticated and decided to keep. `sinceMs` is the time when the
-   * connection was opened.
+   * Creates a link from a connection that both nodes have authenticated and decided to keep. `sinceMs` is the time when
+   * the connection was opened.
    */
   #addLink(connection: PeerConnection, sinceMs: number): void {
     if (this.#abort.signal.aborted) {
@@ -409,7 +409,8 @@ export class Links {
 const entriesMax = 1024
 
 /**
- * Logs refused connections, but each address and reason only once per interval, so that strangers cannot flood the log.
+ * Logs refused connections, but each combination of address and reason only once per interval, so that unauthenticated
+ * clients cannot flood the log.
  */
 export class RefusalLog {
   readonly #reported = new Map<string, number>()
@@ -435,9 +436,9 @@ export class RefusalLog {
 }
 
 /**
- * Lists what a node accepts from a peer as proof that it belongs to the cluster: its secrets, and the certificates of
- * `--peer-ca`. If an item disappears, a peer that was accepted before could now be refused. A node without secrets
- * accepts everyone, so adding the first secret removes an item, too.
+ * Lists the credentials by which this node authenticates peers: its secrets, and the certificates of `--peer-ca`. If a
+ * reload removes an item from the list, a peer that was accepted before could now be refused. A node without secrets
+ * accepts everyone, so adding the first secret also counts as removing an item.
  */
 const listTrusted = (secrets: readonly Uint8Array[], tls: Tls | undefined): readonly string[] => [
   ...(secrets.length === 0 ? ['everyone'] : secrets.map((secret) => Buffer.from(secret).toString('hex'))),

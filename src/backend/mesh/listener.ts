@@ -15,7 +15,7 @@ import { closeCodes, PeerError, tooSlow } from '../wire/peer-error.js'
 import { announce, type Protocols, protocolHeader } from '../wire/versions.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 
-/** An incoming WebSocket whose peer has not proven the cluster's secret yet. */
+/** An incoming WebSocket whose peer has not yet proven that it knows the cluster's secret. */
 export interface UnauthenticatedPeer {
   readonly socket: WebSocket
   readonly raw: Socket
@@ -75,7 +75,10 @@ export class PeerListener {
   readonly #options: PeerOptions
   readonly #on: PeerListenerEvents
   readonly #server: Server
-  /** Further servers for the other IP addresses of the host name. They pass their connections to `#server`. */
+  /**
+   * Additional servers, one for each further IP address of the listen host name. They pass their connections to
+   * `#server`.
+   */
   #others: readonly NetServer[] = []
   readonly #sockets: WebSocketServer
   readonly #unauthenticated = new Map<Socket, Handshaking>()
@@ -116,7 +119,10 @@ export class PeerListener {
     return this.#unauthenticated.size
   }
 
-  /** Listens on all of these addresses with the same port. If `port` is 0, the first address chooses it. */
+  /**
+   * Listens on the same port at all of these IP addresses. If `port` is 0, the port that is assigned for the first
+   * address is used for all of them.
+   */
   async listen(addresses: readonly string[], port: number): Promise<{ port: number }> {
     const [first = '', ...others] = addresses
     await once(this.#server.listen({ ...ownPort, port, host: first }), 'listening')
@@ -162,8 +168,8 @@ export class PeerListener {
   }
 
   /**
-   * Closes the oldest unauthenticated connection of the address that has the most. Real nodes authenticate within
-   * milliseconds, so idle connections cannot keep them out.
+   * Finds the remote address with the most unauthenticated connections, and closes its oldest connection. Real nodes
+   * authenticate within milliseconds, so idle connections cannot keep them out.
    */
   #makeSpace(): void {
     const oldest = oldestOfBusiest(this.#unauthenticated.values())
@@ -220,7 +226,7 @@ export class PeerListener {
   }
 }
 
-/** Explains to an operator why the TLS handshake of an incoming peer has failed. */
+/** Returns an explanation for the operator of why the TLS handshake of an incoming peer has failed. */
 const tlsFailure = ({ code, message }: NodeJS.ErrnoException, { authorizationError }: TLSSocket): string => {
   // Despite its declared type, Node.js sets `authorizationError` to an error code and not to an Error.
   const refused = authorizationError ? String(authorizationError) : undefined

@@ -26,7 +26,7 @@ export interface MeshOptions {
    * without being a cluster member.
    */
   readonly observe: readonly string[]
-  /** The address of the peer port, or undefined for a node that opens none. */
+  /** The address on which the peer port listens, or undefined if this node opens no peer port. */
   readonly listen: Address | undefined
   readonly limits: PeerOptions
 }
@@ -70,9 +70,9 @@ export class Mesh implements Backend {
   }
 
   /**
-   * The addresses from `--join` and `--observe`, without this node's own. Its own address is kept if it is a DNS name,
-   * because that name may also resolve to other nodes. A worker keeps it too: it has no peer port, and the address that
-   * it advertises is that of the main process, which it must follow.
+   * The addresses from `--join` and `--observe`, without this node's own address. The own address stays in the list if
+   * it is a DNS name, because that name may also resolve to other nodes. It also stays for a worker: a worker has no
+   * peer port, and advertises the address of the main process, which it must follow.
    */
   get #joinAddresses(): readonly string[] {
     const { join, observe, listen } = this.#options

@@ -1,13 +1,13 @@
-// Writes and reads the values of which records and batches are made: integers, strings and blocks of bytes.
+// Writes and reads the primitive values that make up records and batches: integers, strings and blocks of bytes.
 //
-// An integer from 0 to 2^53 - 1 takes seven bits in each byte, lowest first, and the top bit says that another byte
-// follows (unsigned LEB128, as in Protocol Buffers). A block is its length followed by its bytes, and a string is a
-// block of UTF-8.
+// An integer from 0 to 2^53 - 1 is a varint: each byte holds seven bits, lowest first, and its top bit says whether
+// another byte follows (unsigned LEB128, as in Protocol Buffers). A block is its length followed by its bytes, and a
+// string is a block of UTF-8.
 import { isUtf8 } from 'node:buffer'
 import { decodeName, shortBytes } from '../../json/recent-names.js'
 import { badFrame } from './peer-error.js'
 
-/** The most bytes that one integer takes. */
+/** The maximum size of one encoded integer, in bytes. */
 const integerBytes = 8
 
 export class BinaryWriter {
@@ -43,7 +43,10 @@ export class BinaryWriter {
     this.#at += value.length
   }
 
-  /** Writes the string and returns true if it is ASCII. For a short string, this loop is faster than `Buffer.write`. */
+  /**
+   * Writes the string if it is pure ASCII, and returns whether it was. For a short string, this loop is faster than
+   * `Buffer.write`.
+   */
   #shortAscii(value: string): boolean {
     const bytes = this.#reserve(1 + value.length)
     for (let i = 0; i < value.length; i++) {
@@ -93,13 +96,14 @@ export class BinaryReader {
     this.#at += length
     if (length < minBytes || this.#at > this.#bytes.length) throw badFrame('a string that is empty or cut off')
     const value = decodeName(this.#bytes, from, this.#at)
-    // Decoding replaces invalid bytes by U+FFFD, so only a string with that character needs the full check.
+    // Decoding replaces invalid bytes with U+FFFD, so only a string that contains that character needs the full UTF-8
+    // check.
     if (value.includes('\ufffd') && !isUtf8(this.#bytes.subarray(from, this.#at)))
       throw badFrame('text that is not UTF-8')
     return value
   }
 
-  /** Returns a block without copying it. */
+  /** Reads a length-prefixed block of bytes. The result is a view of the input, not a copy. */
   block(): Buffer {
     const length = this.integer()
     this.#at += length

@@ -163,15 +163,18 @@ const memberState = struct<MemberState>({
   clocks: clockTimes,
 })
 
-/** The first byte of a batch. No MessagePack array begins with it. */
+/**
+ * The first byte of an encoded batch. No MessagePack array begins with this byte, so it distinguishes batches from all
+ * other frames.
+ */
 const batchTag = 2
 /** The expected size of a batch without its records, in bytes. */
 const batchHeadBytes = 96
 
 /**
- * Encodes a batch with the values of `binary.ts`. A batch that carries only its sender's row has no blocks.
+ * Encodes a batch in the format of `binary.ts`. A batch that carries only its sender's ack vector has no blocks.
  *
- *   tag | ballot | proposer | length of the row | row | first | number of blocks | the blocks of `packRecords`
+ *   tag | ballot | proposer | ack vector length | ack vector | first | number of blocks | the blocks of `packRecords`
  */
 const encodeBatch = ({ view, ackVector, first, records }: RecordBatch): Uint8Array => {
   const blocks = packRecords(records, first - 1)
@@ -226,7 +229,7 @@ const pagePart: Field<PagePart> = {
 }
 
 /**
- * Encodes and parses the inner message of a `relay`, by which a node forwards a message between two others. Nested
+ * Encodes and parses the inner message of a `relay`, by which a node forwards a message between two other nodes. Nested
  * relays are refused, so that a message is forwarded at most once.
  */
 const direct: Field<Direct> = {

@@ -19,7 +19,7 @@ const asIs = <T>(what: string, holds: (raw: unknown) => raw is T): Field<T> => (
   },
 })
 
-/** Returns a field for one of a fixed list of values, which is sent as its index. */
+/** Returns a field whose value is one of a fixed list. The value is encoded as its index in that list. */
 export const oneOf = <const T extends readonly (string | undefined)[]>(...values: T): Field<T[number]> => ({
   pack: (value) => values.indexOf(value),
   parse: (raw) => {
@@ -116,12 +116,12 @@ export const where = <T>(field: Field<T>, what: string, holds: (value: T) => boo
 
 export const ascends = (ids: readonly NodeId[]): boolean => ids.every((id, i) => i === 0 || String(ids[i - 1]) < id)
 
-/** A field for the reading of a clock, in milliseconds since 1970. */
+/** A field for a timestamp, in milliseconds since 1970. */
 export const clock = where(wholeMs, 'a time', (ms) => ms <= clockMostMs)
 
 /**
- * The most origins that one peer message may list. An origin is a node that has accepted messages and numbered them in
- * its own log.
+ * The maximum number of origins that one peer message may list. An origin is a node that has accepted messages and
+ * numbered them in its own log.
  */
 export const originsMax = 65_536
 

@@ -17,7 +17,7 @@ export const closeCodes = {
   wrongCluster: 4402,
   wrongVersion: 4403,
   tooSlow: 4408,
-  /** The two nodes already have another link, and keep that one. */
+  /** The two nodes already have a link to each other, so this duplicate link is closed. */
   doubled: 4409,
 } as const
 
@@ -45,7 +45,7 @@ const meanings = new Map<number | string, string>([
  */
 const silence = /^(E(CONN|HOST|NET|PIPE|TIMEDOUT|NOTFOUND|AI_|ADDR)|socket hang up$)/
 
-/** True if this close code or error proves that some server answers at the address. */
+/** True if this close code or error proves that some server has responded at the dialled address. */
 export const isAnswer = (code: number | string): boolean =>
   typeof code === 'number' ? code !== closeCodes.goingAway && code !== 1006 : !silence.test(code)
 
@@ -55,8 +55,8 @@ export const describeCloseCode = (code: number | string): string => {
   const known = meanings.get(code)
   if (known) return known
   if (typeof code === 'number' || !isAnswer(code)) return `no link (${code})`
-  // An unexpected HTTP status means that a web server answers at the address. Status 400 is the exception, because a
-  // node with TLS sends it in response to a plain connection.
+  // An unexpected HTTP status means that the address belongs to a web server rather than a peer port. Status 400 is the
+  // exception, because a node with TLS sends it in response to a plain connection.
   if (/^Unexpected server response: (?!400)/.test(code))
     return `that address is a web server; --join needs the peer port of a node, usually 7500 (${code})`
   if (/^(EPROTO|HPE_|Unexpected server|ERR_SSL_(WRONG|PACKET|HTTP))/.test(code)) return `${otherTls} (${code})`

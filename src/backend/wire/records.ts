@@ -1,13 +1,13 @@
-// The binary layout of log records, which every frame that carries records uses.
+// The binary encoding of log records, which is used by every frame that carries records.
 //
-// A list of blocks is two byte strings. One holds all payloads, which the receiver copies straight into its store
-// without making strings. The other has a row for each block:
+// A list of blocks is encoded as two byte strings. One holds all payloads, which the receiver copies straight into its
+// store without creating strings. The other is a table of metadata, with one row for each block:
 //
 //   flags | increase in Lamport time | length of the payloads | channel | the fields that `flags` names, in its order
 //
-// A channel is its index among the distinct channels of the list, followed by its name when it first occurs. A field is
-// left out if it follows from the previous block, so a typical row has six to ten bytes, and each further message of a
-// block adds three. Parsing validates every length and index.
+// A channel is encoded as its index among the distinct channels of the list, followed by its name at its first
+// occurrence. A field is omitted if it can be derived from the previous block, so a typical row has six to ten bytes,
+// and each further message of a block adds three. Parsing validates every length and index.
 import { isJoined } from '../../core/channels/names.js'
 import { countAll, countOf, joinContent, lastSeqOf, lastTimeOf } from '../../core/log/block.js'
 import { keepShapes } from '../../core/log/keep-shape.js'
@@ -30,27 +30,39 @@ import { badFrame } from './peer-error.js'
 
 const recordsMax = 65_536
 /**
- * The longest name of a tenant or channel. It is one byte more than clients may use, because the internal tenants
- * for room presence add a prefix to the name.
+ * The maximum length of a tenant or channel name, in bytes. It is one byte more than clients may use, because the
+ * internal tenants for room presence add a prefix to the name.
  */
 const nameBytes = 257
 const channelsMax = 1000
 const originsMax = 4096
 const attributesBytes = 4096
-/** The expected size of a row, from which the first size of the buffer follows. */
+/**
+ * The expected size of one block's encoded metadata (a row), in bytes. It determines the initial size of the write
+ * buffer.
+ */
 const rowBytes = 32
 
 export const name = text(nameBytes, 1)
 const block = bytes(0, Number.POSITIVE_INFINITY)
 
-/** The bits of a row's `flags`. The frequent ones come first, so that the flags usually fit into one byte. */
+/**
+ * The bits of the `flags` field in a block's metadata. The most common flags have the lowest bits, so that the field
+ * usually fits into one byte.
+ */
 const has = {
-  /** The record has the claim of the previous record. If that is a producer, the numbers continue. */
+  /**
+   * The record has the same dedup key as the previous record. If the key is a producer id, the producer's sequence
+   * numbers continue from that record.
+   */
   sameDedupKey: 1,
   samePosition: 2,
   ageMs: 4,
   position: 8,
-  /** The sequence number is not one higher than the previous one, because records in between were evicted. */
+  /**
+   * The sequence number does not directly follow that of the previous record, because the records in between were
+   * evicted.
+   */
   hole: 16,
   dedupKey: 32,
   batchRemaining: 64,
@@ -61,14 +73,17 @@ const has = {
   ttlMs: 2048,
   attributes: 4096,
   head: 8192,
-  /** The publisher differs from that of the previous record. The empty string stands for none. */
+  /** The publisher differs from that of the previous record. An empty string means that the record has no publisher. */
   publisher: 16_384,
   lastValue: 32_768,
-  /** The number of further messages, and the length and channel of each. The first message has the remaining bytes. */
+  /**
+   * The block has several messages. The row then gives the number of messages after the first, and the length and
+   * channel of each. The remaining payload bytes belong to the first message.
+   */
   columns: 65_536,
 }
 
-/** The optional integers of a claim, each with its largest value. */
+/** The optional integer fields of a dedup key, each with its maximum value. */
 const dedupKeyFields = [
   ['digest', 2 ** 31 - 1],
   ['ackedBelow', Number.MAX_SAFE_INTEGER],
@@ -76,7 +91,10 @@ const dedupKeyFields = [
   ['holdMs', Number.MAX_SAFE_INTEGER],
 ] as const
 
-/** Returns the stand-in for the record before the first one of a list, whose sequence numbers are above `seq`. */
+/**
+ * Returns a dummy record that serves as the predecessor of the first record in a list, because each record is encoded
+ * relative to its predecessor. The sequence numbers in the list are above `seq`.
+ */
 const startAfter = (seq: number): StampedBlock => ({ tenant: '', channel: '', head: '', tail: '', seq, time: 0 })
 
 const flagsOf = (record: StampedBlock, before: StampedBlock): number => {
@@ -153,8 +171,9 @@ class RowWriter extends BinaryWriter {
   }
 
   /**
-   * Writes a position: two bits that say whether its origins and its time follow, and then a number for each origin.
-   * The origins are left out if the previous position had the same, and a `SharedPosition` has no time of its own.
+   * Writes a log position: two bits that say whether its list of origins and its time are included, and then a sequence
+   * number for each origin. The origins are omitted if they equal those of the previous position. The time is omitted
+   * for a `SharedPosition`, which has none.
    */
   #position(position: PositionSource): void {
     const [origins, ...seqs] = isShared(position) ? position : [position.origins, ...position.seqs]
@@ -182,7 +201,7 @@ class RowReader extends BinaryReader {
   readonly #channels: string[] = []
   #origins: readonly NodeId[] = []
 
-  /** Reads the record after `before`. Its payload begins at the offset `at` of `content`. */
+  /** Reads the record that follows the record `before`. Its payload begins at the offset `at` of `content`. */
   row(before: StampedBlock, content: Buffer, at: number): StampedBlock {
     const flags = this.integer(2 * has.columns - 1)
     const time = lastTimeOf(before) + this.integer()
@@ -277,8 +296,9 @@ class RowReader extends BinaryReader {
 }
 
 /**
- * Encodes blocks of one origin, which must ascend in time, and in sequence number from above `after`. The result may
- * point into the store, so it must be copied into a frame before the next step.
+ * Encodes blocks of one origin. Their Lamport times and sequence numbers must ascend, and the sequence numbers must be
+ * above `after`. The result may point into the record store, so it must be copied into a frame before the next engine
+ * step.
  */
 export const packRecords = (records: readonly StampedBlock[], after: number): Uint8Array[] => {
   if (records.length === 0) return []

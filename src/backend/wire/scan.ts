@@ -5,7 +5,10 @@ import { badFrame } from './peer-error.js'
 
 /** The deepest nesting of arrays allowed in a frame. The deepest valid message, a relayed heartbeat, has six levels. */
 const depthMax = 8
-/** The most values in one frame. A value may take one byte on the wire, but takes at least eight in memory. */
+/**
+ * The maximum number of values in one frame. A value may take only one byte on the wire, but takes at least eight bytes
+ * in memory.
+ */
 const itemsMax = 2 ** 19
 
 /** The MessagePack type markers that the peer protocol uses. Maps, extensions and 64-bit integers are refused. */
@@ -58,7 +61,10 @@ class Scan {
     else if (byte !== marker.nil && byte !== marker.no && byte !== marker.yes) this.#marked(byte, depth)
   }
 
-  /** Checks a value that follows its marker. The markers of one type are consecutive, and each doubles the width. */
+  /**
+   * Checks the value that follows a MessagePack type marker. The markers of one type (such as uint8, uint16 and uint32)
+   * have consecutive codes, and each has twice the width of the previous marker.
+   */
   #marked(byte: number, depth: number): void {
     if (byte === marker.float64) this.#skip(8)
     else if (byte >= marker.uint8 && byte <= marker.uint32) this.#skip(2 ** (byte - marker.uint8))
@@ -93,7 +99,7 @@ class Scan {
   #text(length: number): void {
     let from = this.#at
     this.#skip(length)
-    // Most strings are ASCII, which needs no further check.
+    // Skip the leading ASCII bytes. Most strings are pure ASCII, and need no UTF-8 validation.
     while (from < this.#at && (this.#bytes[from] ?? 0) < 0x80) from++
     if (from < this.#at && !isUtf8(this.#bytes.subarray(from, this.#at))) throw badFrame('text that is not UTF-8')
   }

@@ -1,7 +1,8 @@
 // The part of a replicated log that members and observers have in common.
 //
-// `MeshLog` and `ObserverLog` extend `ClusterLog`. It owns the one message store of the node, serves polls from it, and
-// lets observers follow it. Because both kinds of node use this same code, a cursor means the same at each of them.
+// `MeshLog` and `ObserverLog` extend `ClusterLog`, which owns the node's message store, serves polls from that store,
+// and lets observers follow this node. Because both kinds of node use the same code, a cursor has the same meaning on
+// both.
 
 import { stopping } from '../admission.js'
 import { auditOrigins } from '../channels/invariants.js'
@@ -44,8 +45,8 @@ import { Tombstones } from './tombstones.js'
 const newsMs = 2000
 
 /**
- * The base class of members and observers: one store holds all messages of the cluster, and further observers may
- * follow it.
+ * The base class of the logs of members and observers. It holds all messages of the cluster in one store, and
+ * replicates them to the observers that follow this node.
  */
 export abstract class ClusterLog {
   draining = false
@@ -54,7 +55,7 @@ export abstract class ClusterLog {
   isCaughtUp = false
   /** Why this node refuses clients although it is caught up, for instance because it reaches too few members. */
   #hindrance: Refusal | undefined
-  /** The monotonic and wall-clock time of the step that is running. */
+  /** The monotonic time and the wall-clock time of the current engine step. */
   now: Now
   readonly self: NodeId
   readonly options: CoreOptions
@@ -70,7 +71,7 @@ export abstract class ClusterLog {
   readonly staging: Staging
   readonly #unknownOrigins: UnknownOrigins
 
-  /** `silenceMs` is how long the failure of a node may go unnoticed here. */
+  /** `silenceMs` is the longest time that this node may take to detect the failure of another node. */
   constructor({ self, options, random, now, results, usage, onPresence }: LogContext, silenceMs: number) {
     this.now = now
     this.self = self
@@ -105,27 +106,30 @@ export abstract class ClusterLog {
   abstract readonly notCaughtUp: Refusal
   /** When the current view (cluster membership) began, measured by whichever node's clock is furthest behind. */
   abstract readonly viewSinceMs: number
-  /** The latest time that the clock of any known node shows. */
+  /** The highest current reading among the clocks of all known nodes. */
   abstract readonly latestMs: number
   /** The clocks that this node reports to the observers that follow it. */
   abstract readonly clockTimes: SourceClocks
   abstract readonly viewMembers: readonly KnownMember[]
   /** The observers that follow other nodes, as far as those nodes have reported them. */
   protected abstract readonly reportedObservers: readonly ObserverState[]
-  /** The latest time, by the monotonic clock, at which this node is sure to have known all members of the cluster. */
+  /** The latest time, by the monotonic clock, at which this node's list of cluster members was certainly complete. */
   abstract readonly currentMs: number
   /** How many milliseconds this node lags behind the members. It is reported to observers in `Pong`. */
   abstract readonly behindMs: number
   /** How suitable this node is for an observer to follow; higher is better. It is reported to observers in `Pong`. */
   abstract readonly rank: number
-  /** Returns the latest sign of life of a member, which this node passes on to its observers. */
+  /**
+   * Returns the latest member heartbeat, which this node passes on to its observers as proof that it is connected to
+   * the cluster.
+   */
   abstract memberHeartbeat(): MemberHeartbeat
-  /** The time of the cluster's clock, in milliseconds since 1970. */
+  /** The current time of the cluster's clock, in milliseconds since 1970. */
   abstract readonly clockMs: number
   /** Handles a publish that an observer has forwarded on behalf of its client. */
   abstract forwarded(from: NodeId, forward: Forward): void
 
-  /** True while a cluster that this node does not know yet may be about to admit it. */
+  /** True while an existing cluster, which this node has not discovered yet, may be about to admit this node. */
   protected get expectsCluster(): boolean {
     return false
   }
@@ -137,8 +141,8 @@ export abstract class ClusterLog {
   }
 
   /**
-   * Stops serving clients for the given reason, or resumes if there is none. Waiting subscribers get their cursor, so
-   * that they can continue at another node.
+   * Stops serving clients for the given reason, or resumes serving if `refusal` is undefined. Waiting subscribers
+   * receive their cursor, so that they can continue at another node.
    */
   setUnavailable(refusal: Refusal | undefined): void {
     const wasServing = this.serves
@@ -149,7 +153,7 @@ export abstract class ClusterLog {
     this.results.report('not_ready', { reason: refusal.reason })
   }
 
-  /** Drops every record that this node has copied from others, as if it had just started. */
+  /** Drops every record that this node has copied from other nodes, as if it had just started. */
   clear(): void {
     const { orderedLog, tombstones, store, self } = this
     for (const origin of orderedLog.origins) {
@@ -158,7 +162,8 @@ export abstract class ClusterLog {
       store.channels.forget(origin)
       this.#unknownOrigins.see(origin.id, Number.NEGATIVE_INFINITY)
     }
-    // This node serves nobody now, and may copy the same records again in its next step.
+    // Remove the dropped records from their channels now. This node is not serving clients, and may copy the same
+    // records again in its next engine step.
     store.channels.removeForgotten(false)
     tombstones.clear()
     this.staging.clear()
@@ -174,7 +179,10 @@ export abstract class ClusterLog {
     this.results.emit({ type: 'send', to, message })
   }
 
-  /** Serves a request for pages. A node that serves no clients serves no observers either. */
+  /**
+   * Handles another node's request for pages of the log. While this node refuses clients, it also refuses such requests
+   * from observers.
+   */
   fetched(from: NodeId, fetch: Fetch): void {
     if (fetch.purpose !== 'follow' || this.followers.admits(from)) this.sender.receive(from, fetch)
     else this.sender.end([from])
@@ -237,7 +245,10 @@ export abstract class ClusterLog {
   }
 }
 
-/** What the parts of a member, such as gossip and replication, may use of each other. `MeshLog` implements it. */
+/**
+ * The interface through which the components of a member, such as gossip and replication, access each other. `MeshLog`
+ * implements it.
+ */
 export interface MemberContext extends ClusterLog {
   /** The log of the records that this node itself has accepted. */
   readonly origin: OriginLog

@@ -1,16 +1,16 @@
 // Decides from heartbeats which nodes are alive, and by which route each of them can be reached.
 //
-// `Gossip` feeds the detector with the states that nodes report. `ViewChange` asks it which nodes should form the next
-// view, and `MeshLog` asks it whether a message must be relayed through a neighbour. Like every failure detector, it
-// can be wrong (Chandra and Toueg, 1996). That can delay messages but never reorder or lose them, because only an
-// agreed view excludes a member (rules R6 and R9).
+// `Gossip` feeds the detector with the states that nodes report. `ViewChange` asks the detector which nodes should form
+// the next view, and `MeshLog` asks whether a message must be relayed through a neighbour. Like every failure detector,
+// it can be wrong (Chandra and Toueg, 1996). A wrong suspicion can delay messages but never reorder or lose them,
+// because only an agreed view excludes a member (rules R6 and R9).
 import type { NodeId } from '../log/node-id.js'
 import { type CoreOptions, shownMs } from '../options.js'
 import type { Heartbeat, MemberState, Roster } from '../peer-messages.js'
 
 /**
- * What this node knows about one run (incarnation) of another node. A restart creates a new incarnation, with the same
- * name and a new id.
+ * What this node knows about one incarnation of another node. A restart creates a new incarnation, with the same name
+ * and a new id.
  */
 export class PeerState {
   linked = false
@@ -56,9 +56,11 @@ export class PeerState {
    */
   excludedUntilMs = 0
   excludedMs = 0
-  /** The last time at which this node saw that the peer was late in confirming the records of some member. */
+  /** The last time at which this node saw that the peer was late in acknowledging the records of some member. */
   lateMs = Number.NEGATIVE_INFINITY
-  /** The peer has rejected a proposal of this node, and is not asked again until this time. */
+  /**
+   * After the peer has rejected a view proposal from this node, it is left out of further proposals until this time.
+   */
   busyUntilMs = 0
   busyMs = 0
   /**
@@ -94,12 +96,18 @@ export class PeerState {
     return true
   }
 
-  /** True if the peer's process has ended: its address has refused two connections, and no other node hears it. */
+  /**
+   * True if the peer's process has ended: its address has refused two connections, and no other node receives messages
+   * from it.
+   */
   get refused(): boolean {
     return this.refusals >= 2 && !this.heardByOthers
   }
 
-  /** True if the peer may be included in a proposal, because it is neither excluded nor has recently rejected one. */
+  /**
+   * True if the peer may be included in a proposed view: it is not temporarily excluded, and has not recently rejected
+   * a proposal.
+   */
   mayJoin(nowMs: number): boolean {
     return nowMs >= this.excludedUntilMs && nowMs >= this.busyUntilMs
   }
@@ -128,7 +136,8 @@ export class PeerState {
 /** Gossip stops passing on the state of a node that has been silent for this many times `suspectTimeoutMs`. */
 const gossipSuspectTimeouts = 3
 /**
- * When the table of peers is full, a peer without a link that has been silent for this long makes space for a new one.
+ * When the table of peers is full, the entry of a peer that has no link and has been silent for this long can be
+ * evicted to admit a new peer.
  */
 const forgetMs = 60_000
 
@@ -141,8 +150,8 @@ export class FailureDetector {
    */
   readonly #links = new Set<NodeId>()
   /**
-   * Nodes that an operator has removed, but that this node has never heard of. The roster of `--quorum` may still
-   * list them.
+   * Nodes that an operator has removed, but that this node has never seen. The roster of voting nodes (`--quorum`) may
+   * still list them.
    */
   readonly #removedUnknown = new Set<NodeId>()
   /** For each node that this node knows only from the roster, the time since which it has been silent. */
@@ -153,12 +162,12 @@ export class FailureDetector {
     readonly options: CoreOptions,
   ) {}
 
-  /** False if the peer is unknown, has been replaced by a restart, or shows no sign of life. */
+  /** False if the peer is unknown, has been replaced by a restart, or is no longer running according to `isRunning`. */
   isAlive(peer: PeerState | undefined, nowMs: number): boolean {
     return peer !== undefined && !peer.superseded && this.isRunning(peer, nowMs)
   }
 
-  /** False if the peer has announced that it stops, refuses connections, or has been silent for `silenceMs`. */
+  /** False if the peer has announced that it is stopping, refuses connections, or has been silent for `silenceMs`. */
   isRunning(peer: PeerState, nowMs: number, silenceMs = this.options.suspectTimeoutMs): boolean {
     return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
   }
@@ -173,12 +182,17 @@ export class FailureDetector {
     return peer.state.leaving || this.isForgotten(peer, nowMs)
   }
 
-  /** Returns for how many whole milliseconds this node has been silent, or 0 if nothing is known about it. */
+  /**
+   * Returns how long the node with this id has been silent, in whole milliseconds, or 0 if nothing is known about that
+   * node.
+   */
   silentMs(id: NodeId, nowMs: number): number {
     return Math.floor(nowMs - (this.#peers.get(id)?.aliveMs ?? this.#silentSinceMs.get(id) ?? nowMs))
   }
 
-  /** Starts `--dead-node-timeout` for the nodes of the roster that this node has never heard from. */
+  /**
+   * Starts the `--dead-node-timeout` for each node in the roster from which this node has never received a heartbeat.
+   */
   noteRoster({ nodes }: Roster, nowMs: number): void {
     for (const { id, silentMs } of nodes)
       if (id !== this.self && !this.#peers.has(id) && !this.#silentSinceMs.has(id))
@@ -194,7 +208,10 @@ export class FailureDetector {
     return peer.isRemoved || (isOver && !this.isRunning(peer, nowMs))
   }
 
-  /** Marks the peers that an operator has removed at any node. A peer that is still alive is not removed. */
+  /**
+   * Marks peers as removed after an operator has run `carillon remove` at any node. A peer that is still alive is not
+   * removed.
+   */
   remove(ids: readonly NodeId[], nowMs: number): void {
     for (const id of ids) {
       const peer = this.#peers.get(id)
@@ -239,7 +256,10 @@ export class FailureDetector {
     this.#countHearers()
   }
 
-  /** For each peer whose address refuses connections, notes whether a linked neighbour still reports hearing it. */
+  /**
+   * For each peer whose address refuses connections, records whether a linked neighbour still reports receiving
+   * messages from that peer.
+   */
   #countHearers(): void {
     for (const peer of this.#peers.values())
       if (peer.refusals > 0)
@@ -254,7 +274,8 @@ export class FailureDetector {
   }
 
   /**
-   * Restarts the timeouts of all peers after this process was paused, because it could not have heard them meanwhile.
+   * Restarts the timeouts of all peers after this process was paused, because it could not receive their heartbeats
+   * during the pause.
    */
   resetTimers(nowMs: number): void {
     for (const peer of this.#peers.values()) {
@@ -266,8 +287,8 @@ export class FailureDetector {
   }
 
   /**
-   * Merges the states in a heartbeat into the table. Returns the peers to dial (`fresh`), and those that a restart has
-   * replaced.
+   * Merges the node states in a heartbeat into the table of peers. Returns the peers to dial (`fresh`), and the peers
+   * that a restart has replaced.
    */
   learn(heartbeat: Heartbeat, nowMs: number) {
     for (const state of heartbeat.states) {
@@ -300,8 +321,9 @@ export class FailureDetector {
     const fresh: PeerState[] = []
     const replaced: PeerState[] = []
     for (const peer of this.#peers.values()) {
-      // A peer is superseded if another peer has won its name, or if it has this node's own name. In the latter case it
-      // is either an earlier run of this node, or a duplicate, and then one of the two will stop.
+      // A peer is superseded if another peer has won its name, or if it has this node's own name. In the latter case
+      // the peer is either an earlier incarnation of this node, or a running duplicate, in which case one of the two
+      // nodes will stop.
       const superseded = peer.state.name === this.options.name || owners.get(peer.state.name) !== peer
       if (superseded && !peer.superseded && !peer.isNew) replaced.push(peer)
       else if (!superseded && (peer.superseded || peer.isNew)) fresh.push(peer)
@@ -312,15 +334,15 @@ export class FailureDetector {
   }
 
   /**
-   * True if peer `a` wins over peer `b`, which has the same name. A live peer wins even over one that seems newer,
-   * because age is read from the id's wall-clock time: if the clock was set back, a restarted node looks older than its
-   * previous run.
+   * True if peer `a` wins over peer `b`, which has the same name. A live peer wins even over a peer that seems newer,
+   * because age is read from the wall-clock time in the id: if the clock was set back, a restarted node looks older
+   * than its previous incarnation.
    */
   #outranks(a: PeerState, b: PeerState, nowMs: number): boolean {
     const [isFirstAlive, isSecondAlive] = [a, b].map((peer) => this.isRunning(peer, nowMs))
     if (isFirstAlive !== isSecondAlive) return isFirstAlive === true
-    // If both peers are dead, the one that has the name now keeps it. Their `ready` flags mean nothing, since a crashed
-    // node's last state still says ready.
+    // If both peers are dead, the current owner of the name keeps it. Their `ready` flags mean nothing, since a crashed
+    // node's last state still says that it is ready.
     if (!isFirstAlive && a.superseded !== b.superseded) return b.superseded
     return isFirstAlive && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
   }
@@ -357,14 +379,17 @@ export class FailureDetector {
   }
 
   /**
-   * True if the direct link to the peer works in both directions. Over a one-way link, confirmations would never come
-   * back.
+   * True if the direct link to the peer works in both directions. Over a one-way link, acknowledgements would never
+   * come back.
    */
   direct(peer: PeerState, nowMs: number): boolean {
     return this.isAlive(peer, nowMs) && this.#hears(peer, nowMs) && peer.hears(this.self)
   }
 
-  /** Returns a neighbour that can relay between this node and the peer, preferably one that was heard recently. */
+  /**
+   * Returns a neighbour that can relay between this node and the peer. A neighbour from which a message has arrived
+   * recently is preferred.
+   */
   via(peer: PeerState, nowMs: number): PeerState | undefined {
     if (!this.isAlive(peer, nowMs)) return undefined
     let quiet: PeerState | undefined
@@ -384,7 +409,7 @@ export class FailureDetector {
   /**
    * Returns the node through which messages to this peer should be relayed, or undefined to send them directly.
    * Relaying starts after half of the suspect timeout, before the peer counts as failed. Otherwise one broken link
-   * would look like a failed member, and split the cluster.
+   * would look like a failed member, and partition the cluster.
    */
   neighbourFor(peer: PeerState, nowMs: number): PeerState | undefined {
     if (!this.direct(peer, nowMs)) return this.via(peer, nowMs)
@@ -403,8 +428,9 @@ export class FailureDetector {
     const peer = this.#peers.get(id)
     if (!peer) return
     if (direct) peer.detouredMs = Number.NEGATIVE_INFINITY
-    // Record the detour, unless this node has recently found the direct link silent and relayed its own messages. The
-    // peer would then be relaying only in response to that, which says nothing about the link.
+    // Record that the peer is relaying its messages, unless this node has recently found the direct link silent and
+    // relayed its own messages. The peer would then be relaying only in response to this node's relaying, which says
+    // nothing about the link.
     else if (nowMs - peer.quietMs > 2 * this.options.suspectTimeoutMs && !this.#isQuiet(peer, nowMs))
       peer.detouredMs = nowMs
   }
@@ -434,7 +460,7 @@ export class FailureDetector {
 
   /**
    * True if a node outside this view may still be running. Such a node could return with old records, and its clients
-   * could bring their cursors to this node. A silent node may merely be cut off, so it counts as running until
+   * could bring their cursors to this node. A silent node may merely be partitioned away, so it counts as running until
    * `--dead-node-timeout` has passed.
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {

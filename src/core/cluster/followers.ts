@@ -1,9 +1,9 @@
 // Serves the observers that follow this node: sends them this node's commits, and accepts the publishes that they
 // forward.
 //
-// Both members and observers have a `Followers`, which the message store calls for each commit. An observer first gets
-// the committed records that it lacks from `PageSender`, and then every later commit in order. So it never delivers a
-// message that a node failure could still undo.
+// Both members and observers have a `Followers`, which the message store calls for each commit. An observer first
+// receives the committed records that it lacks from `PageSender`, and then every later commit in order. So an observer
+// never delivers a message that a node failure could still undo.
 import type { CommitListener } from '../delivery/message-store.js'
 import type { Refusal } from '../errors.js'
 import type { Now } from '../log/lamport-order.js'
@@ -46,7 +46,7 @@ interface FollowedNode {
 
 /**
  * The observers that follow this node. All of them get the same frames, so each frame is encoded once. The node keeps
- * no backlog for a follower: one that was cut off asks again from its own position.
+ * no backlog for a follower: after a disconnection, the follower requests the missing records from its own position.
  */
 export class Followers implements CommitListener {
   readonly #log: FollowedNode
@@ -60,7 +60,7 @@ export class Followers implements CommitListener {
   readonly #followers = new Set<NodeId>()
   /** The records that were committed since the last frame was sent to the followers. */
   #runs: { origin: NodeId; first: number; records: Owned<StampedBlock>[] }[] = []
-  /** How far each node's log was committed before the first record in `#runs`. */
+  /** The committed sequence number of each origin's log, just before the first record in `#runs` was committed. */
   #before: readonly LogEnd[] = []
   #bytes = 0
   #sentMs = Number.NEGATIVE_INFINITY
@@ -126,7 +126,10 @@ export class Followers implements CommitListener {
     this.#announced.delete(peer)
   }
 
-  /** Returns true if this node is ready to send pages to this observer. Otherwise tells it to choose another node. */
+  /**
+   * Returns true if this node is ready to send catch-up pages to this observer. Otherwise tells the observer to follow
+   * another node.
+   */
   admits(observer: NodeId): boolean {
     const { refusal, results } = this.#log
     if (refusal) results.emit({ type: 'send', to: [observer], message: { type: 'unfollowed', ready: false } })
@@ -134,8 +137,8 @@ export class Followers implements CommitListener {
   }
 
   /**
-   * Sends an observer every commit from now on. This must happen in the step that sends it the first complete page of
-   * its stream, so that it cannot miss a commit in between.
+   * Registers an observer to receive every commit from now on. This must happen in the same engine step that sends the
+   * page which completes the observer's catch-up, so that the observer cannot miss a commit in between.
    */
   add(observer: NodeId, stream: number): void {
     if (this.#log.refusal) return
@@ -171,7 +174,7 @@ export class Followers implements CommitListener {
   }
 
   /**
-   * Queues a newly committed run to be sent to the observers that follow this node. It must be called before eviction
+   * Queues a newly committed run of records for the observers that follow this node. It must be called before eviction
    * can free the payloads.
    */
   commit(run: Run, nowMs: number): void {
@@ -198,7 +201,10 @@ export class Followers implements CommitListener {
     if (last) records?.push({ ...last, head: '', tail: '' })
   }
 
-  /** Returns how far each origin is committed. If `next` is given, that record is not counted yet. */
+  /**
+   * Returns the last committed sequence number of each origin. If `next` is given, returns the numbers from just before
+   * that record was committed.
+   */
   #position(next?: Entry): LogEnd[] {
     return this.#log.orderedLog.origins.map(({ id, committed }) => [
       id,

@@ -1,7 +1,8 @@
-// Requests streams of pages from other nodes, acknowledges them, and knows how far this node is behind.
+// The receiving side of catch-up: requests streams of pages (frames of log records) from other nodes, acknowledges the
+// pages, and tracks how far this node is behind.
 //
-// Members (`mesh/catch-up.ts`) and observers (`observer/observer-log.ts`) decide whom to copy from, and when the copied
-// records leave `Staging` and enter the log. `page-sender.ts` is the other end of a stream.
+// Members (`mesh/catch-up.ts`) and observers (`observer/observer-log.ts`) decide which node to copy from, and when the
+// copied records leave `Staging` and enter the log. `page-sender.ts` is the sending side.
 import type { Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
@@ -10,7 +11,10 @@ import type { Fetch, Page } from '../peer-messages.js'
 import { queueMs } from './page-sender.js'
 import type { Staging } from './staging.js'
 
-/** At these intervals, a node checks whether it has come closer to the end of its stream, or is losing ground. */
+/**
+ * The interval at which a node that is catching up checks whether the number of records left to copy is shrinking or
+ * growing.
+ */
 export const losingMs = 10_000
 
 interface ReceiverContext {
@@ -22,27 +26,36 @@ interface ReceiverContext {
 
 export interface IncomingStream {
   readonly request: Fetch
-  /** The `number` of the last page that was taken. */
+  /** The `number` of the last page that this node has accepted from the stream. */
   taken: number
   readonly openedMs: number
-  /** How long the first page has taken, which is empty and so measures the distance to the sender. */
+  /**
+   * The time from opening the stream until its first page arrived. That page is empty, so this is the network
+   * round-trip time to the sender.
+   */
   roundTripMs: number
   /** When the last request or acknowledgement was sent. */
   askedMs: number
   isComplete: boolean
-  /** Until this time, the stream has so little left to carry that a view change could copy it. */
+  /**
+   * Until this time, this node counts as caught up with the sender: so few records are left that a view change could
+   * copy them.
+   */
   currentUntilMs: number
 }
 
-/** The streams that this node receives, at most one from each peer. */
+/** The catch-up streams that this node receives, at most one from each peer. */
 export class PageReceiver {
   readonly streams = new Map<NodeId, IncomingStream>()
   readonly #log: ReceiverContext
   #opened = 0
   #isFar = false
-  /** How many records the last page has left to copy. */
+  /** The number of records that are left to copy, as reported by the last page. */
   #remaining = 0
-  /** How many were left at the last check, and whether that was no fewer than at the check before. */
+  /**
+   * The number of records that were left to copy at the last progress check. `isLosing` is true if that number had not
+   * decreased since the check before.
+   */
   #checked: { remaining: number; ms: number; isLosing: boolean } | undefined
 
   constructor(log: ReceiverContext) {
@@ -56,7 +69,10 @@ export class PageReceiver {
     return askedMs + this.#log.options.retransmitMs
   }
 
-  /** Opens a stream from this peer, in place of any earlier one. `Fetch` describes the arguments. */
+  /**
+   * Opens a catch-up stream from this peer, replacing any earlier stream from the same peer. `Fetch` describes the
+   * arguments.
+   */
   open(peer: NodeId, purpose: Fetch['purpose'], have: readonly LogEnd[], until: readonly LogEnd[] = []): void {
     const request: Fetch = { type: 'fetch', stream: ++this.#opened, taken: 0, purpose, have, until }
     const times = { openedMs: this.#log.now.ms, roundTripMs: 0, askedMs: 0, currentUntilMs: 0 }
@@ -65,7 +81,10 @@ export class PageReceiver {
     this.#ask(peer, stream)
   }
 
-  /** Repeats the requests that no page has answered for a while, because the request or a page may have been lost. */
+  /**
+   * Repeats the request of each stream on which no page has arrived for `retransmitMs`, because the request or a page
+   * may have been lost.
+   */
   tick(): void {
     const { now, options } = this.#log
     for (const [peer, stream] of this.streams)
@@ -98,8 +117,8 @@ export class PageReceiver {
       ? now.ms + options.suspectTimeoutMs / 2
       : Math.min(stream.currentUntilMs, now.ms + queueMs)
     this.#noteProgress(page.remaining, now.ms)
-    // From that far away, this node would answer every proposal too late, so it must not become current. The next stream
-    // measures again, in case the sender was only busy.
+    // With such a long round trip, this node would respond to every view proposal too late, so it must not count as
+    // caught up. Close the stream. The next stream measures the round trip again, in case the sender was only busy.
     if (this.#isFar && page.isComplete) this.streams.delete(from)
     else this.#ask(from, stream)
     return 'taken'
@@ -113,14 +132,17 @@ export class PageReceiver {
       this.#checked = { remaining, ms, isLosing: last !== undefined && remaining >= last.remaining }
   }
 
-  /** Forgets how far this node was behind, because it has caught up. */
+  /** Resets the progress tracking, because this node has caught up. */
   done(): void {
     this.#remaining = 0
     this.#checked = undefined
     this.#isFar = false
   }
 
-  /** Says how far this node is behind, and what to do if it loses ground. Empty if nothing is left to copy. */
+  /**
+   * Returns a status text that says how far this node is behind, with advice for the operator if the node cannot catch
+   * up. The text is empty if nothing is left to copy.
+   */
   describe(): string {
     if (this.#isFar)
       return 'too far from the cluster to be a member. Reduce its network latency, or make it an observer'

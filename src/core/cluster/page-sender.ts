@@ -1,9 +1,10 @@
 // Sends this node's records to the nodes that lack them: joining members, returning members, observers and workers.
 //
-// Each receiver gets one stream of pages, which reads the log from the receiver's position and then follows its end. So
-// the sender keeps no backlog, and a view change does not disturb the stream. In place of evicted records, it sends
-// floors, which mark how far each channel has evicted, so that the receiver reports the same gaps as the sender. No page
-// is ever sent twice: after a loss, the receiver opens a new stream from its own position (`page-receiver.ts`).
+// Each receiver gets one stream of pages, which reads the log from the receiver's position and then tails the log. So
+// the sender keeps no backlog, and a view change does not disturb the stream. Instead of evicted records, the stream
+// carries floors (the highest evicted sequence number of each channel), so that the receiver reports the same gaps as
+// the sender. No page is ever sent twice: after a loss, the receiver opens a new stream from its own position
+// (`page-receiver.ts`).
 import { type Channel, Pattern } from '../channels/channel.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import { sizeOf } from '../log/block.js'
@@ -14,25 +15,34 @@ import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-stor
 import type { CoreOptions } from '../options.js'
 import type { Fetch, Floor, Page, PagePart } from '../peer-messages.js'
 
-/** The bounds of a stream's window, in bytes. The upper one allows 100 MB a second at a round trip of 160 ms. */
+/**
+ * The minimum and maximum size of a catch-up stream's send window, in bytes. The maximum allows 100 MB per second at a
+ * round-trip time of 160 ms.
+ */
 export const windowLimits = { least: 2 ** 14, most: 2 ** 24 }
 /**
- * The first window of a stream during a view change. The members wait for that stream, so it must not spend round trips
- * on finding its rate.
+ * The initial send window of a catch-up stream during a view change, in bytes. All members wait for that stream, so it
+ * must not spend round trips on growing its window.
  */
 const syncWindowBytes = 2 ** 20
 /**
- * How long pages may wait in the line and at the receiver. Heartbeats wait behind them, and a view change must copy
- * them, so the window keeps this queue short.
+ * The target for how long catch-up pages are queued in the network and at the receiver. Heartbeats are delayed behind
+ * queued pages, and a view change must wait for those pages, so the send window keeps this queue short.
  */
 export const queueMs = 100
-/** The most channels that one page searches for floors, which takes about a millisecond. */
+/**
+ * The maximum number of channels that are scanned for eviction floors to build one page. Scanning that many takes about
+ * a millisecond.
+ */
 const scanMax = 20_000
-/** The most channels with new floors that a stream lists. With more, it searches all channels again instead. */
+/**
+ * The maximum number of channels whose newly raised eviction floors a stream tracks individually. Beyond that number,
+ * the stream rescans all channels instead.
+ */
 const raisedMax = 50_000
-/** The size that a floor counts in a page, besides its names. */
+/** The estimated size of one eviction floor in a page, in bytes, excluding its tenant and channel names. */
 const floorBytes = 32
-/** A stream ends if its receiver has been silent for this many times `suspectTimeoutMs`. */
+/** A catch-up stream ends if its receiver has been silent for this many times `suspectTimeoutMs`. */
 const silences = 3
 
 export interface SenderContext {
@@ -40,13 +50,16 @@ export interface SenderContext {
   readonly options: CoreOptions
   readonly now: Now
   send(to: readonly NodeId[], page: Page): void
-  /** Returns the sequence number up to which this node may lack records of a log without having floors for them. */
+  /**
+   * Returns the sequence number up to which records of this log may be missing on this node without an eviction floor
+   * that records the loss.
+   */
   lostUpTo(origin: OriginLog): number
-  /** Called when an observer has been sent everything that is committed, and needs each later commit. */
+  /** Called when an observer has been sent all committed records, and from now on must be sent each new commit. */
   caughtUp(observer: NodeId, stream: number): void
 }
 
-/** The streams that this node sends, one for each receiver. */
+/** The catch-up streams that this node sends, one for each receiver. */
 export class PageSender {
   readonly #log: SenderContext
   readonly #streams = new Map<NodeId, OutgoingStream>()
@@ -74,22 +87,27 @@ export class PageSender {
     const known = this.#streams.get(from)
     if (known && fetch.stream < known.number) return
     if (known?.number === fetch.stream) {
-      // Answer a repeated request with an empty page, from which the receiver learns whether earlier pages were lost.
+      // Respond to a repeated request with an empty page, from which the receiver learns whether earlier pages were
+      // lost.
       if (!known.acknowledge(fetch.taken, now.ms) && !known.isOver) this.#send(from, known, 0)
     } else if (fetch.taken === 0) {
       const stream = new OutgoingStream(this.#log, fetch)
       this.#streams.set(from, stream)
-      // The first page is empty, so that its round trip measures the distance without any queue.
+      // The first page is empty, so that the receiver can measure the round-trip time without any queueing delay.
       this.#send(from, stream, 0)
     } else {
-      // This stream has expired here. A page that continues nothing makes the receiver open a new one.
+      // This node no longer has the requested stream. Send a page that is out of sequence, which makes the receiver
+      // open a new stream.
       const start = { stream: fetch.stream, number: fetch.taken + 1, previous: 0 }
       this.#log.send([from], { type: 'page', ...start, remaining: 0, isComplete: false, parts: [] })
     }
     this.flush()
   }
 
-  /** Sends the pages that are due, about one frame's worth for each receiver, so that clients are served in between. */
+  /**
+   * Sends the pages that are due. Each receiver gets about one frame of data per call, so that clients are served in
+   * between.
+   */
   flush(): void {
     const { now, options } = this.#log
     for (const [peer, stream] of this.#streams) {
@@ -105,13 +123,16 @@ export class PageSender {
     if (stream.isOver) this.#log.caughtUp(peer, stream.number)
   }
 
-  /** Ends the streams to these nodes, or to all. */
+  /** Ends the catch-up streams to the given nodes, or to all nodes by default. */
   end(peers: Iterable<NodeId> = this.#streams.keys()): void {
     for (const peer of peers) this.#streams.delete(peer)
   }
 }
 
-/** One log while a page is being filled. `next` is its first record that is not in the page yet. */
+/**
+ * The part of a page that belongs to one origin's log, while the page is being built. `next` is the first record of
+ * that log that is not in the page yet.
+ */
 interface OpenPart {
   readonly origin: OriginLog
   readonly after: number
@@ -121,31 +142,39 @@ interface OpenPart {
   readonly floors: Floor[]
 }
 
-/** One receiver's position in the logs and among the floors. */
+/** The catch-up stream to one receiver. It tracks which records and eviction floors have been sent. */
 class OutgoingStream {
   readonly number: number
   readonly purpose: Fetch['purpose']
   readonly window: SendWindow
   heardMs: number
-  /** True once an observer has everything. The stream is kept for a while, so that late requests do not reopen it. */
+  /**
+   * True once the receiving observer has caught up. The stream's state is kept for a while, so that delayed requests do
+   * not reopen the stream.
+   */
   isOver = false
   readonly #log: SenderContext
   readonly #until: ReadonlyMap<NodeId, number>
-  /** How far each log has been sent. `#since` has the same for the last complete page. */
+  /**
+   * The last sequence number that was sent from each log. `#since` holds the same numbers as of the last complete page.
+   */
   readonly #sent: Map<NodeId, number>
   #since: ReadonlyMap<NodeId, number>
-  /** For each log, the last record that could not be read because of a bug. */
+  /** For each log, the sequence number of the last record that could not be read because of a bug. */
   readonly #failed = new Map<NodeId, number>()
-  /** The channels that are still to be searched for floors. Each stream searches them once, after its records. */
+  /**
+   * The channels that have not been scanned for eviction floors yet. Each stream scans the channels once, after it has
+   * sent the records.
+   */
   #unsearched: Iterator<Channel> | undefined
   /** The channels that have evicted a record before this stream could send it. */
   readonly #raised = new Set<Channel>()
   #previous = 0
   #isComplete = false
   #sentMs = 0
-  /** The Lamport time at which the batches end that this stream has begun. */
+  /** The Lamport time of the last record of the publish batches that this stream has started to send. */
   #batchEndTime = 0
-  /** The bytes that were sent since a page last ended between batches. */
+  /** The number of bytes sent since a page last ended at a boundary between publish batches. */
   #bytesInBatches = 0
 
   constructor(log: SenderContext, { stream, purpose, have, until }: Fetch) {
@@ -162,7 +191,10 @@ class OutgoingStream {
       this.#unsearched = channels.all()
   }
 
-  /** When the next page is due. At the end of the log, new commits are collected for a moment. */
+  /**
+   * When the next page is due. Once the stream has reached the end of the log, it waits briefly so that one page
+   * carries several new commits.
+   */
   get nextMs(): number {
     if (this.isOver || !this.window.isOpen) return Number.POSITIVE_INFINITY
     if (!this.#isComplete) return 0
@@ -186,7 +218,10 @@ class OutgoingStream {
     return seq > (this.#since.get(id) ?? 0) && (this.#until.size === 0 || this.#until.has(id))
   }
 
-  /** Returns false if the receiver has taken no page since its last request. */
+  /**
+   * Processes the receiver's acknowledgement. Returns false if the receiver has accepted no new page since its last
+   * request.
+   */
   acknowledge(taken: number, nowMs: number): boolean {
     this.heardMs = nowMs
     return this.window.acknowledge(taken, nowMs)
@@ -199,7 +234,7 @@ class OutgoingStream {
     this.#unsearched = this.#log.store.channels.all()
   }
 
-  /** Returns the next page. It exceeds `bytesMax` by at most one record. */
+  /** Builds the next page. Its size exceeds `bytesMax` by at most one record. */
   createPage(number: number, bytesMax: number): Page {
     const { store, now } = this.#log
     const open = store.orderedLog.origins.flatMap((origin): OpenPart | [] => {
@@ -210,7 +245,8 @@ class OutgoingStream {
     })
     let bytes = this.#addRecords(open, bytesMax)
     const isAtEnd = open.every(({ next }) => !next)
-    // Floors follow the records, because a receiver can apply a floor only when it has committed the log up to there.
+    // Eviction floors are sent after the records, because a receiver can apply a floor only once it has committed the
+    // log up to the floor's sequence number.
     if (isAtEnd) bytes += this.#addFloors(open, bytesMax - bytes)
     const isComplete = isAtEnd && !this.#unsearched && this.#raised.size === 0
     const parts = open.map((part) => this.#closePart(part, isComplete))
@@ -224,8 +260,8 @@ class OutgoingStream {
   }
 
   /**
-   * Adds records in Lamport order, and returns their size. A page ends between two batches if it can, because only there
-   * may the receiver commit what it has.
+   * Adds records to the page in Lamport order, and returns their size in bytes. If possible, a page ends at a boundary
+   * between publish batches, because the receiver may commit only whole batches.
    */
   #addRecords(open: readonly OpenPart[], bytesMax: number): number {
     let bytes = 0
@@ -256,15 +292,16 @@ class OutgoingStream {
       records.push(copy)
       return sizeOf(copy)
     } catch (error) {
-      // Skip a run that cannot be copied, and report it as lost, so that the receiver's subscribers get a gap event.
-      // Retrying would not help: every member would fail on the same record, and the transfer would never finish.
+      // Skip a run of records that cannot be copied, and report it as lost, so that the receiver's subscribers get a
+      // gap event. Retrying would not help: every member would fail on the same record, and the transfer would never
+      // finish.
       origin.records.onFailure(error)
       this.#failed.set(origin.id, lastOf(run).seq)
       return 0
     }
   }
 
-  /** Adds the floors that the receiver still lacks, and returns their size. */
+  /** Adds the eviction floors that the receiver still lacks to the page, and returns their size in bytes. */
   #addFloors(open: readonly OpenPart[], bytesMax: number): number {
     const raised = this.#raised.values()
     let bytes = 0
@@ -288,7 +325,8 @@ class OutgoingStream {
 
   #closePart({ origin, after, end, next, records, floors }: OpenPart, isComplete: boolean): PagePart {
     const { id } = origin
-    // Include the evicted records that come next, because the positions of the records in this page may count them.
+    // Extend the page's range over any evicted records that directly follow it, because the log positions of the
+    // records in this page may refer to their sequence numbers.
     const to = next ? next.seq - 1 : end
     const lost = Math.max(this.#log.lostUpTo(origin), this.#failed.get(id) ?? 0, isComplete ? 0 : origin.highestFloor)
     this.#sent.set(id, to)
@@ -298,9 +336,10 @@ class OutgoingStream {
 }
 
 /**
- * Limits the bytes of a stream that are not acknowledged yet, like the inflight window of `Progress` in etcd's Raft. The
- * size follows the delay, as in TCP Vegas (Brakmo and Peterson, 1995): it doubles with each round trip until pages begin
- * to queue. So a distant receiver gets a large window, and a narrow line or a slow receiver gets a small one.
+ * Limits the unacknowledged bytes of a catch-up stream, like the inflight window of `Progress` in etcd's Raft. The
+ * window size adapts to the measured delay, as in TCP Vegas (Brakmo and Peterson, 1995): it doubles with each round
+ * trip until pages begin to queue. So a distant receiver gets a large window, and a slow link or a slow receiver gets a
+ * small window.
  */
 class SendWindow {
   /** The unacknowledged pages. `inFlight` is the number of unacknowledged bytes just after the page was sent. */
@@ -319,7 +358,9 @@ class SendWindow {
     this.#pages.push({ number, bytes, inFlight: this.#inFlight, sentMs })
   }
 
-  /** Takes the acknowledgement of all pages up to `number`. Returns false if all of them were acknowledged before. */
+  /**
+   * Processes the acknowledgement of all pages up to `number`. Returns false if all of them were acknowledged before.
+   */
   acknowledge(number: number, nowMs: number): boolean {
     const taken = this.#pages.splice(0, this.#pages.findLastIndex((page) => page.number <= number) + 1)
     const last = taken.at(-1)
@@ -327,11 +368,13 @@ class SendWindow {
     for (const { bytes } of taken) this.#inFlight -= bytes
     const roundTripMs = nowMs - last.sentMs
     this.#shortestMs = Math.min(this.#shortestMs, roundTripMs)
-    // Do not resize the window by the round trip of an empty page. If it was sent when a large page had almost arrived,
-    // the line would seem to have carried all bytes in flight in that short time, and the window would grow too large.
+    // Do not use the round trip of an empty page to resize the window. If the empty page was sent when a large page had
+    // almost arrived, the link would seem to have carried all bytes in flight in that short time, and the window would
+    // grow too large.
     if (last.bytes === 0) return true
     const gain = Math.min(2, (1.5 * this.#shortestMs + queueMs) / roundTripMs)
-    // Without a queue, few bytes in flight only mean that there was little to send, so the window does not shrink.
+    // Do not shrink the window unless pages are queueing. Otherwise, having few bytes in flight only means that there
+    // was little to send.
     const bytes = Math.max(gain * last.inFlight, gain >= 1 ? this.bytes : windowLimits.least)
     this.bytes = Math.min(windowLimits.most, bytes)
     return true

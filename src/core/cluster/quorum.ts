@@ -1,15 +1,16 @@
 // Decides whether a set of nodes may form a view under `--quorum` (rule R11 in core/mesh/README.md).
 //
 // Two majorities always share a node, and that node carries the acknowledged messages from one view into the next. A
-// restarted node has lost its memory, so it cannot play that part. As in the recovery protocol of Viewstamped
-// Replication (Liskov and Cowling, 2012, section 4.3), it therefore gets a vote only after a quorum has admitted it to a
-// view. `ViewChange` asks twice: before it proposes, with the states from gossip, and when all members have answered.
+// restarted node has lost its in-memory state, so it cannot carry those messages. As in the recovery protocol of
+// Viewstamped Replication (Liskov and Cowling, 2012, section 4.3), it therefore gets a vote only after a quorum has
+// admitted it to a view. `ViewChange` checks the quorum twice: before it proposes a view, using the states from gossip,
+// and again when all members have responded.
 import type { NodeId } from '../log/node-id.js'
 import type { NamedNode, Roster, ViewId } from '../peer-messages.js'
 
 /** A node that would be a member of the proposed view. */
 export interface Voter extends NamedNode {
-  /** The view that this node installed last. Its ballot is 0 if the node has never installed a view. */
+  /** The view that the voter installed last. Its ballot is 0 if the voter has never installed a view. */
   readonly view: ViewId
   readonly roster: Roster
 }
@@ -54,16 +55,16 @@ export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, '
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
   const { quorum, isHandedOver, isGone, silentMs } = rules
   const rosters = voters.map(({ roster }) => roster)
-  // A voter may know of a loss that no installed view has reported to the subscribers yet.
+  // A voter may know of a data loss for which no installed view has given the subscribers a gap yet.
   const owesGap = rosters.some(({ hasLoss }) => hasLoss)
   if (quorum === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: owesGap } }
   const best = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
   const votes = countVotes(best, voters)
   const known = new Map([...rosters, best].flatMap(({ nodes }) => nodes.map((node) => [node.name, node])))
   const absent = [...known.values()].filter(({ id, name }) => !isGone(id) && voters.every((each) => each.name !== name))
-  // Check that some voter took part in every earlier quorum. `quorum` votes guarantee that, and so do fewer if the
-  // quorum is large, such as 2 of 2 or 3 of 4. But fewer votes may not add a new node while another is absent, because
-  // the absent node would keep computing quorums with the old cluster size.
+  // Check that every earlier quorum includes at least one of these voters. `quorum` votes guarantee that overlap, and
+  // so do fewer votes if the quorum is large, such as 2 of 2 or 3 of 4. But with fewer votes, no new node may be added
+  // while another node is absent, because the absent node would keep computing quorums with the old cluster size.
   const keepsSize = absent.length === 0 || voters.every(({ name }) => known.has(name))
   const remembers = known.size === 0 || votes >= quorum || (votes + quorum > known.size && keepsSize)
   const isSafe = remembers || isHandedOver

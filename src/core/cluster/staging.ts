@@ -1,8 +1,8 @@
-// Keeps copied records aside until they may enter the log.
+// Buffers the records that were copied from other nodes until they may enter the log.
 //
-// A node that serves clients must take over all copied records in one step (rule R6), because a part of them could hold
-// a message without the messages that preceded it. A node that serves nobody commits them as they arrive. Staged records
-// lie in a record store of their own, so they take no more heap than retained ones.
+// A node that serves clients must add all copied records to its log in one engine step (rule R6), because a partial
+// copy could contain a message without the messages that preceded it. A node that serves no clients commits the records
+// as they arrive. Staged records have their own record store, so they use no more heap than retained records.
 import type { MessageStore } from '../delivery/message-store.js'
 import { blocksAfter } from '../log/block.js'
 import { byOrder, type Now } from '../log/lamport-order.js'
@@ -21,22 +21,30 @@ interface StagingContext {
   readonly now: Now
 }
 
-/** What has been copied of one origin's log, and has not taken effect yet. */
+/** The records and eviction floors that have been copied from one origin's log, but have not been applied yet. */
 interface Staged {
-  /** The records with sequence numbers above `from`. It is empty if `log.received` equals `from`. */
+  /** The staged records, whose sequence numbers are above `from`. There are none if `log.received` equals `from`. */
   readonly log: OriginLog
   from: number
-  /** The nodes from which these records came. */
+  /** The nodes that sent the staged records. */
   readonly senders: Set<NodeId>
-  /** The sequence number at which the last batch that has begun will end. */
+  /**
+   * The sequence number of the last record of the newest staged publish batch, even if that record has not arrived yet.
+   */
   batchEnd: number
-  /** The first record that its sender had not committed, and that therefore has no position. */
+  /**
+   * The sequence number of the first staged record that its sender had not committed, and that therefore has no
+   * position in the total order.
+   */
   undecided: number
   /** `floors`, `lost` and `owed` describe the evictions after this sequence number. */
   since: number
   floors: Floor[]
   lost: number
-  /** How far all channels must count as evicted if the stream `stream` ends now, before it has brought all floors. */
+  /**
+   * If the catch-up stream `stream` ends before it has delivered all eviction floors, every channel must be treated as
+   * evicted up to this sequence number.
+   */
   owed: number
   stream: number
 }
@@ -57,8 +65,8 @@ export class Staging {
   }
 
   /**
-   * Returns the sequence number up to which this node has the log `id`. `seq` is where its stored records end. Staged
-   * records count only if they continue from there.
+   * Returns the sequence number up to which this node has the log `id`, including staged records. `seq` is the last
+   * sequence number in the log itself. Staged records count only if they follow `seq` without a hole.
    */
   reach(id: NodeId, seq = this.#context.tombstones.held(id)): number {
     const staged = this.#staged.get(id)
@@ -79,25 +87,31 @@ export class Staging {
     return [...this.#staged.keys()]
   }
 
-  /** True if more is staged than a sender can retain and have in flight, so that the copy may never end. */
+  /**
+   * True if more bytes are staged than a sender can retain and have in flight, which means that the copy may never
+   * finish.
+   */
   get isFull(): boolean {
-    // Last values may take as many bytes again as the other messages.
+    // If last values are in use, double the limit, because they may take up as many bytes as all other retained
+    // messages.
     const { options, store } = this.#context
     return this.bytes > options.retentionBytes * (store.channels.lastValues.isInUse ? 2 : 1) + windowLimits.most
   }
 
-  /** True if no batch is staged only in part. */
+  /** True if every staged publish batch has arrived completely. */
   get hasWholeBatches(): boolean {
     return [...this.#staged.values()].every(({ log, batchEnd }) => batchEnd <= log.received)
   }
 
   /**
-   * Stages the content of a page. Returns false if it would leave a hole, because staged records have been dropped.
-   * `isCommitting` promises that the caller will call `commit` next, unless a batch is incomplete.
+   * Stages the records and floors of a page. Returns false if the page would leave a hole in a log, because earlier
+   * staged records have been dropped. With `isCommitting`, the caller promises to call `commit` next, unless a batch is
+   * incomplete.
    */
   add({ parts, stream, isComplete }: Page, sender: NodeId, isCommitting: boolean): boolean {
     if (parts.some(({ origin, after }) => after > this.reach(origin))) return false
-    // Records that will be committed in this step go straight into the log, which saves a third of the work.
+    // Records that will be committed in this engine step bypass staging and go straight into the log, which saves a
+    // third of the work.
     const isDirect = isCommitting && this.bytes === 0 && parts.every(endsBetweenBatches)
     for (const part of parts) {
       const staged = this.#open(part)
@@ -106,11 +120,13 @@ export class Staging {
       staged.senders.add(sender)
       for (const block of blocksAfter(part.records, log.received)) this.#append(staged, log, block)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
-      // Another stream will not bring the floors that the previous one still owed.
+      // A new stream will not deliver the eviction floors that the previous stream had yet to send, so treat that range
+      // as lost.
       if (stream !== staged.stream) staged.lost = Math.max(staged.lost, staged.owed)
       staged.stream = stream
       staged.owed = part.lost > part.since ? part.lost : 0
-      // A complete page has been preceded by all floors, so what it still calls lost is lost for good.
+      // All eviction floors are sent before a page is marked complete, so any range that such a page still reports as
+      // lost is permanently lost.
       if (isComplete) staged.lost = Math.max(staged.lost, staged.owed)
       staged.since = Math.min(staged.since, part.since)
       for (const floor of part.floors) staged.floors.push(floor)
@@ -118,7 +134,10 @@ export class Staging {
     return true
   }
 
-  /** Returns the staged records that this part continues, after dropping them if it does not. */
+  /**
+   * Returns the staging state for the origin of this page part. If the part does not continue the records that are
+   * already staged, those records are dropped first.
+   */
   #open({ origin: id, after, since }: PagePart): Staged {
     const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: 0, stream: 0 }
     const staged = this.#staged.get(id) ?? { log: new OriginLog(id, this.#records), senders: new Set(), ...none }
@@ -143,7 +162,7 @@ export class Staging {
     return run
   }
 
-  /** Frees the staged records of a log up to `to`. */
+  /** Frees the staged records of a log up to the sequence number `to`. */
   #release({ log }: Staged, to?: number): void {
     for (const entry of log.between(0, to)) {
       this.bytes -= entry.size
@@ -152,7 +171,7 @@ export class Staging {
     this.#records.endStep()
   }
 
-  /** Frees all staged records of a log, which then continues after `seq`. */
+  /** Frees all staged records of a log. Staging for that log then restarts after the sequence number `seq`. */
   #empty(staged: Staged, seq: number): void {
     this.#release(staged)
     staged.log.restart(seq)
@@ -161,14 +180,15 @@ export class Staging {
   }
 
   /**
-   * Drops the staged records of a log if `isUseless` says so, and then returns true. The function gets the nodes that
-   * sent them, and the first sequence number whose record has no position.
+   * Drops the staged records of a log if `isUseless` returns true, and returns whether they were dropped. `isUseless`
+   * receives the nodes that sent the records, and the sequence number of the first record without a position in the
+   * total order.
    */
   dropIf(id: NodeId, isUseless: (senders: readonly NodeId[], undecided: number) => boolean): boolean {
     const staged = this.#staged.get(id)
     if (!staged || staged.log.received === staged.from || !isUseless([...staged.senders], staged.undecided))
       return false
-    // The floors stay as far as they may concern records that have entered the log.
+    // Keep the eviction floors that may apply to records which have already entered the log.
     const seq = this.#context.tombstones.held(id)
     this.#empty(staged, Math.min(seq, staged.from))
     staged.floors = staged.floors.map((floor) => ({ ...floor, seq: Math.min(floor.seq, staged.from) }))
@@ -208,7 +228,8 @@ export class Staging {
 
   #moveRecords({ log, from }: Staged, origin: OriginLog, to: number): void {
     const { ms } = this.#context.now
-    // Records that this node holds, but has not committed, take over what the sender has decided about them.
+    // For each record that this node already holds but has not committed, adopt the sender's decision about it, such as
+    // its position in the total order.
     for (const held of origin.between(Math.max(from, origin.committed), to)) {
       if (held.positionSource) continue
       const copy = log.at(held.seq)?.copy(ms)
@@ -222,8 +243,8 @@ export class Staging {
   }
 
   /**
-   * Commits all staged records with the positions that their sender gave them, and applies their floors. The sender must
-   * have committed them all.
+   * Commits all staged records at the positions that their sender assigned, and applies their eviction floors. The
+   * sender must have committed all of these records.
    */
   commit(): void {
     const { store } = this.#context
@@ -242,8 +263,9 @@ export class Staging {
   }
 
   /**
-   * Applies all that is known of evictions in the committed records, because this node is about to serve them. If floors
-   * are still missing, all channels count as evicted that far. That may cause false gaps, but never hides a loss.
+   * Applies all known evictions to the committed records, because this node is about to serve them. If the eviction
+   * floors for a range of records are still missing, every channel is treated as evicted up to the end of that range.
+   * That may cause false gaps, but never hides a loss.
    */
   finish(): void {
     for (const [id, staged] of this.#staged) {
@@ -255,7 +277,10 @@ export class Staging {
     }
   }
 
-  /** Each floor is capped at the last committed record, because later records may still arrive (invariant I7). */
+  /**
+   * Applies the staged eviction floors of one log. Each floor is capped at the last committed record, because later
+   * records may still arrive (invariant I7).
+   */
   #applyFloors(staged: Staged, lost: number): void {
     const { store } = this.#context
     const origin = store.orderedLog.get(staged.log.id)
@@ -266,7 +291,10 @@ export class Staging {
     staged.floors = staged.floors.filter(({ seq }) => seq > end)
   }
 
-  /** Returns how far records that have entered this log may be missing without a floor that says so. */
+  /**
+   * Returns the sequence number up to which records of this log may be missing without an eviction floor that records
+   * the loss.
+   */
   lostUpTo({ id }: OriginLog): number {
     const staged = this.#staged.get(id)
     if (!staged || staged.from <= staged.since) return 0
@@ -286,7 +314,10 @@ export const uncommitted = (
   return entries.sort(byOrder)
 }
 
-/** Groups records that another node has committed into runs. A record without a position stays alone. */
+/**
+ * Groups records that another node has committed into runs. A record without a position in the total order forms a run
+ * of its own.
+ */
 export function* toRuns(entries: Iterable<Entry>): Generator<Run> {
   let run: [Entry, ...Entry[]] | undefined
   for (const entry of entries)

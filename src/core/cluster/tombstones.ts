@@ -1,10 +1,11 @@
-// Decides when the log of a dead node may be discarded ("forgotten"), and remembers enough about it to check old
+// Decides when the log of a dead node may be discarded ("forgotten"), and remembers enough about that log to check old
 // cursors.
 //
-// Each run of a node is an origin with its own log, and a cursor has one number for every origin. So dead origins must
-// be dropped eventually, or cursors would grow with every restart (rule R8). `ViewChange` calls `expired` to learn
-// which origins this node no longer needs, and all members forget an origin in the same view. Afterwards, a subscriber
-// that has missed any of the origin's messages still receives a gap event, and one that has read them all does not.
+// Each incarnation of a node is an origin with its own log, and a cursor has one sequence number for every origin. So
+// dead origins must be dropped eventually, or cursors would grow with every restart (rule R8). `ViewChange` calls
+// `expired` to learn which origins this node no longer needs, and all members forget an origin in the same view.
+// Afterwards, a subscriber that has missed any of the origin's messages still receives a gap event, and a subscriber
+// that has read them all does not.
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { LogEnd } from '../log/record.js'
@@ -23,7 +24,7 @@ const forgottenMax = 1024
 
 /**
  * The fraction of a cursor's entries that the logs of dead nodes may take up. It is a third, so that cursors still fit
- * after a three-way network split in which each side has different dead nodes.
+ * after a three-way network partition in which each side has different dead nodes.
  */
 const deadShare = 1 / 3
 /**
@@ -57,8 +58,8 @@ interface OriginEnd {
 /** Keeps the logs of dead nodes until no cursor needs them (rule R8). All members then drop them in one view change. */
 export class Tombstones {
   /**
-   * The last sequence number of each dead node's log that has been discarded. After a long network split, a cursor may
-   * contain a higher number for that log.
+   * The last sequence number of each dead node's log that has been discarded. After a long network partition, a cursor
+   * may contain a higher number for that log.
    */
   readonly #forgotten = new Map<NodeId, number>()
   readonly #ends = new Map<NodeId, OriginEnd>()
@@ -110,7 +111,8 @@ export class Tombstones {
   }
 
   /**
-   * Returns the logs that are ready to be discarded, including those whose last values must be carried over first.
+   * Returns the dead nodes' logs that are due to be discarded, including logs whose last values must first be copied to
+   * a live member's log.
    */
   due(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
     const atMs = nowMs - originRetentions * this.options.retentionMs
@@ -144,7 +146,7 @@ export class Tombstones {
 
   /**
    * Returns the dead nodes' logs that must be discarded early, oldest first, even if they still have messages. This
-   * happens when a node in a crash loop leaves more logs than a cursor has capacity for.
+   * happens when a node in a crash loop leaves more logs than fit into a cursor.
    */
   #crowding(dead: readonly OriginLog[]): ReadonlySet<OriginLog> {
     const most = Math.floor(this.options.cursorOriginsMax * deadShare)
@@ -192,8 +194,8 @@ export class Tombstones {
   }
 
   /**
-   * Where each dead node's log ends. This is sent to observers and joining nodes, which did not see the view changes
-   * that removed those nodes.
+   * The last sequence number of each dead node's log. This list is sent to observers and joining nodes, which did not
+   * see the view changes that removed the dead nodes.
    */
   get deadEnds(): readonly DeadEnd[] {
     return [...this.#ends].map(([id, { seq, after }]) => ({ id, seq, after: [...after] }))
@@ -262,7 +264,7 @@ export class Tombstones {
     this.#ends.clear()
   }
 
-  /** Recreates a discarded log, because its node has returned after a very long absence or network split. */
+  /** Recreates a discarded log, because its node has returned after a very long absence or network partition. */
   revive(id: NodeId, nowMs: number): void {
     const seq = this.forgottenOf(id)
     this.#forgotten.delete(id)

@@ -1,9 +1,9 @@
 // Serves subscribers that need older messages than this node has in memory, by fetching pages from the JetStream
 // stream.
 //
-// `StreamHistory` shares the page fetches fairly among users. A `HistoryRead` decides which pages one answer needs. It
-// follows the same rules as the rings: `SeenDedupKeys` recognizes duplicates, and `Findings` keeps only the newest
-// messages of a channel where a retention rule or `last:N` says so.
+// `StreamHistory` shares the page fetches fairly among users. A `HistoryRead` decides which pages one delivery needs.
+// It follows the same rules as a read from the channels' in-memory ring buffers: `SeenDedupKeys` recognizes duplicates,
+// and `Findings` keeps only the newest messages of a channel if a retention rule or `last:N` requires that.
 
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
@@ -31,9 +31,14 @@ import { endOf, offsetOf, type StreamLog, seqAfter } from './stream-log.js'
 export interface SharedState {
   readonly now: Now
   readonly away: Refusal | undefined
-  /** The refusal that all clients get while a starting node loads the tenants of the other nodes. */
+  /**
+   * The refusal that all clients get while this node is starting and still loading the tenants that are in use at other
+   * nodes.
+   */
   readonly loading: Refusal | undefined
-  /** The size of the messages of all tenants that are queued or wait to be stored. */
+  /**
+   * The total size, over all tenants, of the published messages that are queued or that JetStream has not stored yet.
+   */
   readonly unconfirmed: { bytes: number }
   readonly counters: { stream_fetches: number; stream_restarts: number; stream_holes: number }
   /**
@@ -42,7 +47,7 @@ export interface SharedState {
    */
   takeNumber(): number
   /**
-   * True if this node is the one that publishes the presence member lists of this tenant. As a side effect, it opens
+   * True if this node is responsible for publishing the presence member lists of this tenant. As a side effect, opens
    * the tenant's stream of presence leases if necessary.
    */
   announces(tenant: string): boolean
@@ -53,7 +58,7 @@ export interface SharedState {
    * just after a leader election in NATS.
    */
   isInterrupted(tenant: string): boolean
-  /** Counts a new stream against this user's limit. Returns a refusal if the limit is reached. */
+  /** Counts the creation of a JetStream stream against this user's limit. Returns a refusal if the limit is reached. */
   chargeStream(tenant: string, principal: string | undefined): Refusal | undefined
 }
 
@@ -67,23 +72,26 @@ export interface TenantContext {
 }
 
 export const historyLimits = {
-  /** The most pages of one tenant that are fetched from NATS at the same time. Each user gets at most one of them. */
+  /**
+   * The maximum number of concurrent page fetches from NATS for one tenant. Each user can have at most one fetch in
+   * flight.
+   */
   pages: 4,
   /**
-   * A read of old messages that has made progress is answered after at most this long, even if it is incomplete. The
-   * client continues from the answer's cursor.
+   * A history read that has made progress returns a delivery after at most this long, even if the read is incomplete.
+   * The client continues from the delivery's cursor.
    */
   sliceMs: 1000,
   /**
-   * A read of old messages is ended if no page has arrived for this long. The time is short enough for the node to
-   * answer before the client library gives up on it.
+   * A history read is ended if no page has arrived from NATS for this long. The timeout is short enough for the node to
+   * respond before the client library's own timeout.
    */
   waitMs: 3000,
-  /** The most bytes of messages that a `last:N` read may collect while it searches the stream. */
+  /** The maximum size, in bytes, of the messages that a `last:N` read may collect while it searches the stream. */
   heldBytes: 4 * 2 ** 20,
   /**
-   * `from=last` first searches this many of the newest stream messages, and then earlier windows that grow by this
-   * factor.
+   * A `from=last` read first searches the newest `first` messages of the stream. It then searches earlier windows, each
+   * `growth` times as large as the previous window.
    */
   window: { first: 64, growth: 4 },
 }
@@ -91,14 +99,17 @@ export const historyLimits = {
 const busy = overloaded('history', 'too many history reads are waiting for JetStream: retry later')
 
 /**
- * Serves the subscribers of one tenant that need messages older than this node keeps. Subscribers with the same
- * request share one read, because thousands may fall behind together.
+ * Serves the subscribers of one tenant that need older messages than this node retains in memory. Subscribers with the
+ * same request share one read, because thousands may fall behind together.
  */
 export class StreamHistory {
-  /** The reads by what they ask for. A read moves to the end after each page, so that the others get their turn. */
+  /**
+   * The history reads in progress, keyed by their request parameters. After each page, a read moves to the end of the
+   * map, so that the reads are served round-robin.
+   */
   readonly #reads = new Map<string, HistoryRead>()
   readonly #bySubscriber = new WeakMap<Subscriber, HistoryRead>()
-  /** The page requests in flight, by request id. Each is answered with a page or with a failure. */
+  /** The page requests in flight, by request id. Each request ends with either a page or a failure. */
   readonly #pages = new Map<number, Readonly<{ read: HistoryRead; principal: string | undefined; until: number }>>()
 
   constructor(readonly tenant: TenantContext) {}
@@ -162,7 +173,7 @@ export class StreamHistory {
     this.#fetch(this.#reads.values())
   }
 
-  /** Refuses all subscribers that wait for a page. */
+  /** Refuses all subscribers that are waiting for a page of history from NATS. */
   endAll(refusal: Refusal): void {
     for (const read of this.#reads.values()) this.#end(read, refusal)
   }
@@ -184,20 +195,20 @@ export class StreamHistory {
 }
 
 /**
- * Collects one answer by reading a range of the stream forwards, page after page.
+ * Collects the messages for one delivery by reading a range of the stream forwards, page by page.
  *
  * For a cursor, `earliest` or a time, the range extends to the present. NATS cannot read backwards, so for `last:N` the
  * read tries ever larger ranges further back, until each channel has N messages. A pattern may match unknown channels,
  * so its range is the whole stream.
  *
- * A `last:N` read that runs out of time returns a cursor with two positions. It means: the last N messages between
- * these positions, and then all later ones. Any node can continue from such a cursor.
+ * A `last:N` read that runs out of time returns a cursor with two positions. Such a cursor requests the last N messages
+ * between these positions, and then all later messages. Any node can continue from such a cursor.
  */
 class HistoryRead {
   readonly polls = new Map<Subscriber, Poll>()
   /** The log position of the newest committed message. It is refreshed whenever a subscriber joins this read. */
   tip: number
-  /** When the read began or got its latest page. */
+  /** When this history read received its latest page, or when it began if no page has arrived yet. */
   pageMs: number
   readonly #beganMs: number
   readonly #firstOffset: number
@@ -206,14 +217,20 @@ class HistoryRead {
   readonly #globs: readonly Glob[]
   readonly #found: Findings
   readonly #dedupKeys = new SeenDedupKeys()
-  /** The window that is being read: the log positions above `#low` and up to `#high`. It is read up to `#offset`. */
+  /**
+   * The window that is being read: the log positions above `#low` and up to `#high`. `#offset` is the position that the
+   * read has reached.
+   */
   #low = 0
   #high = 0
   #offset = 0
   #next: PageRange['from'] = 0
   #gap: GapReason | undefined
   #isFresh: boolean
-  /** Set if the rings can serve the poll after all: either entirely (`all`), or from `#offset` onwards (`rest`). */
+  /**
+   * Set if the poll turns out to be servable from this node's memory: either entirely (`all`), or from `#offset`
+   * onwards (`rest`).
+   */
   #inRings: 'all' | 'rest' | undefined
 
   constructor(
@@ -267,15 +284,17 @@ class HistoryRead {
   }
 
   /**
-   * True if answering now would move the subscriber forward. A Tryton client moves forward only if the answer has a
-   * message, because it ignores the cursor of an empty answer.
+   * True if a delivery sent now would advance the subscriber's position. A Tryton client advances only if the delivery
+   * has a message, because it ignores the cursor of an empty delivery.
    */
   get hasAdvanced(): boolean {
     if (this.poll.lenientMs !== undefined) return this.#found.size > 0
     return this.#isSearching ? this.#high !== this.#last?.upTo : this.#offset > this.#firstOffset
   }
 
-  /** Processes one page of the stream. Like each of its steps below, it returns false if the read ends here. */
+  /**
+   * Processes one page of the stream. Returns false if the read ends with this page, as do the helper methods below.
+   */
   take(page: StreamPage): boolean {
     this.pageMs = this.tenant.context.results.nowMs
     const isOpen = this.#last ? this.#searchLast(page) : this.#readForward(page)
@@ -284,7 +303,7 @@ class HistoryRead {
     return isOpen && !(isOverdue && this.hasAdvanced)
   }
 
-  /** Reads towards the present, until the rings have the rest. */
+  /** Processes a page of a forward read. The read continues until the remaining messages are in this node's memory. */
   #readForward(page: StreamPage): boolean {
     if (this.#found.size === 0 && !this.#needsStream(page)) return false
     if (this.#isFresh) this.#skipDeleted(page)
@@ -296,7 +315,10 @@ class HistoryRead {
     return !this.#inRings && this.#offset < this.tip
   }
 
-  /** Reads ever earlier windows, until they hold the last N messages. */
+  /**
+   * Processes a page of a `last:N` read. The read searches successively earlier windows of the stream until it has
+   * found the last N messages.
+   */
   #searchLast(page: StreamPage): boolean {
     if (!this.#needsStream(page)) return false
     this.#skipDeleted(page)
@@ -307,7 +329,10 @@ class HistoryRead {
     return false
   }
 
-  /** Checks again whether the stream has more than the rings, because it may have deleted its oldest messages. */
+  /**
+   * Checks again whether the stream has older messages than this node's memory, because the stream may have deleted its
+   * oldest messages since the read began.
+   */
   #needsStream({ stream }: StreamPage): boolean {
     const start = this.tenant.log.before(this.poll, stream.first)
     this.#gap ??= start?.missed
@@ -315,22 +340,32 @@ class HistoryRead {
     return !this.#inRings
   }
 
-  /** A read that has found nothing before the oldest message of the rings continues there. */
+  /**
+   * If the read has found no messages and has reached the range that this node retains in memory, serves the rest of
+   * the poll from memory.
+   */
   #leaveRestToRings(): void {
     if (this.#found.size === 0 && this.#offset >= this.tenant.log.keptFrom(this.poll)) this.#inRings = 'rest'
   }
 
-  /** Passes the messages that the stream has deleted before this page, for a subscriber that is not owed them. */
+  /**
+   * Skips the messages that the stream has deleted before this page, without reporting a gap. This is for subscribers
+   * that do not expect those messages, such as new subscribers.
+   */
   #skipDeleted({ start }: StreamPage): void {
     if (endOf(start - 1) > this.#offset) this.#offset = Math.min(endOf(start - 1), this.#end)
   }
 
-  /** Reports a gap for the messages that the stream has deleted before this page, unless the rings still have them. */
+  /**
+   * Reports a gap for the messages that the stream has deleted before this page, unless this node still has them in
+   * memory.
+   */
   #reportDeleted({ start }: StreamPage): boolean {
     const { log } = this.tenant
     const offset = endOf(start - 1)
     if (offset <= this.#offset) return true
-    // A gap always refers to the time before the messages of its answer, so those that were found are sent first.
+    // A gap always precedes the messages of its delivery. So deliver the messages found so far first, and report the
+    // gap in the next delivery.
     if (this.#found.size > 0) return false
     const to = Math.min(offset, Math.max(this.#offset, log.keptFrom(this.poll)))
     if (to > this.#offset && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
@@ -339,7 +374,7 @@ class HistoryRead {
     return !this.#inRings
   }
 
-  /** Adds the matching messages of a page to the answer. Returns false if the answer is full. */
+  /** Adds the matching messages of a page to the delivery. Returns false if the delivery is full. */
   #readMessages({ start, end, messages: streamMessages }: StreamPage): boolean {
     const { results, options } = this.tenant.context
     if (typeof this.#next !== 'number') this.#dedupKeys.startAt(start)
@@ -370,20 +405,24 @@ class HistoryRead {
   }
 
   /**
-   * Returns the channels of this message that the subscriber follows, or none if the message should be skipped. The
-   * subscriber never learns the names of the message's other channels.
+   * Returns the channels of this message to which the subscriber is subscribed, or an empty list if the message should
+   * be skipped. The subscriber never learns the names of the message's other channels.
    */
   #select({ channel, ttlMs }: Owned, offset: number, { storedMs }: StreamMessage): readonly string[] {
     const { log, reader, context } = this.tenant
     const names = namesIn(channel)
     context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
     if (ttlMs !== undefined && storedMs + ttlMs <= reader.serverMs) return []
-    // Skip old member lists: only a room's current list may be read, and every node keeps that one in memory.
+    // Skip old presence member lists. Only a room's current list may be read, and every node keeps the current list in
+    // memory.
     if (isPresenceName(channel) && !log.origin.at(offset)) return []
     return names.filter((name) => this.#found.wanted.has(name) || this.#globs.some((glob) => glob.matches(name)))
   }
 
-  /** Ends a window. If a `from=last` read still needs messages, opens a larger, earlier window and returns true. */
+  /**
+   * Finishes the current search window. If a `from=last` read still needs messages, opens a larger, earlier window and
+   * returns true.
+   */
   #widen({ first }: StreamDescription): boolean {
     if (!this.#last || this.#globs.length > 0) return false
     this.#found.endWindow(this.#low <= Math.max(this.#firstOffset, endOf(first - 1)))
@@ -392,7 +431,9 @@ class HistoryRead {
     return this.#isSearching
   }
 
-  /** Builds the answer from the messages found. Returns undefined if the rings should serve the poll instead. */
+  /**
+   * Builds the delivery from the messages found. Returns undefined if the poll should be served from memory instead.
+   */
   makeDelivery(): Delivery | undefined {
     const { log, context } = this.tenant
     if (this.#inRings) return undefined
@@ -432,7 +473,10 @@ class HistoryRead {
   }
 }
 
-/** A message for an answer. Newer messages may still replace it on some or all of its channels. */
+/**
+ * A message that a history read has selected for delivery. Newer messages may still replace it on some or all of its
+ * channels.
+ */
 interface Found {
   readonly message: Owned
   readonly offset: number
@@ -440,14 +484,17 @@ interface Found {
   channels: readonly string[]
 }
 
-/** The messages that a read has collected. `last` is the N of `from=last:N`. */
+/** The messages that a history read has collected. `last` is the N of `from=last:N`. */
 class Findings {
   /** The channels that still need messages, each with the number of its messages in the windows already read. */
   readonly wanted: Map<string, number>
   readonly bytesMax: number
   bytes = 0
   readonly #all = new Set<Found>()
-  /** For each channel of which only the newest messages are wanted, its candidates in the current window. */
+  /**
+   * For each channel of which only the newest messages are wanted, the newest messages found so far in the current
+   * search window.
+   */
   readonly #newest = new Map<string, Found[]>()
   readonly #retentionOf: ReturnType<typeof createRetentionLookup>
 
@@ -465,12 +512,15 @@ class Findings {
     return this.#all.size
   }
 
-  /** Returns how many of a channel's newest messages are wanted, or 0 if all are. */
+  /** Returns how many of a channel's newest messages the read should return, or 0 if it should return all messages. */
   #countOf(name: string): number {
     return this.#retentionOf(this.tenant.name, name).isState ? 1 : this.last
   }
 
-  /** Adds a message, and removes those that it replaces. Returns false if the answer has no capacity for it. */
+  /**
+   * Adds a message, and removes the older messages that it replaces. Returns false if the delivery is too full for the
+   * message.
+   */
   add(found: Found): boolean {
     const bytes = bytesOf(found.message)
     const isFull = this.size >= this.poll.limit || this.bytes + bytes > this.bytesMax
@@ -495,7 +545,10 @@ class Findings {
     if (found.channels.length === 0 && this.#all.delete(found)) this.bytes -= bytesOf(found.message)
   }
 
-  /** Counts the messages of a window, so that only the channels that need an earlier window stay wanted. */
+  /**
+   * Adds the messages of the finished search window to each channel's count. Only the channels that need an earlier
+   * window remain in `wanted`.
+   */
   endWindow(isEarliest: boolean): void {
     for (const [name, before] of this.wanted) {
       const count = before + (this.#newest.get(name)?.length ?? 0)
@@ -506,7 +559,7 @@ class Findings {
     this.#newest.clear()
   }
 
-  /** Returns the oldest messages, as many as fit into one answer. */
+  /** Returns the oldest collected messages, as many as fit into one delivery. */
   firstPage(): Found[] {
     let left = this.bytesMax
     const oldestFirst = [...this.#all].sort((a, b) => a.offset - b.offset)
@@ -517,13 +570,19 @@ class Findings {
   }
 }
 
-/** The claims that a read has passed, by which it recognizes duplicates. */
+/** The dedup keys that a history read has seen so far, which it uses to recognize duplicates. */
 class SeenDedupKeys {
-  /** Up to this stream sequence number, pages must include all channels, because the read needs their claims. */
+  /**
+   * Up to this stream sequence number, pages must include the messages of all channels, because the read needs their
+   * dedup keys.
+   */
   scansUpTo = 0
-  /** The log position of the original message of each claim. */
+  /** For each dedup key, the log position of the original message with that key. */
   readonly #offsets = new Map<string, number>()
-  /** The stream sequence numbers from which every claim was seen: on the poll's `own` channels, and on `all`. */
+  /**
+   * The stream sequence numbers from which the read has seen every dedup key: `own` for the poll's own channels, and
+   * `all` for all channels.
+   */
   #knownFrom = { own: 0, all: 0 }
 
   startAt(seq: number): void {
@@ -531,7 +590,9 @@ class SeenDedupKeys {
     this.scansUpTo = 0
   }
 
-  /** Notes that the page that ends at `seq` has left out the messages of other channels. */
+  /**
+   * Records that the page ending at `seq` has omitted the messages of other channels, so their dedup keys are unknown.
+   */
   skipOthers(seq: number): void {
     this.#knownFrom.all = seq + 1
   }
@@ -549,7 +610,10 @@ class SeenDedupKeys {
     return true
   }
 
-  /** True if the message's claim was stored earlier, but too late for the publishing node to have seen it. */
+  /**
+   * True if this message is a duplicate: a message with the same dedup key was stored earlier, but too recently for the
+   * publishing node to have seen it.
+   */
   repeats({ dedupKey, number }: Owned, offset: number, message: StreamMessage): boolean {
     if (!dedupKey) return false
     const key = `${dedupKey.user}\0${dedupKey.key}\0${number}`

@@ -1,7 +1,7 @@
-// The log on NATS JetStream. A node opens a tenant when a client first uses it, and closes it when it has been idle.
-// Loading a busy tenant takes seconds, so nodes also stand by for each other: they follow the tenants whose clients
-// may come to them. If a proxy routes clients by tenant, they do not, and the work and the memory of a node depend
-// only on the tenants of its own clients.
+// The replicated log for the NATS JetStream backend. A node opens a tenant when a client first uses it, and closes the
+// tenant when it has been idle. Loading a busy tenant takes seconds, so nodes also act as warm standbys for each other:
+// they follow the tenants whose clients may fail over to them. If a proxy routes clients by tenant, there are no
+// standbys, and a node's CPU and memory use depend only on the tenants of its own clients.
 
 import { isLeaseTenant, leaseTenantOf, publicTenantOf } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
@@ -37,26 +37,33 @@ export const tenantLimits = {
    */
   idleMs: 120_000,
   /**
-   * A node asks the others to stand by once the streams of its clients have this size together. Less is loaded on
-   * demand, in about a second.
+   * A node asks the other nodes to keep its tenants loaded as standbys once the streams that its clients use total this
+   * many bytes. Smaller amounts are loaded on demand, in about a second.
    */
   standbyBytes: 2 ** 22,
-  /** A node opens no tenant for other nodes once it has this many open, which leaves capacity for its own clients. */
+  /**
+   * Once a node has this many tenants open, it opens no more as a standby for other nodes. That leaves capacity for the
+   * tenants of its own clients.
+   */
   standbyOpen: 2000,
-  /** How long a starting node waits for the other nodes to answer its first announcement. */
+  /** How long a starting node waits for the other nodes to respond to its first announcement. */
   greetingMs: 500,
   /**
-   * How long a node waits before its first member list of a tenant, after it has announced that it knows the leases.
-   * Meanwhile the other nodes hear that, and their last lists arrive. If two nodes published lists together, the less
-   * complete list could come last, and subscribers would see a member leave that has only just joined.
+   * How long a node waits before it publishes a tenant's first presence member list, after announcing that it has
+   * loaded the tenant's leases. In this time, the other nodes receive the announcement, and their last lists arrive. If
+   * two nodes published lists concurrently, the less complete list could come last, and subscribers would see a member
+   * leave that has only just joined.
    */
   takeoverMs: 500,
 }
 
-/** The log on NATS JetStream: one stream for each tenant. */
+/** The replicated log for the NATS JetStream backend, with one stream for each tenant. */
 export class JetStreamLog implements ReplicatedLog, SharedState {
   draining = false
-  /** True until this node has heard the other nodes, and has loaded the tenants that they asked it to stand by for. */
+  /**
+   * True until this node has received the other nodes' announcements, and has loaded the tenants for which they want a
+   * standby.
+   */
   isStarting = true
   info = noInfo
   /**
@@ -66,11 +73,11 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   readonly announcerTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
   readonly unconfirmed = { bytes: 0 }
-  /** The open tenants by name, including the hidden ones that hold their presence leases. */
+  /** The open tenants by name, including the internal tenants that hold presence leases. */
   readonly #tenants = new Map<string, StreamTenant>()
   /**
-   * The tenants that the current step has used. Only these are checked afterwards, so that a step does not get slower
-   * as more tenants are open.
+   * The tenants that the current engine step has used. Only these tenants are checked at the end of the step, so that a
+   * step does not get slower as more tenants are open.
    */
   #touched: StreamTenant[] = []
   /**
@@ -88,7 +95,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   /** Why and since when NATS has been unreachable. Undefined while this node is connected. */
   #away: { readonly reason: string; readonly sinceMs: number } | undefined
   #wasConnected = false
-  /** When the last outage ended that was long enough to make this node not ready. */
+  /** The end time of the last NATS outage that was long enough to make this node report not-ready. */
   #outageMs = Number.NEGATIVE_INFINITY
   #connectedMs = Number.POSITIVE_INFINITY
   /** The tenants that this node must still catch up on before its start is complete. */
@@ -134,8 +141,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   /**
-   * Why the node is not ready, or undefined. It stays ready during a short reconnection to NATS, and as long as it can
-   * serve one of its tenants.
+   * Why the node is not ready, or undefined if it is ready. The node stays ready during a short reconnection to NATS,
+   * and as long as it can serve at least one of its tenants.
    */
   get unready(): string | undefined {
     if (this.draining) return 'this node is stopping'
@@ -143,9 +150,10 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     if (this.isStarting) return this.loading?.reason ?? 'this node is asking the other nodes for their tenants'
     let reason: string | undefined
     for (const { name, failure, reader, usedMs, standbyMs } of this.#tenants.values()) {
-      // A tenant that is open only for other nodes says nothing about this node's clients.
+      // Ignore tenants that are open only as a standby for other nodes. Their state does not affect this node's
+      // clients.
       if (isLeaseTenant(name) || standbyMs - usedMs > tenantLimits.idleMs) continue
-      // After an outage, a stream takes no publishes until it has been opened again.
+      // After a NATS outage, a stream accepts no publishes until this node has reopened it.
       if (!failure && !reader.loadsSlowly && reader.checkedMs >= this.#outageMs) return undefined
       reason ??= `${name}: ${failure?.reason ?? 'the tenant is still being loaded from JetStream'}`
     }
@@ -209,7 +217,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
       )
   }
 
-  /** Returns the tenant, which is opened at its first use, or why it cannot be opened. */
+  /** Returns the tenant, and opens it on first use. Returns a refusal if the tenant cannot be opened. */
   #use(name: string, principal?: string): StreamTenant | Refusal {
     const tenant = this.#tenants.get(name) ?? this.#open(name, principal)
     if (tenant instanceof StreamTenant) this.#touched.push(tenant)
@@ -252,7 +260,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return undefined
   }
 
-  /** The open tenants, without the hidden ones for presence leases. */
+  /** The open tenants, without the internal tenants that hold presence leases. */
   get #public(): readonly StreamTenant[] {
     return [...this.#tenants.values()].filter(({ name }) => !isLeaseTenant(name))
   }
@@ -294,7 +302,10 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     }
   }
 
-  /** Opens the tenants that another node's clients use, and keeps them open. */
+  /**
+   * Opens the tenants that another node's clients use, and keeps them open so that those clients can fail over to this
+   * node.
+   */
   #standBy({ id, tenants }: Announcement): void {
     if (id === this.context.self || this.#nodes.isRouted(this.#public)) return
     for (const { name, isUsed, hasStream } of tenants) {
@@ -338,7 +349,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
   #continueStart(): void {
     for (const tenant of this.#awaited) {
-      // A stream that no other node can read either must not keep this node from serving the other tenants.
+      // Stop waiting for an unreadable stream that no other node has asked for recently. Otherwise one stream that no
+      // node can read would keep this node from serving the other tenants.
       const isAbandoned = this.now.ms - tenant.standbyMs > this.context.options.suspectTimeoutMs
       if (tenant.reader.isSteady || (isAbandoned && tenant.reader.failure)) this.#awaited.delete(tenant)
     }
@@ -392,8 +404,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const usedBytes = this.#sum((tenant) => (isUsed(tenant) ? (tenant.reader.stream?.bytes ?? 0) : 0))
     const isRouted = this.#nodes.isRouted(this.#public)
     const needsStandby = !isRouted && usedBytes >= tenantLimits.standbyBytes
-    // If a proxy seems to route clients by tenant, announce a weight of 0. That takes this node out of load
-    // balancing, where a client that it disconnected would only come back.
+    // If a proxy seems to route clients by tenant, announce a weight of 0, which takes this node out of load balancing.
+    // A client that this node disconnected to balance load would only be routed back to it.
     const info = isRouted ? { ...this.info, processes: 0, weight: 0 } : this.info
     return { id: self, name, url, ready, leaving: this.#leaving, info, needsStandby, tenants }
   }
@@ -430,7 +442,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 }
 
-/** A node announces itself once in this many heartbeats. */
+/** The interval between a node's announcements, as a multiple of `heartbeatMs`. */
 const heartbeatsPerAnnouncement = 4
 /** The maximum number of other nodes whose announcements are remembered. */
 const othersMax = 4096
@@ -503,7 +515,7 @@ class KnownNodes {
 
   heard(announcement: Announcement, nowMs: number): void {
     if (announcement.id === this.log.context.self) return
-    // A restarted node has the same name and a newer id, and replaces the entry of its previous run.
+    // A restarted node has the same name and a newer id, and replaces the entry of its previous incarnation.
     for (const [id, other] of this.#others)
       if (other.announcement.name === announcement.name && id < announcement.id) {
         this.#reportLoss(other)
@@ -513,8 +525,8 @@ class KnownNodes {
     const isNew = !this.#others.has(announcement.id)
     if (isNew && this.#others.size >= othersMax) return
     this.#others.set(announcement.id, { announcement, tenants, heardMs: nowMs })
-    // Answer a new node's announcement promptly. The oldest node publishes the presence member lists, and the new node
-    // would assume that role until it learns that older nodes exist.
+    // Respond promptly to a new node's announcement. The oldest node publishes the presence member lists, and the new
+    // node would assume that role until it learns that older nodes exist.
     if (isNew) this.announceSoon()
   }
 

@@ -20,9 +20,9 @@ import type { Entry, OriginLog } from '../log/record-store.js'
 import type { Poll } from '../step.js'
 
 /**
- * The number of log positions ("places") reserved for each stream message, which holds a batch of messages. A message's
- * place is `seq * offsetsPerBatch` plus its index in the batch. The last message of a batch always gets the highest index,
- * so its place shows that the whole batch was read.
+ * The number of log positions (offsets) reserved for each stream message, which holds a batch of messages. A message's
+ * offset is `seq * offsetsPerBatch` plus its index in the batch. The last message of a batch always gets the highest
+ * index, so its offset shows that the whole batch was read.
  */
 const offsetsPerBatch = 1024
 
@@ -33,8 +33,8 @@ const offsetsPerBatch = 1024
 const noStream = makeStreamId(0, 0)
 
 /**
- * A cursor that names no existing stream. A subscriber that presents it receives a gap, and then all messages from the
- * oldest on.
+ * A cursor that names no existing stream. A subscriber that presents this cursor receives a gap, and then all messages,
+ * starting with the oldest.
  */
 export const lostCursor = formatPosition({ time: 1, origins: [makeStreamId(0, 1)], seqs: [1] })
 
@@ -45,11 +45,11 @@ export interface CommittedMessage {
 }
 
 /**
- * The ordered log of one tenant: a JetStream stream, whose newest messages this node keeps in memory.
+ * The ordered log of one tenant: a JetStream stream, whose newest messages this node retains in memory.
  * 1. A record's sequence number and Lamport time are both its position in the stream, so they are equal on all nodes.
- * 2. Duplicates are recognized from the stream's content alone (see `DedupKeys`), so all nodes decide alike. For that,
- *    each batch says in `seen` how far its publishing node had read the stream.
- * 3. The stream may have older messages than this node. `StreamHistory` reads those.
+ * 2. Duplicates are recognized from the stream's content alone (see `DedupKeys`), so all nodes reach the same decision.
+ *    For that purpose, each batch records in `seen` how far its publishing node had read the stream.
+ * 3. The stream may have older messages than this node has in memory. `StreamHistory` reads those messages.
  */
 export class StreamLog {
   readonly store: MessageStore
@@ -101,7 +101,10 @@ export class StreamLog {
     this.missed(0)
   }
 
-  /** Makes all waiting subscribers poll again, so that the tenant can refuse those that it can no longer serve. */
+  /**
+   * Makes all waiting subscribers poll again, so that each poll is checked again and refused if this node can no longer
+   * serve it.
+   */
   deferAll(): void {
     this.#defersAll = true
     this.store.channels.touchAll()
@@ -119,7 +122,10 @@ export class StreamLog {
     this.store.channels.touchAll()
   }
 
-  /** Commits the messages of one stream message, and returns them. `ageMs` is the time since the stream stored it. */
+  /**
+   * Commits the batch of messages that one JetStream message contains, and returns them. `ageMs` is the time since the
+   * stream stored the batch.
+   */
   take({ seq, storedMs, batch }: StreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
     const messages = batch?.messages ?? []
     this.#ageMs = now.wall - storedMs
@@ -176,7 +182,10 @@ export class StreamLog {
     if (countMatches(named) > options.lastChannelsMax) return false
     const hasLost = ({ losses }: Channel): boolean => (losses.get(this.origin)?.seq ?? 0) > offset
     const mergedFloor = start.mergedFloor(this.origin)
-    /** Returns the index from which a ring is complete. A publisher that gives way can leave holes before it. */
+    /**
+     * Returns the index from which a channel's ring buffer has no missing messages. There can be holes before that
+     * index if a heavy publisher's messages were evicted first.
+     */
     const completeFrom = ({ ring, losses }: Channel): number =>
       ring.search(({ seq }) => seq < (losses.get(this.origin)?.seq ?? 0))
     if (recentMs !== undefined) {

@@ -1,6 +1,6 @@
-// Follows the stream of one tenant, and knows how current this node's copy of it is. `StreamTenant` feeds it the events
-// from NATS and asks it whether subscribers may be served. It passes on every stream message exactly once and in order,
-// or reports the message as deleted.
+// Follows the stream of one tenant, and tracks how far this node's copy lags behind it. `StreamTenant` feeds the reader
+// with the events from NATS, and asks it whether subscribers may be served. The reader passes on every stream message
+// exactly once and in order, or reports the message as deleted.
 import { describeTenant, isLeaseTenant } from '../channels/names.js'
 import {
   type Delivery,
@@ -19,15 +19,15 @@ import type { TenantContext } from './history.js'
 const silentMs = 3500
 /**
  * How often the stream's state is requested from NATS, to notice that the stream was replaced, has deleted messages or
- * has no leader. Streams of presence leases are checked more often: without a leader, no lease can be renewed, and
- * users must not be removed from rooms for that reason.
+ * has no leader. Streams of presence leases are checked more often: without a leader no lease can be renewed, and such
+ * an outage must not remove users from rooms.
  */
 const checkMs = { messages: 5000, leases: 1000 }
-/** The first and the longest pause before a failed stream is opened again. */
+/** The initial and the maximum back-off before a failed stream is opened again. */
 const pauseMs = { first: 250, most: 1000 }
 /**
- * If a request for the stream's state is more than `afterMs` late, NATS is assumed to have been interrupted. Writes
- * that the interruption has delayed are assumed to be stored within `recoveryMs` after it ends.
+ * If the response to a request for the stream's state is more than `afterMs` late, NATS is assumed to have been
+ * interrupted. Writes that the interruption has delayed are assumed to be stored within `recoveryMs` after it ends.
  */
 export const interruption = { afterMs: 1000, recoveryMs: 3000 }
 /**
@@ -36,8 +36,8 @@ export const interruption = { afterMs: 1000, recoveryMs: 3000 }
  */
 export const outageMs = 15_000
 /**
- * When a node loads a stream, it starts this much earlier than the retention time requires. It then knows the originals
- * of any duplicates among the retained messages.
+ * When a node loads a stream, it starts reading this many milliseconds earlier than the retention period requires. The
+ * node then knows the originals of any duplicates among the retained messages.
  */
 const marginMs = 60_000
 /** A tenant whose initial load takes longer than this no longer counts as served when the node reports readiness. */
@@ -50,7 +50,10 @@ interface StreamListener extends TenantContext {
   reset(): void
   /** Called with each stream message in order. `ageMs` is the time since the stream stored it. */
   take(message: Delivery, ageMs: number): void
-  /** Called when the stream has been checked or lost, so that waiting requests can be served or refused. */
+  /**
+   * Called when the stream's state has been checked or the stream has become unreadable, so that waiting requests can
+   * be served or refused.
+   */
   changed(): void
 }
 
@@ -68,16 +71,16 @@ export class StreamReader {
   next = 0
   /** When the last successful request for the stream's state was sent. */
   checkedMs = Number.NEGATIVE_INFINITY
-  /** True once the messages of this stream were read, or it is known that there is no stream. */
+  /** True once the initial load of the stream has finished, or it is known that the tenant has no stream. */
   isLoaded = false
-  /** Why the stream cannot be read at present, for the refusals that clients get. */
+  /** Why the stream cannot be read at present. This text is included in the refusals that clients get. */
   reason = 'it has not been opened yet'
   /** True if a request to NATS has failed since the current consumer started. */
   #hasFailed = false
   #epoch = 0
   #delivery = 0
   #heardMs = 0
-  /** When the current consumer was requested. */
+  /** When this node asked NATS to create the current consumer. */
   #readMs = 0
   #checkAtMs = Number.NEGATIVE_INFINITY
   #pauseMs = pauseMs.first
@@ -85,7 +88,7 @@ export class StreamReader {
   #openingMs: number | undefined
   /** The number of messages that were waiting when the current consumer started. */
   #pending = Number.POSITIVE_INFINITY
-  /** How far the clock of the servers is ahead of this node's monotonic clock. */
+  /** How far the clock of the NATS servers is ahead of this node's monotonic clock, in milliseconds. */
   #offsetMs = 0
   /** This node has read all messages that were stored before this time, on its monotonic clock. */
   #currentMs = 0
@@ -102,7 +105,7 @@ export class StreamReader {
    * message is still unread at the next check, the consumer is stuck.
    */
   #stuckAt = 0
-  /** The last message that this node had read when it sent the latest `open` request. */
+  /** The sequence number of the last message that this node had read when it sent the latest `open` request. */
   #readAtOpen = 0
 
   constructor(readonly tenant: StreamListener) {}
@@ -114,7 +117,7 @@ export class StreamReader {
     return this.isLoaded && this.stream !== undefined
   }
 
-  /** The present time by the clock of the servers. */
+  /** The current time by the clock of the NATS servers. */
   get serverMs(): number {
     return this.#nowMs + this.#offsetMs
   }
@@ -127,8 +130,9 @@ export class StreamReader {
     if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
     const { maxObserverLagMs } = this.tenant.context.options
     const behindMs = this.#nowMs - this.#currentMs
-    // Only a node that was keeping up waits for a leader election, during which no messages are stored. If the node was
-    // already lagging, the likelier cause of the silence is a congested line, and the stream keeps growing.
+    // Allow extra time for a NATS leader election, during which no messages are stored, but only if this node was
+    // keeping up. If the node was already lagging, the silence is more likely caused by a congested link, and the
+    // stream keeps growing.
     const waitLimitMs = this.#lagMs < interruption.afterMs ? outageMs : 0
     if (behindMs <= Math.max(waitLimitMs, maxObserverLagMs) && this.#lagMs <= maxObserverLagMs) return undefined
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
@@ -171,8 +175,8 @@ export class StreamReader {
   }
 
   /**
-   * Sends an `open` request, which asks NATS for the stream's state. Unlike `check`, it does so even if an earlier
-   * `open` request is still unanswered.
+   * Sends an `open` request, which asks NATS for the stream's state. Unlike `check`, this method sends the request even
+   * if an earlier `open` request is still in flight.
    */
   open(): void {
     this.#readAtOpen = this.#openingMs === undefined ? this.next - 1 : this.#readAtOpen
@@ -222,7 +226,10 @@ export class StreamReader {
     this.open()
   }
 
-  /** Runs the reader's timers. The engine calls this four times a second, which is precise enough for them. */
+  /**
+   * Runs the reader's timers. The engine calls this method four times a second, which is precise enough for these
+   * timers.
+   */
   tick(): void {
     const nowMs = this.#nowMs
     if (this.#openingMs !== undefined) {
@@ -344,8 +351,9 @@ export class StreamReader {
 
   #begin({ stream, from, pending, serverMs }: Extract<TenantEvent, { type: 'reading' }>): void {
     this.#pending = pending
-    // The server read its clock just after the request was sent. Its response may have been queued behind many
-    // messages, and counting from its arrival would make them all seem younger than they are.
+    // Assume that the NATS server read its clock just after the request was sent, not when the response arrived. The
+    // response may have been queued behind many messages, and using its arrival time would make all those messages seem
+    // younger than they are.
     this.#offsetMs = serverMs - this.#readMs
     if (stream !== this.stream?.id) {
       this.#openAgain()
@@ -411,7 +419,7 @@ export class StreamReader {
     if (this.state !== 'loading' || this.#delivery < this.#pending) return
     this.#pass(this.#deletedUpTo + 1)
     this.#reach(this.#nowMs - this.checkedMs)
-    // The messages that were stored during the load are still unread.
+    // Start with a nonzero lag, because the messages that were stored during the initial load are still unread.
     this.#lagMs = this.#nowMs - this.#currentMs
     this.state = 'following'
     this.#pauseMs = pauseMs.first

@@ -28,7 +28,10 @@ const joinPauseMs = 5000
  */
 const correctionMs = 500
 
-/** One tenant: its stream, the messages that this node keeps, and the publishes under way. */
+/**
+ * One open tenant on JetStream: its stream, the messages that this node retains in memory, and the publishes in
+ * progress.
+ */
 export class StreamTenant {
   log: StreamLog
   readonly reader: StreamReader
@@ -38,14 +41,15 @@ export class StreamTenant {
   leases: StreamTenant | undefined
   /** When a client last used this tenant. Presence messages that the node publishes itself do not count as use. */
   usedMs: number
-  /** When another node last asked this node to keep the tenant open. */
+  /** When another node last asked this node to keep the tenant open as a standby. */
   standbyMs = Number.NEGATIVE_INFINITY
   readonly #stores: StoreRequests
-  /** When each poll that had to wait was received. */
+  /** The arrival time of each poll that was postponed. */
   readonly #receivedMs = new WeakMap<Poll, number>()
   /**
    * True once this node has published to the tenant's existing stream. Only then may the node's own presence messages
-   * recreate the stream if it is deleted. They must never create a stream for a tenant that has not had one.
+   * recreate the stream if it is deleted. Presence messages must never create a stream for a tenant that has never had
+   * a stream.
    */
   #isWritten = false
   /**
@@ -92,7 +96,10 @@ export class StreamTenant {
     })
   }
 
-  /** The number of polls and streams that are waiting in this tenant, including those queued until it is open. */
+  /**
+   * The number of long polls and streaming subscriptions that are waiting in this tenant, including those that are
+   * queued until the tenant is open.
+   */
   get waiting(): number {
     const { queue } = this.publishing
     return this.log.store.subscribers.waiting + queue.size - queue.publishes
@@ -102,7 +109,10 @@ export class StreamTenant {
     return Math.min(this.#stores.nextMs, this.publishing.nextMs, this.log.store.subscribers.nextMs)
   }
 
-  /** The refusal that subscribers get while this tenant lags or cannot be read. Undefined if it can serve them. */
+  /**
+   * The refusal that subscribers get while this node lags behind the tenant's stream or cannot read it. Undefined if
+   * subscribers can be served.
+   */
   get failure(): Refusal | undefined {
     const { failure } = this.reader
     return failure === undefined
@@ -121,8 +131,8 @@ export class StreamTenant {
   }
 
   /**
-   * The refusal that a publish gets while the stream cannot be read. Presence leases are exempt, because a refused
-   * client can retry at another node, but a lease that this node writes cannot.
+   * The refusal that a publish gets while the stream cannot be read. Presence leases are exempt: a refused client can
+   * retry at another node, but no other node would write this node's leases.
    */
   get #refusal(): Refusal | undefined {
     const { state, reason } = this.reader
@@ -131,8 +141,8 @@ export class StreamTenant {
   }
 
   /**
-   * The refusal that room members get while their presence leases cannot be written, or undefined. It starts before the
-   * leases expire, so that no client drops out of a room without being told.
+   * The refusal that room members get while their presence leases cannot be written, or undefined. Refusals begin
+   * before the leases expire, so that no client drops out of a room without being told.
    */
   get leaseFailure(): Refusal | undefined {
     const { results, options } = this.context
@@ -234,7 +244,7 @@ export class StreamTenant {
     this.history.heard(event)
     if (log === this.log) log.store.subscribers.wake(before, true)
     // If the stream has just finished loading, resume the queued polls. This must come after `wake`, which would
-    // otherwise offer them the messages that they have just read.
+    // otherwise deliver to those polls the messages that they have just read.
     if (!wasOpen && this.reader.isOpen) this.changed()
   }
 
@@ -266,8 +276,8 @@ export class StreamTenant {
   }
 
   /**
-   * Discards all state after the stream was deleted. Subscribers are ended with their last cursor, and receive the gap
-   * when they return with it.
+   * Discards all state after the stream was deleted. Each subscription is ended with its last cursor, and the
+   * subscriber receives a gap when it resumes from that cursor.
    */
   reset(): void {
     this.history.endAll(notReady('the stream was deleted'))
@@ -284,7 +294,7 @@ export class StreamTenant {
   changed(): void {
     if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.shared.announces(this.name) || this.knowsLeases)) {
       // After a NATS interruption, wait before publishing presence member lists. Other nodes may still be storing
-      // delayed lease renewals, and are waiting for the same time.
+      // delayed lease renewals, and they wait equally long.
       const waitMs = this.shared.isInterrupted(this.name) ? interruption.recoveryMs : 0
       this.#recoveredMs = this.context.results.nowMs + waitMs
       this.#correctedMs = this.#recoveredMs + this.shared.takeoverMs + correctionMs
@@ -316,10 +326,10 @@ export class StreamTenant {
   }
 }
 
-/** Pause before a request that certainly failed is sent again. */
+/** The delay before a store request that has definitely failed is sent again. */
 const retryMs = 200
 
-/** A request to store one publish. */
+/** A request to store one publish in the JetStream stream. */
 interface StoreRequest {
   readonly publish: PendingPublish
   readonly request: Extract<LogRequest, { type: 'store' }>
@@ -333,7 +343,7 @@ interface StoreRequest {
 }
 
 /**
- * Stores publishes in the JetStream stream, and retries failed requests. A publish is answered only when this node
+ * Stores publishes in the JetStream stream, and retries failed requests. A publish is acknowledged only when this node
  * reads it back from the stream, because only the stream's order shows whether a message is a duplicate.
  */
 class StoreRequests implements PublishLog {
@@ -343,7 +353,7 @@ class StoreRequests implements PublishLog {
   readonly #retries = new Set<StoreRequest>()
   /**
    * When the first store request since the last successful store was sent, or Infinity if there is none. `triedMs` is
-   * when the latest request was sent, and `reason` is why the latest failure happened.
+   * when the latest request was sent, and `reason` is the cause of the latest failure.
    */
   stalledMs = Number.POSITIVE_INFINITY
   triedMs = 0
@@ -364,7 +374,8 @@ class StoreRequests implements PublishLog {
 
   append(publish: PendingPublish, blocks: readonly Block[]): void {
     const { name, context, reader, shared } = this.tenant
-    // A stream holds blocks of one, because reads of its history select single messages.
+    // Split the blocks into single messages before storing them in the stream, because history reads select individual
+    // messages.
     const fresh = splitAll(blocks).map(detachBlock)
     const number = shared.takeNumber()
     const token = `${context.self}${number}`
@@ -403,8 +414,8 @@ class StoreRequests implements PublishLog {
     else {
       this.#retries.delete(stored)
       stored.maybeStored = true
-      // Check whether the stream was replaced if NATS reports a sequence number that this node has already read past.
-      // In the same stream, this node would have seen the batch there.
+      // If NATS reports a sequence number that this node has already read, check whether the stream was replaced. If it
+      // were still the same stream, this node would have seen the batch at that sequence number.
       if (event.seq < this.tenant.reader.next) this.tenant.reader.open()
     }
   }

@@ -1,10 +1,10 @@
 // Decides what a member copies from which node, so that it can take part in a new view (a new membership of the
-// cluster) without holding up the other members.
+// cluster) without delaying the other members.
 //
-// Outside of view changes, a member streams the records of the nodes beyond its view. If those nodes form the cluster
-// that this node has fallen behind, it steps out of its own view, serves nobody, and commits the records as they arrive,
-// like a learner in etcd. Its heartbeats say when it is current, and only then is it proposed for a view. During the
-// view change, `ViewChange` calls `target` to copy the rest.
+// Between view changes, a member streams records from the nodes outside its view. If those nodes form the cluster that
+// this node has fallen behind, this node leaves its own view, stops serving clients, and commits the records as they
+// arrive, like a learner in etcd. Its heartbeats report when it has caught up, and only then is it proposed for a view.
+// During the view change, `ViewChange` calls `target` to copy the remaining records.
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
@@ -22,8 +22,8 @@ export interface Decision {
   /** A member that holds the log up to `to`, and can send its records. */
   readonly holder: NodeId
   /**
-   * The highest sequence number that any member has committed. Up to there, message ids and duplicates are already
-   * decided.
+   * The highest sequence number of this log that any member has committed. Up to that number, it is already decided
+   * which ids the messages have and which messages are duplicates.
    */
   readonly decided: number
   readonly decider: NodeId
@@ -40,24 +40,33 @@ export interface Decision {
 }
 
 /**
- * When two views meet that both serve clients, the lesser one goes on serving for this long. After a short split, they
- * have merged by then.
+ * When two views that both serve clients discover each other, the smaller or less up-to-date view keeps serving for
+ * this long before it catches up with the other view. After a short partition, the views merge within this time.
  */
 const graceMs = 1000
-/** A lagging node waits this many times `suspectTimeoutMs` for a silent leader, if no other node is ready. */
+/**
+ * If the node from which a lagging node copies (its leader) falls silent and no other node is ready, the lagging node
+ * waits this many times `suspectTimeoutMs` for it.
+ */
 const leaderSilences = 10
 
 type CatchUpContext = MemberContext & {
-  /** Stops serving clients and leaves the current view, in order to copy the records of a greater one. */
+  /**
+   * Stops serving clients and leaves the current view, in order to copy the records of the larger or more up-to-date
+   * view of `leader`.
+   */
   stepOut(leader: PeerState): void
 }
 
 /** Decides whether this node lags behind another view, and copies the records that it lacks. */
 export class CatchUp {
-  /** The ready node whose view this node lags behind. While it is set, this node serves nobody and proposes no view. */
+  /**
+   * A ready node in the view that this node lags behind, and from which this node copies. While `leader` is set, this
+   * node serves no clients and proposes no view.
+   */
   leader: PeerState | undefined
   readonly #mesh: CatchUpContext
-  /** Since when a greater view has been in reach. */
+  /** The time since which a larger or more up-to-date view than this node's own has been reachable. */
   #lesserSinceMs: number | undefined
   /** The members of the latest view that has committed everything that this node has copied so far. */
   #committedBy: readonly NodeId[] | undefined
@@ -71,7 +80,7 @@ export class CatchUp {
     this.#mesh = mesh
   }
 
-  /** The reachable nodes that do not work together with this node in its view. */
+  /** The reachable nodes that are not active members of this node's view. */
   get #outsiders(): PeerState[] {
     const { detector, viewChange, self, now } = this.#mesh
     return detector.reachable(now.ms).filter((peer) => !isMate(peer, viewChange.view, self))
@@ -86,12 +95,12 @@ export class CatchUp {
     return this.#outsiders.filter(isCurrent).map(({ id }) => id)
   }
 
-  /** Returns the ends of the logs of which this peer has more than this node. */
+  /** Returns the logs in which this peer is ahead of this node, each with the peer's last sequence number. */
   #lackOf({ state }: PeerState): LogEnd[] {
     return state.have.filter(([id, seq]) => id !== this.#mesh.self && this.#mesh.staging.reach(id) < seq)
   }
 
-  /** Decides whether this node lags behind another view, and opens and closes streams accordingly. */
+  /** Decides whether this node lags behind another view, and opens and closes catch-up streams accordingly. */
   check(): void {
     const { viewChange, receiver, staging, detector } = this.#mesh
     const outsiders = this.#outsiders
@@ -116,31 +125,35 @@ export class CatchUp {
   #chooseLeader(outsiders: readonly PeerState[]): PeerState | undefined {
     const { isCaughtUp, serves, viewChange, self, now } = this.#mesh
     const { leader } = this
-    // A node without `--join` is ready from its start. Until it has a roster, it is no leader for a node that has one,
-    // which would take it for a separately founded cluster and report a gap.
+    // A node without `--join` is ready as soon as it starts. Until it has a roster of voters, a node that has a roster
+    // must not copy from it. The copying node would mistake it for a separately founded cluster, and report a gap.
     const mayLead = ({ roster }: MemberState): boolean =>
       roster.nodes.length > 0 || viewChange.roster.nodes.length === 0
     const ready = outsiders.filter(({ state }) => state.ready && mayLead(state))
     ready.sort((a, b) => this.#countSide(b) - this.#countSide(a))
     const isRival = ({ state }: PeerState): boolean => !state.members.includes(leader?.id ?? self)
-    // Change the leader only for a larger view on the other side of a split.
+    // Keep copying from the current leader, unless there is a larger view on another side of a partition.
     if (leader && ready.includes(leader))
       return ready.find((peer) => isRival(peer) && this.#countSide(peer) > this.#countSide(leader)) ?? leader
     if (leader || !isCaughtUp) return ready[0] ?? (leader && this.#awaits(leader) ? leader : undefined)
     const greater = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
     this.#lesserSinceMs = greater && (this.#lesserSinceMs ?? now.ms)
-    // A node that its own members have left behind can commit nothing, so it has no reason to wait.
+    // Skip the grace period if this node is not serving clients, or if members of its own view have moved on to a view
+    // without it. In the latter case it can commit nothing anyway.
     const isStuck = !serves || (greater !== undefined && viewChange.view.members.includes(greater.id))
     return isStuck || now.ms - (this.#lesserSinceMs ?? now.ms) >= graceMs ? greater : undefined
   }
 
-  /** True if this node keeps waiting for a leader that it cannot reach. */
+  /**
+   * True if this node should keep waiting for its leader (the node from which it copies), although the leader is
+   * unreachable.
+   */
   #awaits(leader: PeerState): boolean {
     const { isCaughtUp, viewChange, detector, options, now } = this.#mesh
     if (!leader.state.ready || !detector.isRunning(leader, now.ms, leaderSilences * options.suspectTimeoutMs))
       return false
-    // A node without `--join` cannot drop its first copy. If it went on alone, it would have to report a gap, which
-    // would reach every subscriber of the cluster when the connection returns.
+    // A node without `--join` cannot discard the records that it has copied for its first view. If it continued alone,
+    // it would have to report a gap, which would reach every subscriber of the cluster when the connection is restored.
     if (isCaughtUp && viewChange.view.id.ballot === 0) return true
     // Wait for a silent leader while its link is open, because its heartbeats may be queued behind a large message.
     return leader.linked && !detector.isAlive(leader, now.ms)
@@ -164,7 +177,10 @@ export class CatchUp {
     return (this.#countSide(peer) - (mates.length + 1) || lead) > 0
   }
 
-  /** Returns one node of each other view that is ready, and every other node that has records which this node lacks. */
+  /**
+   * Returns the nodes to copy from: one ready node of each other view, and every remaining node that has records which
+   * this node lacks.
+   */
   #chooseSources(outsiders: readonly PeerState[]): PeerState[] {
     const { streams } = this.#mesh.receiver
     const runningFirst = outsiders.toSorted((a, b) => Number(streams.has(b.id)) - Number(streams.has(a.id)))
@@ -174,13 +190,15 @@ export class CatchUp {
   }
 
   /**
-   * Opens a stream from this peer unless a fitting one is running. A ready peer is followed without end. Of any other
-   * peer, only what it has now is copied, because it may itself be copying from this node.
+   * Opens a catch-up stream from this peer, unless a suitable stream is already open. The log of a ready peer is tailed
+   * indefinitely. From any other peer, only the records that it has now are copied, because that peer may itself be
+   * copying from this node.
    */
   #copyFrom(peer: PeerState): void {
     const { receiver, staging } = this.#mesh
     const until = peer.state.ready ? [] : this.#lackOf(peer)
-    // Staging fills up if two views cannot merge. Then start again.
+    // The staging buffer fills up if two views cannot merge. In that case, drop the staged records and start copying
+    // again.
     if (peer.state.ready && staging.isFull) for (const id of staging.ids) this.#dropIf(id, () => true)
     if (!this.#isRunning(peer.id, 'join', until))
       receiver.open(peer.id, 'join', staging.logEnds(this.leader !== undefined), until)
@@ -194,12 +212,18 @@ export class CatchUp {
     return until.every(([id, seq]) => seq <= (ends.get(id) ?? 0))
   }
 
-  /** Drops staged records as `Staging.dropIf` does. All streams must then begin again, from what is left. */
+  /**
+   * Drops staged records as `Staging.dropIf` does. If any are dropped, closes all catch-up streams, so that they
+   * restart from the records that remain.
+   */
   #dropIf(id: NodeId, isUseless: (senders: readonly NodeId[], undecided: number) => boolean): void {
     if (this.#mesh.staging.dropIf(id, isUseless)) this.#mesh.receiver.streams.clear()
   }
 
-  /** Takes a page. While this node lags and is not in a view change, it commits the records immediately. */
+  /**
+   * Processes a received catch-up page. If this node is lagging and not in a view change, the page's records are
+   * committed immediately.
+   */
   take(from: NodeId, page: Page): void {
     const { receiver, staging, viewChange, lamport, orderedLog } = this.#mesh
     const { leader } = this
@@ -233,7 +257,7 @@ export class CatchUp {
     }
     for (const [peer, { have, until }] of wants)
       if (!this.#isRunning(peer, 'sync', until)) receiver.open(peer, 'sync', have, until)
-    // Wait for the floors, too, which follow the records.
+    // Also wait for the eviction floors, which each stream sends after its records.
     const isOwed = [...receiver.streams.values()].some(
       ({ request, isComplete }) => request.purpose === 'sync' && !isComplete,
     )
@@ -247,8 +271,9 @@ export class CatchUp {
   }
 
   /**
-   * Returns the sequence number up to which this node has what the new view needs of this log. A record that was
-   * committed in a different view counts only if this node also knows the position that it was given there.
+   * Returns the sequence number up to which this node has this log's records in a form that the new view can use. A
+   * record that was committed in a different view counts only if this node also knows the position that it was given in
+   * that view.
    */
   #usableUpTo({ id, to, decided, ours }: Decision, members: readonly NodeId[]): number {
     const { orderedLog, staging, tombstones } = this.#mesh
@@ -256,7 +281,8 @@ export class CatchUp {
     let held = tombstones.held(id)
     for (const entry of ours ? [] : (origin?.between(origin.committed, decided) ?? []))
       if (!entry.positionSource) held = Math.min(held, entry.seq - 1)
-    // Records from outside the new view are of no use, because their positions may refer to messages that no member has.
+    // Records that were sent by nodes outside the new view are unusable, because their positions may refer to messages
+    // that no member has.
     const isForeign = (senders: readonly NodeId[]): boolean => senders.some((sender) => !members.includes(sender))
     if (held < to) this.#dropIf(id, (senders, undecided) => isForeign(senders) || undecided <= decided)
     return staging.reach(id, held)
@@ -267,11 +293,14 @@ export class CatchUp {
     const { streams } = this.#mesh.receiver
     for (const [id, { request }] of streams) if (request.purpose === 'sync') streams.delete(id)
     // Drop copied records that none of the new members has committed. Skip this if the view contains only this node,
-    // which then keeps its copies and goes on fetching.
+    // which then keeps the copied records and continues fetching.
     if (members.length > 1) this.dropOrphans(members)
   }
 
-  /** Called when a view with these members is installed. Replication takes over from the streams between them. */
+  /**
+   * Called when a view with these members is installed. Closes the catch-up streams from the members, because normal
+   * replication takes over.
+   */
   installed(members: readonly NodeId[]): void {
     const { receiver } = this.#mesh
     this.leader = undefined
@@ -312,7 +341,10 @@ export class CatchUp {
 export const collectLogEnds = ({ orderedLog, staging }: MemberContext): LogEnd[] =>
   [...new Set([...orderedLog.ids, ...staging.ids])].map((id) => [id, staging.reach(id)])
 
-/** `self` is this node, and `view` the view that it installed last. */
+/**
+ * Returns what the view change has decided about each log, according to its `sync` message. `self` is this node, and
+ * `view` is the view that this node installed last.
+ */
 export const collectDecisions = (sync: Sync, view: View, self: NodeId): Decision[] => {
   const views = new Map(sync.members.map((id, i) => [id, sync.views[i]]))
   return sync.target.map(([id, to], i) => {

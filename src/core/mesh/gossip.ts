@@ -9,7 +9,10 @@ import { collectLogEnds } from './catch-up.js'
 
 /** After a change, the next heartbeat is sent early, but at least this long after the previous one. */
 const newsMs = 20
-/** One in this many heartbeats carries the states of all known nodes. The others describe only their sender. */
+/**
+ * Every Nth heartbeat carries the states of all known nodes, where N is this number. The other heartbeats carry only
+ * the sender's state.
+ */
 const wholeEvery = 4
 
 interface GossipContext extends MemberContext {
@@ -46,7 +49,10 @@ export class Gossip {
     this.#news = true
   }
 
-  /** Requests an early heartbeat if this node has begun to lag or has become current, because views depend on that. */
+  /**
+   * Requests an early heartbeat if this node has started lagging or has caught up, because other nodes use that status
+   * to choose the next view.
+   */
   checkProgress(): void {
     const { leader, currentWith } = this.#mesh.catchUp
     const progress = [leader?.id, ...currentWith].join()
@@ -103,19 +109,23 @@ const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: num
   return { ...own, view, members, hears, ...copies, observers: mesh.followers.known, clocks }
 }
 
-/** Returns the median. Of two middle values it takes the greater, because the cluster's clock should never go back. */
+/**
+ * Returns the median. For an even count it returns the greater of the two middle values, because the cluster's clock
+ * should never go backwards.
+ */
 const medianOf = (values: readonly number[]): number =>
   values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? missing()
 
 const remedy = 'the clock of this machine differs from those of most other nodes: synchronize all clocks with NTP'
 
 /**
- * Keeps the cluster's clock in step with the ready members, and warns if this machine's wall clock differs from theirs.
+ * Keeps this node's cluster clock synchronized with the ready members, and warns if this machine's wall clock differs
+ * from theirs.
  */
 export class Clocks {
   /**
-   * How many seconds this node's wall clock is ahead of most others. Undefined while the difference is within the
-   * tolerance.
+   * How many seconds this node's wall clock is ahead of the clocks of most other nodes. Undefined while the difference
+   * is within the tolerance.
    */
   aheadSeconds: number | undefined
   /**
@@ -161,7 +171,7 @@ export class Clocks {
     this.viewSinceMs = Math.min(...this.#all)
   }
 
-  /** The latest time that the cluster's clock or the wall clock of any live node shows. */
+  /** The highest current reading among the cluster's clock and the wall clocks of all live nodes. */
   get latestMs(): number {
     return Math.max(...this.#all)
   }

@@ -30,9 +30,9 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // On a joining node, first discard the logs of dead nodes that the members have discarded since this node copied
   // them. Message ids list all logs, so this node's ids would otherwise differ from the members' ids.
   if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
-  // Drop the records that a node accepted while it was cut off from the majority. Their sequence numbers are skipped
-  // only after the merge, by `passEnds`. Nodes disagree on the timestamps of dropped records, so skipping them during
-  // the merge would give different message ids on different nodes.
+  // Drop the records that a node accepted while it was partitioned from the majority. Their sequence numbers are
+  // skipped only after the merge, by `passEnds`. Nodes disagree on the timestamps of dropped records, so skipping them
+  // during the merge would give different message ids on different nodes.
   const open = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
   merge(mesh, open)
   passEnds(orderedLog, decisions)
@@ -64,8 +64,8 @@ const forget = ({ tombstones, store, now }: InstallContext, sync: Sync, except: 
 }
 
 /**
- * Drops the records that an origin accepted after a majority had gone on without it (rule R10). Their sequence numbers
- * stay unused. Returns the decision without those records.
+ * Drops the records that an origin accepted after a majority had formed a view without it (rule R10). Their sequence
+ * numbers stay unused. Returns the decision without those records.
  */
 const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision): Decision => {
   const { id, decided, to } = decision

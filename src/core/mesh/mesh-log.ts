@@ -1,9 +1,9 @@
 // The replicated log of a cluster member, in which every member of the view holds every message.
 //
-// `Engine` calls this class for each publish, peer message and timer tick. It decides little itself: it owns the parts
-// of the mesh (gossip, failure detector, view change, catch-up and replication), and passes each input to the right
-// one. Together they provide virtual synchrony (Birman and Joseph, 1987): all members of a view commit the same
-// messages in the same order, and a publish is acknowledged only when every member holds it.
+// `Engine` calls this class for each publish, peer message and timer tick. The class decides little itself: it owns the
+// components of the mesh (gossip, failure detector, view change, catch-up and replication), and passes each input to
+// the right component. Together they provide virtual synchrony (Birman and Joseph, 1987): all members of a view commit
+// the same messages in the same order, and a publish is acknowledged only when every member holds it.
 
 import { Publishing } from '../admission.js'
 import { ClusterLog, type MemberContext } from '../cluster/cluster-log.js'
@@ -43,11 +43,15 @@ import { Readiness, tooFewMembers } from './readiness.js'
 import { OwnLog, Replication } from './replication.js'
 import { ViewChange } from './view-change.js'
 
-/** Interval of the periodic checks of membership and replication: normally, and during a view change. */
+/**
+ * The interval between the periodic checks of membership and replication. During a view change, `busyCheckMs` applies
+ * instead.
+ */
 const checkMs = 100
 const busyCheckMs = 20
 /**
- * If this much time passes between two steps, this process was paused, and must not blame its peers for their silence.
+ * If this much time passes between two engine steps, this process is assumed to have been paused, and must not suspect
+ * its peers for being silent during the pause.
  */
 const pauseMs = 1000
 /**
@@ -56,7 +60,10 @@ const pauseMs = 1000
  */
 const stalledMs = 500
 
-/** The state of one cluster member. Its parts reach each other through this object, as their `MemberContext`. */
+/**
+ * The state of one cluster member. Its components access each other through this object, which is their
+ * `MemberContext`.
+ */
 export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext {
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this node is joining its cluster' }
   readonly behindMs = 0
@@ -339,7 +346,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   stepOut(leader: PeerState): void {
     this.viewChange.stepOut(leader)
     this.readiness.checkService()
-    // This node will confirm nothing for a while, so let its publishers try another node.
+    // This node will acknowledge no publishes for a while, so time out the waiting publishes now. Their clients can
+    // then try another node.
     this.publishing.expire(Number.POSITIVE_INFINITY)
   }
 
@@ -392,8 +400,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   }
 
   /**
-   * Founds a cluster. If this node still holds records that it has copied from an earlier cluster, every cursor gets a
-   * gap, because the copy may lack that cluster's last messages.
+   * Founds a cluster. If this node still holds records that it has copied from an earlier cluster, every subscriber
+   * with an existing cursor gets a gap, because the copy may lack that cluster's last messages.
    */
   #found(): void {
     this.clocks.start()
@@ -416,8 +424,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
         results.report('member_lost', { name: state.name, reason: why })
       // Stop dialling a node only if an operator has removed it, or if it left cleanly more than `--dead-node-timeout`
-      // ago. A silent node is dialled indefinitely, so that even a long network split heals. A node that has left is
-      // dialled for a while, because it may restart when the nodes in its `--join` are gone, and would then found a
+      // ago. A silent node is dialled indefinitely, so that even a long network partition heals. A node that has left
+      // is dialled for a while, because it may restart when the nodes in its `--join` are gone, and would then found a
       // second cluster.
       if (!peer.isRemoved && !(state.leaving && nowMs - peer.aliveMs >= this.options.deadNodeTimeoutMs)) continue
       peer.reported = 'forgotten'
@@ -460,8 +468,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     // Make the observers resynchronize. Installing a view changes the log in ways that they cannot learn from the
     // commits that are streamed to them.
     this.followers.restart()
-    // Reconnect to members that are left out with records on their way. A slow member would otherwise have to read all
-    // of them before the heartbeat that tells it that it has been left behind.
+    // Reset the link to each excluded member that still has records in flight, which discards those records. Otherwise
+    // a slow member would have to read all of them before it reached the heartbeat that says that it has been excluded.
     for (const peer of this.replication.replicator.unconfirmed)
       if (!view.members.includes(peer) && !this.detector.get(peer)?.state.leaving)
         this.results.emit({ type: 'reconnect', peer })
@@ -544,8 +552,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     )
     const unheard = unheardBy(self, detector.heard(nowMs))
     const own = { ...knownMember(self, this.options), ...ownStatus, ready, ...info, unheard }
-    // Also list the voting nodes that this node has never heard from, such as a node that crashed before this one
-    // started. Operators need to see such a node in order to remove it.
+    // Also list the voting nodes from which this node has never received a heartbeat, such as a node that crashed
+    // before this node started. Operators need to see such a node in order to remove it.
     const all: MemberStatus[] = [own, ...statuses]
     const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, in_view: false } as const
     for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes])

@@ -1,6 +1,6 @@
-// The proposer's part of a view change: which members the next view should have, and what they must all hold.
+// The proposer's part of a view change: which members the next view should have, and which records they must all hold.
 //
-// `ViewChange` asks `TargetView` for the wanted members, and creates a `Proposal` when they differ from the current
+// `ViewChange` asks `TargetView` for the desired members, and creates a `Proposal` when they differ from the current
 // view. The proposal collects the state of every member and computes the target: the union of all their logs. So no
 // record that any surviving member holds is lost in a view change.
 
@@ -24,8 +24,8 @@ import {
 } from '../peer-messages.js'
 
 /**
- * True if this peer works together with the node `self` in `view`. A member stops doing so when it steps out of the
- * view, or installs a later view without that node.
+ * True if this peer is still an active member of `view`, together with the node `self`. That is no longer the case once
+ * the peer leaves the view to catch up, or installs a later view without `self`.
  */
 export const isMate = ({ id, state }: PeerState, view: View, self: NodeId): boolean =>
   view.members.includes(id) &&
@@ -40,7 +40,7 @@ export class TargetView {
   constructor(readonly members: FailureDetector) {}
 
   /**
-   * Returns the ids of the wanted members in ascending order, including this node. `currentWith` is as in this node's
+   * Returns the ids of the desired members in ascending order, including this node. `currentWith` is as in this node's
    * `MemberState`. `isServing` is true if clients would have to wait for the view change.
    */
   now(view: View, currentWith: readonly NodeId[], nowMs: number, isServing: boolean): NodeId[] {
@@ -53,8 +53,8 @@ export class TargetView {
       const theirs = side.map(({ state }) => state)
       return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)
     })
-    // Two sides have not copied each other's records, so admit one at a time. Nodes that have never been in a view have
-    // no records of their own.
+    // Admit only one outside group of nodes per view change, because two such groups have not copied each other's
+    // records. Nodes that have never been in a view are exempt, because they have no records of their own.
     const hasRecords = (side: readonly PeerState[]): boolean => side.some(({ state }) => state.view.ballot > 0)
     const first = near.find(hasRecords)
     const guests = near.filter((side) => !isServing || side === first || !hasRecords(side)).flat()
@@ -105,9 +105,9 @@ export class Proposal {
   readonly synced = new Set<NodeId>()
   sync: Sync | undefined
   sentMs: number
-  /** When a member last responded to this proposal. Time limits count from here. */
+  /** When a member last responded to this proposal. The proposal's timeouts are measured from this time. */
   movedMs: number
-  /** When the last member's state arrived, and the members began to copy. */
+  /** When the last member's state arrived, and the members began to copy the records that they lack. */
   concludedMs = Number.POSITIVE_INFINITY
 
   constructor(
@@ -127,8 +127,8 @@ export class Proposal {
   }
 
   /**
-   * Returns the members that have not answered the proposal in time. A member of the current view that is known to be
-   * alive gets the longer timeout `suspectTimeoutMs` (rule R9).
+   * Returns the members that have not responded to the proposal in time. A member of the current view that is known to
+   * be alive gets the longer timeout `suspectTimeoutMs` (rule R9).
    */
   overdue(
     nowMs: number,
@@ -142,8 +142,9 @@ export class Proposal {
   }
 
   /**
-   * True if copying has taken far longer than it does between nodes that are current, as after a sudden burst of
-   * messages. It normally takes up to three round trips, and collecting the states has taken one.
+   * True if the copy phase of this view change has taken far longer than it should between nodes that have caught up,
+   * for instance after a sudden burst of messages. The copy normally takes up to three round trips. The time that it
+   * took to collect the members' states serves as the estimate of one round trip.
    */
   isCopySlow(nowMs: number, { proposeMs }: CoreOptions): boolean {
     return nowMs > this.concludedMs + proposeMs / 2 + 4 * (this.concludedMs - this.startedMs)
@@ -156,7 +157,7 @@ export class Proposal {
   conclude(self: NodeId, ends: readonly DeadEnd[], roster: Roster): Sync {
     const states = [...this.states.values()]
     const time = Math.max(...states.map((state) => state.time))
-    // Picks the member that has the most of a log. On a tie, this node is preferred.
+    // Picks the member that holds the highest sequence number of a log. On a tie, this node is preferred.
     const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest =>
       !known || seq > known.seq || (seq === known.seq && by === self) ? { seq, by } : known
     const logs = new Map<NodeId, TargetLog>()
@@ -205,8 +206,9 @@ export class Proposal {
 
   /**
    * True if a proposed member brings orphans: records that it has copied from a cluster that is not part of this view.
-   * The copy may lack that cluster's last messages, yet it would make that cluster's cursors look valid here. A log is no
-   * orphan if its origin is a proposed member, or if it is known to a ready member that has already been in a view.
+   * The copy may lack that cluster's last messages, yet it would make that cluster's cursors look valid here. A log is
+   * not orphaned if its origin is a proposed member, or if the log is known to a ready member that has already been in
+   * a view.
    */
   get hasOrphans(): boolean {
     const states = [...this.states.values()]
@@ -284,11 +286,11 @@ export class Proposal {
   }
 }
 
-/** Returns the view whose order the committed records of a member follow. See `Sync.views`. */
+/** Returns the view in which the order of a member's committed records was decided. See `Sync.views`. */
 const orderOf = (id: NodeId, state: State | undefined): ViewId =>
   state && !state.hasSteppedOut ? state.view : { ballot: 0, proposer: id }
 
-/** Groups nodes by their view. A lagging node has stepped out of its view, and so is a side of its own. */
+/** Groups nodes by their view. A lagging node has left its view, and so forms a group of its own. */
 const groupSides = (peers: readonly PeerState[]): PeerState[][] => {
   const sides = new Map<string, PeerState[]>()
   for (const peer of peers) {
@@ -300,6 +302,6 @@ const groupSides = (peers: readonly PeerState[]): PeerState[][] => {
 
 type Currency = Pick<MemberState, 'id' | 'currentWith'>
 
-/** True if every node of one side is current with some node of the other side. */
+/** True if every node in `side` has nearly caught up with at least one node in `other`. */
 const isCurrentWith = (side: readonly Currency[], other: readonly Currency[]): boolean =>
   side.every(({ currentWith }) => other.some(({ id }) => currentWith.includes(id)))

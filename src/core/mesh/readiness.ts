@@ -31,8 +31,9 @@ const awaiting = (nodes: readonly NamedNode[]): Refusal => {
 type ReadinessContext = MemberContext & { readonly catchUp: CatchUp }
 
 /**
- * A node is ready when it has founded a cluster, or has joined a view with a ready member and so holds all messages. If
- * no node is ready, the oldest one founds the cluster, unless some other node has refused its connection.
+ * Tracks whether this node is ready. A node is ready when it has founded a cluster, or has joined a view with a ready
+ * member and so holds all messages. If no node is ready, the oldest node founds the cluster, unless some other node has
+ * refused its connection.
  */
 export class Readiness {
   dialled: Dialled = { refusals: [], isUndecided: false }
@@ -50,7 +51,7 @@ export class Readiness {
   /**
    * True if there is no sign of an unknown node at the addresses in `--join`. A node that rejects our connection, or is
    * connected but has not sent its state yet, may belong to a running cluster, so this node must not found a second
-   * one.
+   * cluster.
    */
   get #isAlone(): boolean {
     const { detector } = this.#mesh
@@ -59,8 +60,8 @@ export class Readiness {
   }
 
   /**
-   * Stops or resumes serving clients. The node stops while its view has fewer members than `--quorum`, or while
-   * it is refused by the nodes that it should work with.
+   * Stops or resumes serving clients. The node stops serving while its view has fewer members than `--quorum`, or while
+   * the other nodes of its cluster refuse its connections.
    */
   checkService(): void {
     const { viewChange, options, isCaughtUp, notCaughtUp, catchUp } = this.#mesh
@@ -69,16 +70,17 @@ export class Readiness {
     this.#hadPeer ||= length > 1
     const lack = members < options.quorum ? this.#explainLack(members) : undefined
     if (!lack) this.awaited = []
-    // A node that has stepped out of its view serves nobody until it is in a new one, even if its leader has gone.
+    // A node that has left its view to catch up serves no clients until it is in a new view, even if the node from
+    // which it was copying is gone.
     const outside = viewChange.hasSteppedOut ? (isCaughtUp ? lagging : notCaughtUp) : undefined
     const isCopying = catchUp.leader !== undefined && this.awaited.length === 0
     this.#mesh.setUnavailable(isCaughtUp && this.#isRefused ? notCaughtUp : isCopying ? outside : (lack ?? outside))
   }
 
   /**
-   * True if this node must not serve alone, because other nodes refuse it. One faulty new node must not stop a running
-   * cluster, though. So a rejected handshake counts only until this node first has a peer. And of two nodes that cannot
-   * read each other's frames, only the younger one stops.
+   * True if this node must not serve clients on its own, because other nodes refuse its connections. However, one
+   * faulty new node must not stop a running cluster. So a rejected handshake counts only until this node has had its
+   * first peer, and if two nodes cannot parse each other's frames, only the younger node stops serving.
    */
   get #isRefused(): boolean {
     const { viewChange, detector, self } = this.#mesh

@@ -1,9 +1,9 @@
-// Replication within one view: how a message gets its place in the order, and when it is committed.
+// Replication within one view: how a message gets its position in the total order, and when it is committed.
 //
-// `OwnLog` stamps the messages that this node accepts with a Lamport time (Lamport, 1978), and answers their
-// publishers. `Replication` takes the records of the other members, and commits all records in the order of (time,
+// `OwnLog` stamps the messages that this node accepts with a Lamport time (Lamport, 1978), and responds to their
+// publishers. `Replication` receives the records of the other members, and commits all records in the order of (time,
 // origin). A record is committed only when every member holds it, so an acknowledged message survives as long as one
-// member does (rules R2, R3 and R5). `MeshLog` owns both.
+// member does (rules R2, R3 and R5). `MeshLog` owns both classes.
 
 import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
 import { Channel } from '../channels/channel.js'
@@ -21,7 +21,10 @@ import type { RecordBatch } from '../peer-messages.js'
 import type { Outcome, Publish } from '../step.js'
 import { Replicator } from './replicator.js'
 
-/** How long each member in turn carries last values over. If two turns overlap, a few values are copied twice. */
+/**
+ * Members take turns copying the last values of dead origins into their own logs. This is the length of one turn. If
+ * two turns overlap, a few values are copied twice.
+ */
 const carryTurnMs = 2000
 
 const timedOut: Outcome = {
@@ -38,12 +41,12 @@ const timedOut: Outcome = {
 export class OwnLog implements PublishLog {
   readonly pending: PendingPublishes
   /**
-   * Bytes of the records, of any origin, that this node holds but has not committed. Publishes are refused above a
-   * limit.
+   * The total size, in bytes, of the records from all origins that this node holds but has not committed. Above a
+   * limit, publishes are refused.
    */
   uncommittedBytes = 0
   readonly #mesh: MemberContext
-  /** The sequence number of the last copy of a last value in this log. */
+  /** The sequence number of the newest record that `carryValues` has appended to this log. */
   #carriedSeq = 0
 
   constructor(mesh: MemberContext) {
@@ -64,8 +67,9 @@ export class OwnLog implements PublishLog {
     }
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.batchRemaining = count - 1
-    // Acknowledge `ack: 'local'` immediately, unless `--quorum` is set. With that option, a node that turns out to
-    // be cut off drops the messages that only it holds, so the publish must wait for the other members.
+    // Acknowledge `ack: 'local'` immediately, unless `--quorum` is set. With that option, a node that turns out to be
+    // partitioned from the majority drops the messages that only it holds, so the publish must wait for the other
+    // members.
     if (ack === 'local' && this.#mesh.options.quorum === 1) this.#confirmAtOnce(publish)
     else this.pending.add(publish)
   }
@@ -84,8 +88,9 @@ export class OwnLog implements PublishLog {
   }
 
   /**
-   * Appends copies of the last values that keep dead origins from being forgotten, if it is this member's turn. It
-   * appends one frame's worth, and the next only when those are committed, so that publishes wait behind few copies.
+   * If it is this member's turn, copies the last values of dead origins into this log, so that the logs of those
+   * origins can be discarded. Only one frame of copies is uncommitted at a time, so that client publishes are not
+   * delayed behind many copies.
    */
   carryValues(): void {
     const { origin, viewChange, tombstones, detector, lamport, options, store, now } = this.#mesh
@@ -115,8 +120,8 @@ export class OwnLog implements PublishLog {
   }
 
   /**
-   * Called when a run of one of this node's publishes is committed. If it is a duplicate, `first` describes the original
-   * message.
+   * Called when a run of records from one of this node's publishes is committed. If the run is a duplicate, `first`
+   * describes the original message.
    */
   committed(run: Run, first: Repeat | undefined): void {
     this.passed(run[0].seq - 1)
@@ -128,7 +133,7 @@ export class OwnLog implements PublishLog {
   }
 
   /**
-   * Answers the pending publishes whose records all have sequence numbers up to `seq`. This node will never commit
+   * Responds to the pending publishes whose records all have sequence numbers up to `seq`. This node will never commit
    * those records itself, because they were dropped, or another node has already committed and evicted them.
    */
   passed(seq: number): void {
@@ -243,8 +248,9 @@ export class Replication {
   }
 
   /**
-   * Returns the run that is next in the order, if it may be committed. Only its first record needs that check, because a
-   * run lies within one batch, and no record of a batch is committed before all members hold the whole batch.
+   * Returns the run of records that is next in the total order, if it may be committed. Only the run's first record is
+   * checked, because a run lies within one batch, and no record of a batch is committed before all members hold the
+   * whole batch.
    */
   #next(): Run | undefined {
     const heads = this.#origins.map((origin) => origin.at(origin.committed + 1))
@@ -256,8 +262,8 @@ export class Replication {
   }
 
   /**
-   * True if every member holds this record. The first record of a batch waits until they hold the whole batch, which
-   * keeps it atomic.
+   * True if every member holds this record. The first record of a batch is not committed until all members hold the
+   * whole batch, which makes the batch atomic.
    */
   #mayCommit({ origin, seq: first, batchRemaining }: Entry): boolean {
     const seq = first + batchRemaining
@@ -286,7 +292,9 @@ export class Replication {
     this.replicator.retransmit(this.#ackVector(), this.#mesh.now.ms, this.#send)
   }
 
-  /** Returns the other members that have not confirmed some record which this node has held since before this time. */
+  /**
+   * Returns the other members that have not yet acknowledged a record which this node has held since before `beforeMs`.
+   */
   findLate(beforeMs: number): NodeId[] {
     const isLate = (id: NodeId, origin: OriginLog): boolean =>
       (origin.at(this.#matrixClock.of(id, origin.id) + 1)?.acceptedAtMs ?? beforeMs) < beforeMs
@@ -342,8 +350,8 @@ class MatrixClock {
   }
 
   /**
-   * Applies the pending acknowledgements of each member whose own records have all arrived, up to the point at which it
-   * sent them. Returns true if any entry of the matrix has advanced.
+   * Applies each member's pending ack vector, provided that this node has received all records that the member had
+   * written when it sent the vector. Returns true if any entry of the matrix clock has advanced.
    */
   applyAckVectors(have: (id: NodeId) => number): boolean {
     let changed = false
@@ -360,7 +368,7 @@ class MatrixClock {
 
   /** True if every other member has reported that it holds this record. */
   allHold(origin: NodeId, seq: number): boolean {
-    // A view with one member needs no confirmation.
+    // In a view with a single member, there are no acknowledgements to wait for.
     if (this.members.length === 1) return true
     const k = this.indexOf(origin)
     for (let j = 0; j < this.members.length; j++)

@@ -1,8 +1,8 @@
-// Sends the records of this node to the other members of a view, and retransmits those that are not confirmed.
+// Sends the records of this node to the other members of a view, and retransmits unacknowledged records.
 //
-// `Replication` creates one `Replicator` for each view. Every frame also carries this node's row of the matrix clock,
-// which says how far it holds each member's log and so serves as its confirmation. The replicator guarantees that each
-// member eventually receives every record without a hole, as long as any route to it works.
+// `Replication` creates one `Replicator` for each view. Every frame also carries this node's ack vector, which
+// acknowledges how far this node holds each member's log. The replicator guarantees that each member eventually
+// receives every record without a hole, as long as any route to that member works.
 
 import { countAll } from '../log/block.js'
 import type { NodeId } from '../log/node-id.js'
@@ -19,11 +19,14 @@ interface ReplicationProgress {
   /** The sequence number of the last record that the member has acknowledged. */
   confirmed: number
   /**
-   * When the member last made progress, or had nothing left to acknowledge. The timeout for a stalled member counts
-   * from here.
+   * When the member last made progress, or had nothing left to acknowledge. The timeout for a stalled member is
+   * measured from this time.
    */
   stillMs: number
-  /** Delays before this time are not the member's fault, because this node was paused or had to find another route. */
+  /**
+   * Delays before this time do not count against the member, because this node was paused or had to find another route
+   * to the member.
+   */
   excusedMs: number
   retryMs: number
   resentMs: number
@@ -46,8 +49,8 @@ const recordsMax = 2000
 export class Replicator {
   readonly #members: ReplicationProgress[]
   /**
-   * True if this node has received records since it last sent its acknowledgements (its "row"), so other members may be
-   * waiting for them.
+   * True if this node has received records since it last sent its ack vector, so other members may be waiting for the
+   * acknowledgement.
    */
   #owesAckVector = true
   #flushedMs = Number.NEGATIVE_INFINITY
@@ -98,8 +101,8 @@ export class Replicator {
   }
 
   /**
-   * When this node's acknowledgements (its "row") must be sent. Other members need them to commit, so they go
-   * immediately, unless this node has unacknowledged records of its own and will soon send a frame anyway.
+   * When this node's ack vector must be sent. Other members need the vector to commit, so it is sent immediately,
+   * unless this node has unacknowledged records of its own and will soon send a frame anyway.
    */
   get #ackVectorMs(): number {
     if (!this.#owesAckVector) return Number.POSITIVE_INFINITY
@@ -186,8 +189,8 @@ export class Replicator {
   }
 
   /**
-   * Called when the link to a member was replaced. Frames on the old link are lost, so its unconfirmed records are sent
-   * again.
+   * Called when the link to a member was replaced. Frames on the old link are lost, so the records that the member has
+   * not acknowledged are sent again.
    */
   relinked(peer: NodeId, nowMs: number): void {
     const member = this.#member(peer)
@@ -212,7 +215,9 @@ export class Replicator {
     member.excusedMs = nowMs
   }
 
-  /** Sends each member the first frame of its unconfirmed records again, with exponential back-off. */
+  /**
+   * Retransmits to each member the first frame of the records that it has not acknowledged, with exponential back-off.
+   */
   retransmit(
     ackVector: readonly number[],
     nowMs: number,
@@ -231,14 +236,15 @@ export class Replicator {
     }
   }
 
-  /** The members that have not confirmed all records that were sent to them. */
+  /** The members that have not acknowledged all records that were sent to them. */
   get unconfirmed(): NodeId[] {
     return this.#members.filter(({ confirmed, sent }) => confirmed < sent).map(({ peer }) => peer)
   }
 
   /**
-   * Returns the members that hold up this node's records: those that have confirmed nothing for `longMs`, and those that
-   * lag that far behind half of the view. If fewer are ahead, the slow node is more likely this one.
+   * Returns the members that block the commit of this node's records. A member does so if it has acknowledged nothing
+   * for `longMs`, or if it lags by `longMs` while at least half of the view keeps up. If fewer members keep up, the
+   * cause is more likely this node itself.
    */
   stalled(nowMs: number, longMs: number): NodeId[] {
     const ahead = this.#members.filter((member) => !this.#isOld(member, nowMs - longMs / 2)).length
@@ -250,7 +256,7 @@ export class Replicator {
     return this.#members.filter(isStalled).map(({ peer }) => peer)
   }
 
-  /** True if the first record that this member has not confirmed was accepted before this time. */
+  /** True if the oldest record that this member has not acknowledged was accepted before `beforeMs`. */
   #isOld({ confirmed }: ReplicationProgress, beforeMs: number): boolean {
     return (this.origin.at(confirmed + 1)?.acceptedAtMs ?? beforeMs) < beforeMs
   }

@@ -1,9 +1,11 @@
-// The protocol by which nodes agree on the members of the next view (rule R6). The README beside this file has a diagram.
+// The protocol by which nodes agree on the members of the next view (rule R6). The README beside this file has a
+// diagram.
 //
-// It is the flush of virtual synchrony (Birman and Joseph, 1987), with ballots as in Paxos (Lamport, 1998). A proposer
-// sends `propose`; each member freezes and answers with its `state`; the proposer announces in `sync` what all must
-// hold; each member fetches what it lacks and answers `synced`; then the proposer sends `install`. `MeshLog` passes
-// these messages in and calls `tick`. When a view is installed, all of its members hold the same records.
+// It is the flush protocol of virtual synchrony (Birman and Joseph, 1987), with ballots as in Paxos (Lamport, 1998). A
+// proposer sends `propose`; each member stops appending records and responds with its `state`; the proposer announces
+// in `sync` which records all members must hold; each member fetches the records that it lacks and responds with
+// `synced`; then the proposer sends `install`. `MeshLog` passes these messages in and calls `tick`. When a view is
+// installed, all of its members hold the same records.
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
@@ -31,7 +33,8 @@ const debounceMs = 100
 const searchMs = 500
 /**
  * How long to wait before proposing a new view if a member reports being in a different view. The member's report may
- * simply be out of date. The duration of the last view change is added, because reports from afar take that long too.
+ * simply be out of date. The duration of the last view change is added, because reports from distant nodes take about
+ * that long to arrive.
  */
 const dividedMs = 400
 /** The minimum time between installing a view and proposing the next. */
@@ -63,19 +66,25 @@ interface ViewChangeContext extends MemberContext {
 
 /**
  * Runs this node's side of view changes, both as proposer and as member. Every change of membership goes through this
- * protocol, whether a node starts, joins, crashes, pauses or returns. Once a node has answered a proposal, it appends
+ * protocol, whether a node starts, joins, crashes, pauses or returns. Once a node has accepted a proposal, it appends
  * no new records until a view is installed.
  */
 export class ViewChange {
   view: View
   promised: ViewId
-  /** True while this node appends no records: from a promise, or from stepping out, until a view is installed. */
+  /**
+   * True while this node appends no records: from when it promises to join a proposed view, or leaves its view to catch
+   * up, until it installs a view.
+   */
   frozen = false
-  /** True from the moment when this node leaves its view to copy another one, until it installs a view. */
+  /** True from when this node leaves its view to catch up with another view, until it installs a new view. */
   hasSteppedOut = false
-  /** True while this node has stepped out and takes part in no view change, so that it may commit what it copies. */
+  /**
+   * True while this node has left its view to catch up and is not in a view change. It may then commit the copied
+   * records as they arrive.
+   */
   isCopying = false
-  /** True if this node takes part in no further view, because it is stopping or another node has taken its name. */
+  /** True if this node will join no further view, because it is stopping or another node has taken its name. */
   isOut = false
   /**
    * True if this process was paused for longer than the retention time. The members may have evicted records that it
@@ -84,7 +93,7 @@ export class ViewChange {
   pausedTooLong = false
   /**
    * Set while this node cannot propose a view because it reaches too few members, or too few voting members. The value
-   * is the number that it reaches, capped at `quorum - 1`.
+   * is the number of members that it reaches, capped at `quorum - 1`.
    */
   tooFew: number | undefined
   #accepted: AcceptedView
@@ -92,7 +101,7 @@ export class ViewChange {
   readonly #targetView: TargetView
   #promisedMs = 0
   #installedMs = Number.NEGATIVE_INFINITY
-  /** How long the last view change has taken at this node. */
+  /** The duration of the last view change at this node, in milliseconds. */
   #changeMs = 0
   #proposal: Proposal | undefined
   #sync: Sync | undefined
@@ -125,10 +134,13 @@ export class ViewChange {
     return this.frozen || this.#differsSinceMs !== undefined
   }
 
-  /** Leaves the view and any view change. To the other nodes, this looks as if their messages were lost. */
+  /**
+   * Leaves the current view and abandons any view change in progress, in order to catch up with `leader`. To the other
+   * nodes, this looks as if their messages were lost.
+   */
   stepOut(leader: PeerState): void {
-    // Copying from a separately founded cluster requires a gap (rule R11). Note that now, because the leader may die
-    // before the next view change, which could then no longer tell where the copies came from.
+    // Copying from a separately founded cluster requires a gap (rule R11). Record the loss now, because the leader may
+    // crash before the next view change, which could then no longer tell which cluster the copied records came from.
     if (isForeignTo(leader.state.roster, { view: this.view.id, roster: this.roster })) this.#noteLoss()
     this.frozen = true
     this.hasSteppedOut = true
@@ -138,7 +150,7 @@ export class ViewChange {
     this.#synced = false
   }
 
-  /** Starts a view change that gives every cursor a gap. */
+  /** Starts a view change after which every subscriber with an existing cursor receives a gap. */
   announceLoss(): void {
     this.#noteLoss()
     if (!this.isOut) this.#propose(this.#wanted)
@@ -149,27 +161,32 @@ export class ViewChange {
   }
 
   /**
-   * True if this node takes part in a view change that it must not leave yet. `leader` is the node whose view it would
-   * otherwise copy. It may leave once that node has gone on to a later view, or the proposer has been silent for long.
+   * True if this node is in a view change that it must not abandon yet. `leader` is the node from which it would
+   * otherwise catch up. This node may abandon the view change once `leader` has moved on to a later view, or the
+   * proposer has been silent for a long time.
    */
   isBusyWithout(leader: PeerState | undefined): boolean {
     const { options, catchUp } = this.#mesh
     if (!this.frozen || this.isCopying) return false
     if (leader && compareViews(leader.state.view, this.promised) > 0) return false
-    // A node that can propose the next view itself stays until `#rescue` does so.
+    // A node that can propose the next view itself stays in the view change until `#rescue` makes that proposal.
     const mayPropose = !leader && !catchUp.leader && this.tooFew === undefined
     return mayPropose || this.#proposal !== undefined || this.#nowMs - this.#promisedMs < 2 * options.proposeMs
   }
 
   get #wanted(): NodeId[] {
     const { catchUp, serves, isCaughtUp, readiness, options, self } = this.#mesh
-    // With `--quorum`, the first view creates a roster, and so founds a cluster. Joining nodes therefore form no
-    // view among themselves: when they reached their real cluster, it would take them for another one and report a gap.
+    // With `--quorum`, the first view creates a roster of voters, and so founds a cluster. Joining nodes therefore form
+    // no view among themselves. Otherwise, when they reached their real cluster, it would treat them as a separate
+    // cluster and report a gap.
     if (options.quorum > 1 && !isCaughtUp && !readiness.mayFound) return [self]
     return this.#targetView.now(this.view, catchUp.currentWith, this.#nowMs, serves)
   }
 
-  /** Returns how many of these nodes should propose a view before this one does. A lagging node proposes none. */
+  /**
+   * Returns how many of these nodes should propose a view before this node does. Lagging nodes are not counted, because
+   * they propose no views.
+   */
   #rankAmong(ids: readonly NodeId[]): number {
     const { detector, self } = this.#mesh
     return ids.filter((id) => id < self && !detector.get(id)?.state.isLagging).length
@@ -193,8 +210,8 @@ export class ViewChange {
     const want = this.#wanted
     const differs = want.length !== this.view.members.length || want.some((id, i) => id !== this.view.members[i])
     const divided = this.#targetView.divided(this.view, this.#nowMs)
-    // A node that was cut off or paused needs a new view even if the list of members is unchanged. It may have missed
-    // messages, and only a view change makes it fetch them.
+    // A node that was partitioned or paused needs a new view even if the list of members is unchanged. It may have
+    // missed messages, and only a view change makes it fetch them.
     const wasAway = this.pausedTooLong || this.tooFew !== undefined
     if (!differs && !divided && !wasAway && !(want[0] === mesh.self && this.#mayForget())) {
       this.#differsSinceMs = undefined
@@ -266,8 +283,8 @@ export class ViewChange {
   }
 
   /**
-   * Checks whether this node and the nodes in `ids` form a quorum. `states` are their answers to the proposal. If it is
-   * omitted, their states are taken from gossip, which may be one heartbeat old.
+   * Checks whether this node and the nodes in `ids` form a quorum. `states` are their responses to the proposal. If
+   * `states` is omitted, their states are taken from gossip, which may be one heartbeat old.
    */
   quorumWith(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Quorum {
     const { self, options, detector } = this.#mesh
@@ -324,10 +341,12 @@ export class ViewChange {
 
   /**
    * True if this node rejects a proposal from the node `from`. It does so if:
-   * - this node lags, and the proposal omits its leader or it is no longer current with that leader; or
+   * - this node is lagging, and either the proposal omits its leader (the node from which it copies), or this node is
+   *   no longer nearly caught up with that leader; or
    * - the proposer is temporarily excluded from views; or
-   * - the proposal omits a reachable member that is older than the proposer. This does not protect a member that
-   *   has just been late, unless the proposer has been late since; otherwise the healthy proposer would end up alone; or
+   * - the proposal omits a reachable member that is older than the proposer. This rule does not protect a member that
+   *   has just been late with its acknowledgements, unless the proposer has been late more recently; otherwise the
+   *   healthy proposer would end up alone; or
    * - the proposer is still joining, and omits a reachable member that is ready.
    */
   #rejects(from: NodeId, members: readonly NodeId[]): boolean {
@@ -366,8 +385,8 @@ export class ViewChange {
     if (proposal.silent.length > 0) return
     const { self, tombstones, isCaughtUp, options } = this.#mesh
     const { roster, awaited } = this.quorumWith(proposal.members, proposal.states)
-    // Abandon the proposal if the members' answers show that there is no quorum after all. Unlike gossip, the answers
-    // can reveal that absent nodes may have formed a later view.
+    // Abandon the proposal if the members' responses show that there is no quorum after all. Unlike gossip, the
+    // responses can reveal that absent nodes may have formed a later view.
     if (awaited.length > 0) {
       this.tooFew = options.quorum - 1
       this.#abandon(holdMs)
@@ -449,8 +468,9 @@ export class ViewChange {
     const isLivingMember = (id: NodeId): boolean =>
       this.view.members.includes(id) && detector.isAlive(detector.get(id), this.#nowMs)
     const { guests } = proposal
-    // If clients are waiting and the copy takes long, go on without the guests. They are the cause even if a member is
-    // the one that still copies, because the members had nearly the same records before the guests came.
+    // If clients are waiting and the copy phase takes too long, continue without the nodes that are joining from
+    // outside the view (`guests`). They are the cause of the delay even if it is an existing member that is still
+    // copying, because the existing members had nearly the same records before.
     const isSlow = serves && guests.length > 0 && proposal.isCopySlow(this.#nowMs, options)
     const overdue = isSlow ? guests : proposal.overdue(this.#nowMs, options, isLivingMember)
     if (overdue.length > 0) {
@@ -492,7 +512,9 @@ export class ViewChange {
     }
   }
 
-  /** Returns this node's answer to a proposal with these members: how far it holds and has committed each log. */
+  /**
+   * Returns this node's response to a proposal with these members: how far this node holds and has committed each log.
+   */
   #describe(id: ViewId, members: readonly NodeId[]): State {
     const { orderedLog, lamport, tombstones, isCaughtUp, now } = this.#mesh
     return {

@@ -15,7 +15,10 @@ import type { Committed, Following } from '../peer-messages.js'
  */
 export class FollowedLog {
   readonly #log: ClusterLog
-  /** The position before the commits for which no subscriber has been woken yet. See `Subscribers.wake`. */
+  /**
+   * The log position just before the commits that have not been delivered to waiting subscribers yet. See
+   * `Subscribers.wake`.
+   */
   #unwoken: { readonly before: Position; isInOrder: boolean } | undefined
 
   constructor(log: ClusterLog) {
@@ -24,7 +27,7 @@ export class FollowedLog {
 
   /**
    * True if this observer holds records that the followed node's cluster will never have, because all members have
-   * restarted or that node is on the other side of a network split. The observer must then drop its data and start
+   * restarted or that node is on the other side of a network partition. The observer must then drop its data and start
    * over, so that it treats cursors as the followed node does.
    */
   isForeignTo({ committed, forgotten, members }: Following): boolean {
@@ -95,7 +98,7 @@ export class FollowedLog {
     return true
   }
 
-  /** Delivers all that `take` has committed since the last call. */
+  /** Delivers to the waiting subscribers all messages that `take` has committed since the last call of this method. */
   wake(): void {
     if (this.#unwoken) this.#log.store.subscribers.wake(this.#unwoken.before, this.#unwoken.isInOrder)
     this.#unwoken = undefined
@@ -112,7 +115,7 @@ export class FollowedLog {
   }
 
   /**
-   * Stores a committed block. One without a payload is a record that the members have found to be a duplicate, and it
+   * Stores a committed block. A block without a payload is a record that the members have found to be a duplicate, and
    * only advances the log position.
    */
   #commit(origin: OriginLog, block: StampedBlock, position: PositionSource | undefined, nowMs: number): void {

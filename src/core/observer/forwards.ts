@@ -29,7 +29,7 @@ const splitForward = (forward: Forward, frameBytes: number): Forward[] => {
 }
 
 interface ForwardsContext extends ClusterLog {
-  /** The node that this observer follows. Its id is undefined while there is none. */
+  /** The node that this observer follows. `id` is undefined while the observer follows no node. */
   readonly source: { readonly id: NodeId | undefined }
   sendToSource(message: ObserverMessage): void
 }
@@ -65,7 +65,7 @@ const notSent: Outcome = {
 
 /**
  * The publishes that this observer has forwarded and that have no result yet. A publish is resent to another node only
- * if the first node has explicitly refused it. Otherwise both sides of a network split could accept it, which an
+ * if the first node has explicitly refused it. Otherwise both sides of a network partition could accept it, which an
  * idempotency key cannot prevent.
  */
 export class Forwards {
@@ -96,7 +96,7 @@ export class Forwards {
     this.#add({ ...plain, messages: messages.map(detachBlock), more: false }, publisher, results.nowMs, principal)
   }
 
-  /** Forwards a publish that came from another observer, which follows this one. */
+  /** Forwards a publish that came from a downstream observer, which follows this observer. */
   relay(from: NodeId, forward: Forward): void {
     const { observer, number, ageMs } = forward
     // Drop a publish that has already passed through this observer. That happens when observers follow each other in a
@@ -134,7 +134,9 @@ export class Forwards {
     for (const pending of this.#pending.values()) if (!pending.sentTo) this.#send(pending)
   }
 
-  /** Fails the publishes that were sent to this peer with `outcome_unknown`, because the peer will no longer answer. */
+  /**
+   * Fails the publishes that were sent to this peer with `outcome_unknown`, because the peer will no longer respond.
+   */
   lost(peer: NodeId): void {
     for (const [name, pending] of this.#pending)
       if (pending.sentTo === peer && !pending.outcome) this.#end(name, pending, inDoubt)
@@ -158,14 +160,14 @@ export class Forwards {
     this.#settle(nameOf(forwarded), pending)
   }
 
-  /** Answers the clients whose messages this observer has now committed. */
+  /** Responds to the publishers whose messages this observer has now committed. */
   committed(): void {
     for (const [name, pending] of this.#pending) this.#settle(name, pending)
   }
 
   /**
-   * Answers the client if the outcome of its publish is known. After a success, the answer waits until this observer
-   * has committed the messages, so that the client can read its own writes here.
+   * Responds to the client if the outcome of its publish is known. After a success, the response is delayed until this
+   * observer has committed the messages, so that the client can read its own writes at this observer.
    */
   #settle(name: string, pending: Pending): void {
     const { outcome, publisher, forward } = pending

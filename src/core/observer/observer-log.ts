@@ -34,11 +34,11 @@ import { Forwards } from './forwards.js'
 
 /** After this observer stops following a node, it does not choose that node again for this long. */
 const avoidMs = 200
-/** The maximum number of members whose latest pulse (sign of life) an observer remembers. */
+/** The maximum number of members whose latest heartbeat counter an observer remembers. */
 const heartbeatCountersMax = 64
 /**
- * How often an observer reports its state to the node that it follows, and pings the other nodes that it could follow.
- * The followed node is pinged more often.
+ * The interval at which an observer reports its state to the node that it follows, and pings the other nodes that it
+ * could follow. The followed node is pinged more often.
  */
 const pingOthersMs = 1000
 
@@ -62,8 +62,8 @@ interface Candidate {
 const pauseMs = 1000
 
 /**
- * Commits are collected until they hold this many records. More would save little, and could overflow a channel's
- * retention before its subscribers are woken.
+ * An observer buffers incoming commits until they total this many records, and then applies them together. A larger
+ * batch would save little, and could exceed a channel's retention limit before its subscribers are woken.
  */
 export const collectedMax = 100
 
@@ -85,7 +85,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   readonly log: FollowedLog
   readonly source: FollowedSource
   readonly forwards: Forwards
-  /** All observers of the cluster, as the source last listed them. */
+  /** All observers of the cluster, as last reported by the node that this observer follows. */
   #directory: readonly ObserverState[] = []
   /** When this node last reported its state, and those of its followers, to its source. */
   #presentMs = Number.NEGATIVE_INFINITY
@@ -93,16 +93,17 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   /** When this observer last asked its source for the records that it lacks. */
   #askedMs = 0
   /**
-   * This observer is known to hold everything that a member had committed by this time. Its lag is measured from here.
+   * This observer is known to hold everything that a member had committed by this time. The observer's lag is measured
+   * from this time.
    */
   #completeMs = Number.NEGATIVE_INFINITY
   /** The clock readings that the followed node last reported. `#clocksMs` is when that report arrived. */
   #clocks: SourceClocks
   #clocksMs: number
   /**
-   * The commits that have arrived since the last tick. They are applied together, as a member does with all that one
-   * round of acknowledgements has made stable. So a busy observer writes to each subscriber once for many commits, and
-   * catches up the faster the further it is behind.
+   * The commits that have arrived since the last tick. They are applied together, just as a member commits all records
+   * of one round of acknowledgements together. So a busy observer writes to each subscriber once for many commits, and
+   * the further it is behind, the faster it catches up.
    */
   #collected = { commits: [] as Committed[], records: 0 }
 
@@ -203,9 +204,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * Updates this observer's lag after the followed node has answered a request that was sent at `sentMs`. That node's
-   * own lag, `behindMs`, is added. So if observers follow each other in a cycle without a member, their lag keeps
-   * growing.
+   * Updates this observer's lag after the followed node has responded to a request that was sent at `sentMs`. That
+   * node's own lag, `behindMs`, is added. So if observers follow each other in a cycle without a member, their lag
+   * keeps growing.
    */
   #reached(sentMs: number, behindMs: number): void {
     this.#completeMs = Math.max(this.#completeMs, sentMs - behindMs)
@@ -229,7 +230,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   receive(input: LogInput): void {
-    // Any other input may rely on the commits that have arrived before it.
+    // Apply the buffered commits before handling any other kind of input, because that input may depend on them.
     const type = input.type === 'received' ? input.message.type : undefined
     if (type !== 'committed' && type !== 'forwarded') this.#commitCollected()
     switch (input.type) {
@@ -260,7 +261,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
         this.refusals = input.refusals
         break
       default:
-      // The other inputs concern only members or JetStream.
+      // All other input types concern only members or JetStream, so an observer ignores them.
     }
   }
 
@@ -289,10 +290,11 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     }
   }
 
-  /** Stages the records of a page. An observer that serves nobody commits them immediately. */
+  /** Stages the records of a catch-up page. An observer that is not serving clients commits them immediately. */
   #takePage(from: NodeId, page: Page): void {
     const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutDedupKey) }))
-    // Stop serving when staging is full, because only an observer that serves nobody may commit a part of its copy.
+    // Stop serving clients when the staging buffer is full, because an observer may commit a partial copy only while it
+    // serves no clients.
     if (this.staging.isFull) this.#completeMs = Number.NEGATIVE_INFINITY
     const isCommitting = !this.serves && !this.draining
     const result = this.receiver.take(from, { ...page, parts }, isCommitting)
@@ -357,15 +359,16 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.viewMembers = following.members
     this.isCaughtUp = true
     this.#reached(this.#askedMs, following.behindMs)
-    // Make this node's own followers resynchronize, but only if the response carried a new sign of life from a member.
-    // Otherwise observers that follow each other in a cycle would make each other resynchronize endlessly.
+    // Make this node's own followers resynchronize, but only if the response carried a new member heartbeat. Otherwise
+    // observers that follow each other in a cycle would make each other resynchronize endlessly.
     if (isNews) this.followers.restart()
     this.forwards.committed()
   }
 
   /**
-   * Drops all records, because the followed node belongs to a different cluster. Waiting subscribers are first sent
-   * away with their cursor. When they resume from it, they get the same gap event as they would at the followed node.
+   * Drops all records, because the followed node belongs to a different cluster. Waiting subscriptions are first ended
+   * with their cursor. When the subscribers resume from that cursor, they get the same gap event as they would at the
+   * followed node.
    */
   #startOver(): void {
     this.setUnavailable({
@@ -465,21 +468,22 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
 
 /**
  * Chooses the node that this observer follows (its source), preferring the highest rank. The observer switches when a
- * better node appears, when the link closes, when the source becomes unready, or when the source passes on no member's
- * sign of life within the suspect timeout. The last rule lets observers that follow each other in a cycle notice that
- * they are cut off.
+ * better node appears, when the link closes, when the source is no longer ready, or when the source passes on no new
+ * member heartbeat within the suspect timeout. The last rule lets observers that follow each other in a cycle notice
+ * that they are disconnected from the members.
  */
 class FollowedSource {
   readonly #context: LogContext
   readonly candidates = new Map<NodeId, Candidate>()
-  /** For each member, the highest counter seen in its pulses (numbered signs of life). */
+  /** For each member, the highest heartbeat counter that this observer has seen. */
   readonly #heartbeatCounters = new Map<NodeId, number>()
   id: NodeId | undefined
   /** True once the source has sent everything that this observer lacked at its last request. */
   isComplete = false
   memberHeartbeat: MemberHeartbeat | undefined
   /**
-   * When the followed node last passed on a new sign of life from a member. Initially, it is when that node was chosen.
+   * When the followed node last passed on a new member heartbeat. Initially, this is the time when that node was
+   * chosen.
    */
   #heardMs = Number.NEGATIVE_INFINITY
 
@@ -533,15 +537,15 @@ class FollowedSource {
 
   /**
    * Restarts the timeout for the followed node while it is sending the records that this observer lacks. That transfer
-   * may take long, and carries none of the signs of life that normally restart the timeout.
+   * may take a long time, and carries none of the member heartbeats that normally restart the timeout.
    */
   sends(nowMs: number): void {
     this.#heardMs = nowMs
   }
 
   /**
-   * Records a pulse (a member's numbered sign of life). Returns false if that pulse, or a later one, has arrived
-   * before.
+   * Records a member heartbeat. Returns false if this heartbeat, or a later heartbeat from the same member, has already
+   * arrived.
    */
   hear(memberHeartbeat: MemberHeartbeat, nowMs: number): boolean {
     const { member, counter } = memberHeartbeat
