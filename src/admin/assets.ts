@@ -17,8 +17,8 @@ const digest = (text: string): string => createHash('sha256').update(text).diges
 
 /**
  * Returns a Content Security Policy that allows only the page's own script and style, so that a channel name or message
- * can never run as code. Connections to other hosts are allowed, because the page fails over to other nodes when its
- * own node dies.
+ * can never run as code. Connections to other hosts are allowed, because the page fails over to another node when its
+ * own node crashes.
  */
 const policy = (style: string, script: string): string =>
   [
@@ -104,7 +104,7 @@ export class Asset {
 /** Reads a file that the build has put into `dist`. */
 const read = (name: string): string => readFileSync(new URL(`../../${name}`, import.meta.url), 'utf8')
 
-/** Builds the HTML page of this name with its script and style inlined, so that it loads no other files. */
+/** Builds the named HTML page with its script and style inlined, so that the page loads no other files. */
 const createDocument = (name: string, title: string, body = read(`page/${name}.html`)): Asset => {
   const [style, script] = [read(`page/${name}.css`), read(`page/${name}.js`)]
   const headers = headerList({
@@ -130,13 +130,13 @@ export const page = once(() => createDocument('page', 'Carillon'))
 
 const exampleFor = (body?: string): Asset => createDocument('example', 'Carillon: live chat', body)
 
-/** The example page: a chat between two people at different nodes, with source code to copy. */
+/** The example page: a chat between two users who are connected to different nodes, with source code to copy. */
 export const example = once(exampleFor)
 
 /** The example page of `carillon cluster`, which also has buttons that stop nodes. */
 export const trialExample = once(() => exampleFor(read('page/example.html').replace('<main>', '<main class="trial">')))
 
-/** The response headers of the client library. They allow pages of every origin to load it. */
+/** The response headers for the client library's script. They allow web pages of any origin to load the script. */
 const scriptHeaders = headerList({
   'Content-Type': 'text/javascript; charset=utf-8',
   'Cache-Control': 'no-cache',

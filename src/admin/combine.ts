@@ -24,7 +24,7 @@ const clientGauges: ReadonlySet<string> = new Set([
 
 const isOfClients = (name: string): boolean => !logCounters.has(name) && !name.startsWith('peer_')
 
-/** Returns `numbers` with each value of `more` added to it, for those names that `isWanted` accepts. */
+/** Adds two sets of named numbers, name by name. Values in `more` are added only if `isWanted` accepts their name. */
 const plus = (numbers: Numbers, more: Numbers, isWanted = (_name: string) => true): Numbers => {
   const sums: { [name: string]: number } = { ...numbers }
   for (const [name, value] of Object.entries(more)) if (isWanted(name)) sums[name] = (sums[name] ?? 0) + value
@@ -74,8 +74,8 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
 }
 
 /**
- * Returns what is kept of an exited worker's metrics: its counters, but not its gauges. The counters must stay in the
- * node's totals, because a falling counter would give wrong rates.
+ * Returns the metrics that outlive an exited worker: its counters, but not its gauges. The counters must stay in the
+ * node's totals, because a counter that decreases would give wrong rates.
  */
 export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,

@@ -16,24 +16,24 @@ export interface Traffic {
   readonly refusals: ReadonlyMap<string, number>
   /** The number of connections that the node has closed, by reason. */
   readonly cuts: ReadonlyMap<string, number>
-  /** The number of refused requests by the limit that they reached. */
+  /** The number of refused requests, by the name of the limit that caused the refusal. */
   readonly limits: ReadonlyMap<string, number>
-  /** The longest time that a request has lately waited for its turn, in milliseconds. */
+  /** The longest time that a recent request has waited in the work queue, in milliseconds. */
   readonly queueDelayMs: number
   readonly connections: number
-  /** The number of connections that hold a stream or a long poll. */
+  /** The number of subscribers: streaming connections and waiting long polls. */
   readonly subscribers: number
-  /** How many of those subscribers are long polls. */
+  /** The number of waiting long polls. They are included in `subscribers`. */
   readonly polls: number
   /** An estimate of how many more subscribers the limits on streaming connections, connections and memory allow. */
   readonly capacity: number
-  /** The names of the limits that leave no capacity. */
+  /** The names of the limits that have been reached, and therefore allow no further subscribers. */
   readonly reached: readonly string[]
-  /** The limits that each process has for its own clients, by name. */
+  /** The values of the per-process limits on clients, by name. */
   readonly maxima: Numbers
-  /** The number of open streams, by transport. */
+  /** The number of open streaming connections, by transport. */
   readonly streams: Numbers
-  /** The number of messages delivered on streams, by transport. */
+  /** The number of messages delivered on streaming connections, by transport. */
   readonly delivered: Numbers
 }
 
@@ -43,7 +43,7 @@ export interface Snapshot {
   readonly traffic: Traffic
 }
 
-/** The value of one series of a metric, and the value of its label, or of each of its labels. */
+/** One time series of a metric: its label value (or values, if there are several labels), and its current value. */
 type Series = readonly [labels: string | readonly string[], value: number]
 
 interface Values {
@@ -51,7 +51,7 @@ interface Values {
   readonly name: string
   readonly help: string
   readonly labels?: readonly string[]
-  /** Returns the series of a metric with labels, and otherwise its value. Undefined counts as 0. */
+  /** Returns the metric's value, or all of its time series if the metric has labels. Undefined counts as 0. */
   read(snapshot: Snapshot): Iterable<Series> | number | undefined
 }
 
@@ -59,7 +59,7 @@ interface HistogramsByName {
   readonly type: 'histogram'
   readonly name: string
   readonly help: string
-  /** Returns the histogram in milliseconds. It is converted to seconds for Prometheus. */
+  /** Returns the histogram, with values in milliseconds. The values are converted to seconds for Prometheus. */
   spread(snapshot: Snapshot): HistogramData
 }
 
@@ -198,7 +198,7 @@ export const families: readonly Family[] = [
 
 const processMaxAgeMs = 5000
 
-/** `/metrics`: formats the counters of the node for each request. */
+/** Serves `/metrics`, by formatting the node's current counters on each request. */
 export class Metrics {
   /**
    * The standard process metrics: CPU time, memory and event-loop delay. They are created on first use, because they
@@ -211,7 +211,7 @@ export class Metrics {
 
   constructor(
     private readonly snapshot: () => Snapshot,
-    /** Collects the process metrics of all processes of the node. It is given only if the node has workers. */
+    /** Collects the process metrics of all processes of the node. Undefined unless the node has workers. */
     private readonly ofAllProcesses?: () => Promise<readonly string[]>,
   ) {}
 

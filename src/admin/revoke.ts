@@ -1,4 +1,5 @@
-// The routes that lock a user out, and that list who is locked out. `auth/api-keys.ts` refuses such users.
+// The routes that revoke a user's tokens or ban the user, and that list these revocations. `auth/api-keys.ts` enforces
+// the revocations.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseTime } from '../auth/revoked-tokens.js'
 import {
@@ -27,7 +28,8 @@ import { type Surveys, surveyLimits } from './inspect/surveys.js'
 const arrival = { looks: 100, intervalMs: 20 }
 
 /**
- * Revocations take turns at this many of a node's places for questions, because a backend may send hundreds at once.
+ * The maximum number of concurrent surveys that confirm revocations. Further revocations are queued, because a backend
+ * may send hundreds together, which would exceed the node's limit on surveys.
  */
 const confirmingMax = surveyLimits.open / 2
 
@@ -58,14 +60,15 @@ const readRevocations = ({ tenant, context }: HttpRequest, body: JsonReader, kno
   if (!fits(user, channelBytes)) refuse(`user must be the sub of a token, of 1 to ${channelBytes} bytes`)
   if (/^api-key(:|$)/.test(user)) refuse('this user is an API key: remove the key from --api-key-file instead')
   const earlier = known?.byUser.get(user) ?? []
-  // `iat` counts whole seconds, so all tokens of the current second are revoked. `atMs` is never before that of an
-  // earlier revocation, or a node with a slow clock would make revoked tokens valid again.
+  // The `iat` claim counts whole seconds, so all tokens issued in the current second are revoked. `atMs` is never lower
+  // than that of an earlier revocation, or a node with a slow clock would make revoked tokens valid again.
   const atMs = Math.max(1000 * Math.floor(Date.now() / 1000) + 999, ...earlier.map((each) => each.atMs))
   const tokens: Revocation = { kind: 'tokens', tenant, user, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
   if (ban === undefined) return [tokens]
   const banned: Revocation = { ...tokens, kind: 'ban', untilMs: parseBan(ban, atMs) }
   if (ban !== 'lift') return [tokens, banned]
-  // A lift of a misspelt name, or one that would leave the user banned, must not look like a success.
+  // Refuse to lift a ban if the user is unknown (probably a typo) or would remain banned, so that the request does not
+  // appear to have succeeded.
   if (earlier.length === 0) refuse('no user of this name is revoked or banned: see carillon revoke --list')
   const isElsewhere = (each: Revocation): boolean =>
     each.tenant !== tenant && [tenant, each.tenant].includes(allTenants)
@@ -94,7 +97,8 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
     return asked
   }
   const revoke = async (request: HttpRequest, revocations: readonly Revocation[]): Promise<void> => {
-    // Answer only when the revoked second is over, so that a token which the caller issues next is valid.
+    // Respond only after the current second has ended. All tokens issued in this second are revoked, and a token that
+    // the caller issues after the response must be valid.
     const nextSecond = sleep(1001 - (Date.now() % 1000))
     const outcome = await publish(bus, revocations)
     if (!outcome.ok) return request.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
@@ -111,7 +115,8 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
   }
   const handle = (request: HttpRequest, body: JsonReader): void => {
     if (!authenticator) refuse('this node runs without --auth, so it has no users')
-    // A request without an authenticator comes from the program that embeds this node, which needs no right to revoke.
+    // A request without an authenticator comes from the application that embeds this node, which needs no permission to
+    // revoke.
     if (request.context.authenticator && !request.identity.isAdmin)
       request.deny(
         'admin',
@@ -124,7 +129,10 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
   return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'admin', bodyLimit: 'maxMessageBytes', handle }
 }
 
-/** Lists the revocations that are in force at this node. It yields wherever the work may pause. */
+/**
+ * Lists the revocations that are in effect at this node. The generator yields after each revocation, so that a long
+ * scan does not block the event loop.
+ */
 export function* listRevocations(bus: NodeHandle, node: string, filter: Filter): Generator<void, RevocationList> {
   const revocations: RevocationList['revocations'][number][] = []
   let total = 0

@@ -1,6 +1,6 @@
-// The HTTP routes about the node itself: health checks, `/cluster`, `/metrics`, the operator's questions and the pages.
-// `ClientPort` mounts them on the client port and on the admin port. Only admins see the full state; other clients
-// learn at most the URLs of the nodes, and behind a proxy not even those.
+// The HTTP routes about the node itself: health checks, `/cluster`, `/metrics`, admin queries and the web pages.
+// `ClientPort` mounts these routes on the client port and on the admin port. Only admins see the node's full state.
+// Other clients learn at most the URLs of the nodes, and clients behind a proxy do not learn even the URLs.
 import { BusError, type Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { ObserverStatus, Status } from '../core/status.js'
@@ -32,21 +32,21 @@ const forAdminsOnly =
 
 /**
  * Returns true if the client is an admin, who may see the node's full state. Returns false if the client may see only
- * the public part, and rejects if it may see nothing. With `needsKey`, reaching the admin port is not enough if the
- * node has access control.
+ * the public part, and rejects if it may see nothing. If `needsKey` is true and the node has access control, even a
+ * client of the admin port must authenticate.
  */
 type IsAdmin = (request: HttpRequest, needsKey?: boolean) => boolean | Promise<boolean>
 
 /** The routes about the node itself. `/livez` and `/readyz` work while the node is starting. */
 export class Admin {
   /**
-   * True once a stop has been announced. `/readyz` fails from then on, although the node still serves requests for a
-   * moment.
+   * True once the node has announced its shutdown. `/readyz` fails from then on, although the node still serves
+   * requests for a moment.
    */
   isStopping = false
   /**
    * True once `/readyz` has been requested. A load balancer is then probably watching that route, so a shutdown must
-   * give it time to notice.
+   * give the load balancer time to notice.
    */
   isChecked = false
   /**
@@ -154,8 +154,8 @@ export class Admin {
     const refusal = this.parts.siblings?.unready ?? this.unready
     if (refusal)
       throw new BusError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
-    // Only proxies add `?balance`. If plain `/readyz` failed too, a rolling update that changes a key would stop at its
-    // first node.
+    // Fail a node that is out of rotation only for `/readyz?balance`, which proxies use. If plain `/readyz` failed too,
+    // a rolling update that changes an auth key would stall at its first node.
     if (this.context.bus.health?.isOutOfRotation && new URLSearchParams(query).has('balance'))
       throw new BusError('not_ready', 'this node is out of rotation; `carillon doctor` says why')
     return asJson({ status: 'ready' })
@@ -168,7 +168,8 @@ export class Admin {
   }
 
   #cluster(request: HttpRequest, isAdmin: boolean): PageView {
-    // Only client libraries send `?server=`. They need just the list of nodes, even if they have admin rights.
+    // Only client libraries send `?server=`. They need just the list of nodes, even if they have the `admin`
+    // permission.
     if (!isAdmin || request.query.startsWith('server=')) {
       const { withLoads, hidden } = this.directory.at()
       return { headers: json, body: isAdmin || this.directory.isShownTo(request) ? withLoads : hidden }
@@ -216,7 +217,7 @@ export class Admin {
     }
   }
 
-  /** The page has buttons that stop nodes only if `#stop` would accept their requests. */
+  /** Serves the example page. It includes the buttons that stop nodes only if `#stop` would accept their requests. */
   #example(request: HttpRequest): PageView {
     return (this.stopNode && isLocal(request) ? trialExample() : example()).answer(request.headers)
   }
@@ -258,7 +259,9 @@ const explainUnready = ({ log, refusals = [], observer, unready }: Status): stri
   return observer ? observerReason(observer) : (unready ?? 'the node is joining')
 }
 
-/** True for clients on this machine. Proxies on this machine do not count, because their clients may be elsewhere. */
+/**
+ * True if the client runs on the node's own machine. A local proxy does not count, because its clients may be remote.
+ */
 const isLocal = (request: HttpRequest): boolean =>
   isLoopback(request.connection.address) && !isForwarded(request.headers)
 
@@ -270,9 +273,9 @@ const knowsReason = (request: HttpRequest): boolean =>
   request.context.authenticator ? isLocal(request) : !isForwarded(request.headers)
 
 /**
- * Answers a browser's unauthorized request with the status page, keeping the 401 or 403 status code. A browser cannot
- * send a token when the user types a URL, so the page asks the user for a token. The page itself reveals nothing about
- * the node.
+ * Responds to a browser's unauthorized request with the status page, keeping the 401 or 403 status code. A browser
+ * cannot send a token when the user types a URL, so the page asks the user for a token. The page itself reveals nothing
+ * about the node.
  */
 const loginPage = (error: unknown, request: HttpRequest): PageView => {
   const refusal = toErrorResponse(error)

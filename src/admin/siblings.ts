@@ -1,5 +1,5 @@
-// What one process of a node with `--workers` knows of the node's other processes, and what it leaves to them.
-// `node/workers.ts` implements this for the main process, and `node/worker.ts` for a worker.
+// The interface through which one process of a node with `--workers` reads the state of the node's other processes, and
+// delegates work to them. `node/workers.ts` implements it for the main process, and `node/worker.ts` for a worker.
 import type { Moves } from '../core/balancer.js'
 import type { Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
@@ -9,13 +9,19 @@ import type { Snapshot } from './metrics.js'
 export interface Siblings {
   /** The combined state of all processes, which status requests show instead of this process's own state. */
   readonly wholeNode: Snapshot | undefined
-  /** Why the node is not ready although this process is: the main process is not ready, or none of the workers is. */
+  /**
+   * Why the node is not ready even though this process is ready: either the main process is not ready, or no worker is
+   * ready.
+   */
   readonly unready: Refusal | undefined
   /** In a worker, true if the main process has been silent for so long that the node needs a restart. */
   readonly isMainHung?: boolean
-  /** In a worker, whether the node is full or outvoted, which only the main process can tell. */
+  /**
+   * Set in a worker: the node's health, such as whether the node is full or has an auth configuration mismatch. Only
+   * the main process can determine the health.
+   */
   readonly health?: Health
-  /** Resolves with the process metrics of all processes, as one JSON text for each. */
+  /** Resolves with the process metrics of all processes of the node, as one JSON string per process. */
   readonly collectMetrics: () => Promise<readonly string[]>
   /** In the main process, tells the workers to disconnect this many subscribers. */
   readonly move?: (moves: Moves) => void

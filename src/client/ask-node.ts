@@ -14,8 +14,8 @@ export interface NodeQuestion {
   readonly timeoutMs: number
   readonly signal?: AbortSignal
   /**
-   * Checks that the JSON of a 2xx response has the expected shape, because a proxy or another program may have answered
-   * instead.
+   * Checks that the JSON of a 2xx response has the expected shape, because a proxy or another program may have
+   * responded instead of a node.
    */
   readonly isAnswer?: (json: unknown) => boolean
 }
@@ -38,7 +38,10 @@ export class AttemptFailed extends UnreachableError {
 export const headersFor = (token: string | undefined): { readonly authorization?: string } =>
   token === undefined ? {} : { authorization: `Bearer ${token}` }
 
-/** Sends one request to one node, for tools that must know what each node says. Throws RefusedError or AttemptFailed. */
+/**
+ * Sends one request to one node, without failover, for tools that need that particular node's response. Throws
+ * RefusedError or AttemptFailed.
+ */
 export const askNode = async (server: string, question: NodeQuestion): Promise<NodeAnswer> => {
   const { path, body, token, timeoutMs, isAnswer, method = body === undefined ? 'GET' : 'POST' } = question
   const late = new AbortController()
@@ -61,7 +64,7 @@ export const askNode = async (server: string, question: NodeQuestion): Promise<N
   throw isRefusal ? new RefusedError(code, reason, status, server) : new AttemptFailed(server, failure)
 }
 
-/** Sends the request to each server in turn until one answers. Throws RefusedError or UnreachableError. */
+/** Sends the request to each server in turn until a node responds. Throws RefusedError or UnreachableError. */
 export const askAnyNode = async (servers: readonly string[], question: NodeQuestion): Promise<NodeAnswer> => {
   const reasons: string[] = []
   for (const server of servers) {

@@ -16,23 +16,26 @@ import type { Io, Open } from './io.js'
 import { Presence, type PresenceOptions, type PresenceSession } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
-/** The type of the messages of each channel, as in `{ orders: Order; [user: `user:${string}`]: Note }`. */
+/**
+ * The default map from channel names to message types, which allows any JSON object on any channel. An application can
+ * declare its own map, such as `{ orders: Order; notes: Note }`, and pass it to `connect`.
+ */
 export type AnyChannels = { readonly [channel: string]: Content }
 
 type NameOf<Channels> = keyof Channels & string
 type Names<Name> = Name | readonly Name[]
 
 /**
- * The type of the events on these channels. In TypeScript, checking `event.channel` narrows the type of
- * `event.message`.
+ * The type of the events that a subscription to the channels `Name` receives. In TypeScript, checking `event.channel`
+ * narrows the type of `event.message`.
  */
 export type EventOf<Channels, Name extends NameOf<Channels>> =
   | Gap
   | (Name extends unknown ? Message<Channels[Name], Name> : never)
 
 /**
- * Selects channels by name and by pattern. In a pattern, `*` matches any characters; in a name, it is an ordinary
- * character.
+ * Selects channels by name and by pattern. In a pattern, `*` matches any sequence of characters. In a channel name, `*`
+ * is an ordinary character.
  */
 export interface Selection<Name extends string = string> {
   readonly channels?: Names<Name> | undefined
@@ -41,27 +44,30 @@ export interface Selection<Name extends string = string> {
 
 export interface HistoryOptions extends Pick<SubscribeOptions, 'text' | 'signal'> {
   /**
-   * Where the history starts: `earliest` (the default), `last` for each channel's newest message, `last:50` for its
-   * newest 50, or a cursor.
+   * Where the history starts: `earliest` (the oldest retained message), `last` (the newest message of each channel),
+   * `last:50` (the newest 50 messages of each channel) or a cursor. Default: `earliest`.
    */
   readonly from?: string | undefined
-  /** Time limit in milliseconds for reaching a node. Default: 30 s. */
+  /** The timeout for reaching a node, in milliseconds. Default: 30 s. */
   readonly connectTimeoutMs?: number | undefined
 }
 
-/** The retained messages of some channels, as returned by `history`. */
+/** The result of `Client.history`: the retained messages of the requested channels. */
 export interface History<Events = BusEvent> {
   readonly messages: readonly Exclude<Events, Gap>[]
-  /** The position after these messages. A subscription from this cursor receives exactly the later messages. */
+  /**
+   * The position after the returned messages. Subscribe from this cursor to receive all later messages, without
+   * duplicates.
+   */
   readonly cursor: string
   /** Set if the history is incomplete, because messages before or between the returned ones are no longer available. */
   readonly gap?: Gap
 }
 
 export interface RevokeOptions {
-  /** Refuses the user's new tokens too, until this time or until `liftBan`. */
+  /** Also bans the user: nodes refuse even newly issued tokens until this time, or until `liftBan` is called. */
   readonly ban?: Date | 'forever' | undefined
-  /** Time limit in milliseconds. Default: 30 s. */
+  /** How long the request is retried before it is rejected, in milliseconds. Default: 30 s. */
   readonly timeoutMs?: number | undefined
 }
 
@@ -97,8 +103,9 @@ const noPage = 'http://no-page.invalid'
 const timerMaxMs = 2 ** 31 - 1
 
 /**
- * Publishes to one cluster and subscribes to its channels, through any of its nodes. All subscriptions share one
- * connection. An idle client (no subscriptions, no pending publishes) holds no connection and no timer.
+ * A client of one Carillon cluster. It publishes and subscribes through any node, and fails over between nodes
+ * automatically. All subscriptions share one connection. An idle client (no subscriptions, no pending publishes) holds
+ * no connection and no timer.
  */
 export class Client<Channels extends object = AnyChannels> implements AsyncDisposable {
   readonly #machine: ClientMachine
@@ -118,8 +125,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   readonly #abort = (): void => void this.close()
 
   /**
-   * Use `connect` to create a client. Throws TypeError for invalid options. `firstServer` is the one of `servers` that
-   * the client starts with; by default it picks one at random.
+   * Use `connect` to create a client. Throws TypeError for invalid options. `firstServer` is the entry of `servers`
+   * that the client tries first. By default, the client picks a server at random.
    *
    * @internal
    */
@@ -150,13 +157,13 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Publishes a JSON object. The message is delivered once, even if the client has to retry at another node. Messages
-   * published in the same tick share a request, and all messages of a client keep their order. A message on several
-   * channels has one id, and reaches each subscription once.
+   * Publishes a JSON object to one or more channels. The message is delivered once, even if the client has to retry at
+   * another node. Messages published in the same tick are batched into one request, and all messages of a client keep
+   * their order. A message published to several channels has one id, and reaches each subscription once.
    *
-   * Rejects with `UnknownOutcomeError` if the message may or may not have been stored: to retry safely, publish it
-   * again with the `key` of that error. After `RefusedError`, `UnreachableError` or `ClosedError`, the message was not
-   * stored.
+   * Rejects with `UnknownOutcomeError` if the message may or may not have been stored. To retry safely, publish the
+   * message again with that error's `key`. After `RefusedError`, `UnreachableError` or `ClosedError`, the message was
+   * not stored.
    */
   publish<Name extends NameOf<Channels>>(
     channel: Names<Name>,
@@ -166,7 +173,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     return this.#publish(channel, () => encodeMessage(message), options)
   }
 
-  /** Publishes a message that is already JSON text. Subscribers receive exactly these bytes. */
+  /**
+   * Like `publish`, but takes a JSON object that is already serialized. Subscribers receive the text unchanged, apart
+   * from the added `message_id`.
+   */
   publishText(channel: Names<NameOf<Channels>>, json: string, options: PublishOptions = {}): Promise<Published> {
     return this.#publish(channel, () => checkJson(json), options)
   }
@@ -193,9 +203,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Subscribes to channels or to `{ channels, patterns }`, from now on or from a position in `options`. Read the result
-   * with `for await`, or pass a handler. An exception in the handler goes to `onError`, and the subscription continues.
-   * `subscribe<Order>('orders')` sets the type of the messages.
+   * Subscribes to a channel, a list of channels, or `{ channels, patterns }`. By default, the subscription receives
+   * only new messages; set `options.from` to start earlier. Iterate over the result with `for await`, or pass a
+   * handler. If the handler throws, the error goes to `onError`, and the subscription continues. To declare the message
+   * type, pass a type argument: `subscribe<Order>('orders')`.
    */
   subscribe<Name extends NameOf<Channels>>(
     channels: Names<Name>,
@@ -227,8 +238,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Returns the retained messages of some channels, up to the present. Rejects with `RefusedError`, with
-   * `UnreachableError` after `connectTimeoutMs`, with `ClosedError`, or with the reason of the signal.
+   * Returns the retained messages of the given channels, up to the newest message. Rejects with `RefusedError` if the
+   * request is invalid or forbidden, with `UnreachableError` if no node is reached within `connectTimeoutMs`, with
+   * `ClosedError` if the client is closed, or with the signal's reason if the signal aborts.
    */
   history<Name extends NameOf<Channels>>(
     channels: Names<Name>,
@@ -265,9 +277,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Watches who is in a room. The room's member lists arrive on the channel `presence:<room>`. With the option
-   * `member`, this client also joins the room, until the returned object is closed. Throws TypeError for invalid
-   * arguments.
+   * Watches who is in a presence room. The room's member lists arrive on the channel `presence:<room>`. If the option
+   * `member` is set, this client also joins the room, and stays until the returned `Presence` is closed. Throws
+   * TypeError for invalid arguments.
    */
   presence<Info extends object = Content>(room: string, options: PresenceOptions<Info> = {}): Presence<Info> {
     checkOptions('presence', options, knownOptions.presence)
@@ -288,15 +300,15 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Ends a user's connections to this tenant at all nodes, and makes them refuse the tokens that were issued so far.
-   * `user` is the claim `sub`. The client needs the right `admin`. Rejects with the same errors as `publish`, and
-   * may be repeated after any of them.
+   * Revokes all tokens issued to a user so far, and closes the user's connections. The revocation applies to the
+   * client's tenant on all nodes. `user` is the `sub` claim of the user's tokens. Requires the `admin` permission.
+   * Rejects with the same errors as `publish`, and is safe to retry after any error.
    */
   revoke(user: string, options: RevokeOptions = {}): Promise<Revoked> {
     return this.#revoke({ user, ban: options.ban }, options, ['ban', 'timeoutMs'])
   }
 
-  /** Ends the ban of a user in this tenant. Tokens that were revoked stay revoked. */
+  /** Lifts a user's ban in the client's tenant. Tokens that were revoked stay revoked. */
   liftBan(user: string, options: Pick<RevokeOptions, 'timeoutMs'> = {}): Promise<Revoked> {
     return this.#revoke({ user, ban: 'lift' }, options, ['timeoutMs'])
   }
@@ -350,9 +362,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Closes all subscriptions and leaves all rooms, and resolves when the cursors are saved. Handlers that are still
-   * running may publish until then. Any publish that is still pending afterwards is rejected, with
-   * `UnknownOutcomeError` if it was already sent.
+   * Closes all subscriptions and leaves all presence rooms. Resolves when the subscriptions have saved their cursors;
+   * until then, handlers that are still running may publish. Any publish that is still pending afterwards is rejected:
+   * with `UnknownOutcomeError` if it was already sent, and otherwise with `ClosedError`.
    */
   async close(): Promise<void> {
     this.#options.signal?.removeEventListener('abort', this.#abort)
@@ -379,8 +391,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Schedules the state machine's next `tick` for the time `at`. One timer serves all deadlines. A tick that comes too
-   * early is harmless, so the timer is reset only if the deadline has moved earlier or is gone.
+   * Schedules the state machine's next `tick` for the time `at`. One timer serves all deadlines. An early tick is
+   * harmless, so the timer is reset only if the next deadline has moved earlier, or if no deadline is left.
    */
   #wakeAt(at: number, nowMs: number): void {
     if (at <= nowMs) {
@@ -432,10 +444,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 }
 
-/**
- * The API that a network client shares with a node embedded in the application. Code that takes a `Bus` works with
- * both.
- */
+/** The API that a network client and an embedded node have in common. Code that accepts a `Bus` works with both. */
 export type Bus<Channels extends object = AnyChannels> = Omit<Client<Channels>, 'servers'>
 
 const checkNames = (what: string, given: unknown): readonly string[] => {

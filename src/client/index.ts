@@ -28,8 +28,8 @@ const openSocket: Platform['openSocket'] = async (url, protocols) => {
 }
 
 /**
- * Creates a client for the cluster that `options.servers` belong to. The client connects when it is first used.
- * `connect<{ orders: Order }>(…)` sets the type of the messages of each channel.
+ * Creates a client for the cluster at `options.servers`. The client connects when it is first used. To declare the
+ * message type of each channel, pass a type argument: `connect<{ orders: Order }>(…)`.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
   new Client(options, withOwnConnections(overNetwork({ openSocket, failureOf: describeNetworkError })))

@@ -18,7 +18,7 @@ export interface WebSocketLike {
   terminate?(): void
 }
 
-/** What differs between browsers and Node.js. */
+/** The I/O functions that differ between browsers and Node.js. */
 export interface Platform {
   openSocket(url: string, protocols: string[]): WebSocketLike | Promise<WebSocketLike>
   failureOf(url: string, error: unknown): Failure
@@ -48,7 +48,7 @@ const protocolsFor = (token: string): string[] => {
   return token === '' ? [subprotocol] : [subprotocol, `carillon.token.${encoded}`]
 }
 
-/** The close code for a frame that exceeds the limit of its receiver (RFC 6455, section 7.4.1). */
+/** The WebSocket close code for a message that exceeds the receiver's size limit (RFC 6455, section 7.4.1). */
 const messageTooBig = 1009
 const tooLarge = {
   reason: 'the subscription is too large',
@@ -128,12 +128,12 @@ export const createReply = (response: Response, text: string): HttpReply => ({
 
 /** The maximum size of one server-sent event, in characters. */
 const eventMax = 2 ** 25
-/** The size at which the client stops reading a response. */
+/** The maximum size of a response body, in characters. The client stops reading a larger response. */
 export const responseMax = 4 * eventMax
 
 /**
- * Parses an event stream, and passes on the data of the events in each chunk. Nodes end lines with LF only, so CR is
- * not handled.
+ * Parses an SSE response, and passes the data of the events in each chunk to `received`. Nodes end lines with LF only,
+ * so CR is not handled.
  */
 const readEvents = (response: Response, received: (texts: string[]) => void): Promise<void> => {
   let rest = ''
@@ -148,7 +148,7 @@ const readEvents = (response: Response, received: (texts: string[]) => void): Pr
 }
 
 /**
- * Sends an HTTP request. Event streams also use `fetch`, because an EventSource can send neither an Authorization
+ * Sends an HTTP request. SSE connections also use `fetch`, because an EventSource can send neither an Authorization
  * header nor a body.
  */
 const request = (effect: FetchEffect, platform: Platform, tell: Tell): Io => {

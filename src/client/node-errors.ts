@@ -56,7 +56,10 @@ export const wordsFor = (server: string, error: unknown): string => {
   return (notSent.get(codeOf(error)) ?? cause.message) + hint
 }
 
-/** Describes an error of `fetch`, `ws` or a socket. Unlike browsers, Node.js tells why a connection has failed. */
+/**
+ * Converts an error of `fetch`, `ws` or a socket to a `Failure`. Unlike browsers, Node.js reports why a connection has
+ * failed.
+ */
 export const describeNetworkError = (url: string, error: unknown): Failure => ({
   reason: wordsFor(url, error),
   inDoubt: !notSent.has(codeOf(error)),

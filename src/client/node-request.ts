@@ -1,6 +1,7 @@
-// Sends the client's publishes in Node.js on keep-alive connections of its own, in a third of the CPU time of `fetch`.
-// A request is one write. `node:http` parses the responses, except for a plain confirmation that arrives in one piece.
-// A program that has configured or replaced `fetch` expects its settings to apply, so its publishes still use `fetch`.
+// A minimal HTTP client for publishes in Node.js. It uses its own keep-alive connections, and needs a third of the CPU
+// time of `fetch`. Each request is sent in one socket write. `node:http` parses the responses, except for a simple 200
+// response that arrives in one chunk. If the application has configured or replaced `fetch`, publishes still use
+// `fetch`, so that the application's settings apply.
 //
 // Modules are loaded with `getBuiltinModule`, which is invisible to bundlers that build for another runtime.
 import type { IncomingMessage } from 'node:http'
@@ -10,7 +11,10 @@ import type { HttpReply } from './core/failure.js'
 import { type FetchEffect, type Io, type Open, responseMax } from './io.js'
 import { describeNetworkError } from './node-errors.js'
 
-/** Returns an `Open` function that sends publishes itself if it may, and leaves everything else to `open`. */
+/**
+ * Returns an `Open` function that sends publishes on this module's keep-alive connections where possible, and delegates
+ * all other requests to `open`.
+ */
 export const withOwnConnections = (open: Open): Open => {
   let isRedirected = false
   return (effect, tell) => {
@@ -39,8 +43,8 @@ interface ReplyListener {
 }
 
 /**
- * How long an idle connection is kept, as with `fetch`: 2 s less than its server announces in the header Keep-Alive, or
- * else less than the 5 s after which many servers close it.
+ * How long an idle connection is kept open, following the rules of `fetch`: 2 s less than the timeout in the server's
+ * Keep-Alive header. Without that header it is 4 s, because many servers close idle connections after 5 s.
  */
 const keepAlive = { defaultMs: 4000, marginMs: 2000, maxMs: 600_000 }
 
@@ -52,9 +56,13 @@ class PublishConnection {
   readonly #origin: string
   readonly #socket: Socket
   #listener: ReplyListener | undefined
-  /** The stream from which `node:http` reads the current response, if it does. */
+  /**
+   * The stream from which `node:http` reads the current response. Undefined unless `node:http` is parsing a response.
+   */
   #parser: Duplex | undefined
-  /** How long the connection may be idle. It is 0 until `node:http` has parsed the first response. */
+  /**
+   * How long the connection may stay idle before it is closed. Zero until `node:http` has parsed the first response.
+   */
   #keepMs = 0
   #idleWallMs = 0
 
@@ -66,17 +74,21 @@ class PublishConnection {
   }
 
   /**
-   * The age counts by the wall clock, because no timer runs while a process is frozen, as between calls of a Lambda.
+   * True if this idle connection can be reused for the URL. Its idle time is measured by the wall clock, because no
+   * timer runs while a process is frozen, as between invocations of an AWS Lambda function.
    */
   serves({ origin }: URL): boolean {
     return origin === this.#origin && Date.now() - this.#idleWallMs < this.#keepMs
   }
 
-  /** Sends a request. `URL` has escaped the path and `Tokens` has checked the token, so neither holds a line break. */
+  /**
+   * Sends a request. Header injection is impossible, because `URL` has escaped the path and `Tokens` has validated the
+   * token, so neither contains a line break.
+   */
   send({ host, pathname, search }: URL, { method, headers, body = '' }: FetchEffect, listener: ReplyListener): Io {
-    // Some firewalls refuse a request without Accept or User-Agent, which `fetch` also sends.
+    // Send Accept and User-Agent, as `fetch` does, because some firewalls refuse a request without these headers.
     let head = `${method} ${pathname}${search} HTTP/1.1\r\nhost: ${host}\r\naccept: */*\r\nuser-agent: node\r\n`
-    // Without this header, a proxy may compress the response (RFC 9110, section 12.5.3).
+    // Request an uncompressed response. Without Accept-Encoding, a proxy may compress it (RFC 9110, section 12.5.3).
     head += 'accept-encoding: identity\r\n'
     for (const name in headers) head += `${name}: ${headers[name]}\r\n`
     this.#socket.write(`${head}content-length: ${Buffer.byteLength(body)}\r\n\r\n${body}`)
@@ -84,10 +96,11 @@ class PublishConnection {
     return { abort: () => this.#listener === listener && this.#close() }
   }
 
-  /** Takes the next bytes of the connection, or null at its end. */
+  /** Handles bytes that have arrived on the connection. `bytes` is null when the connection has ended. */
   #read(bytes: Buffer | null): void {
     const reply = bytes && !this.#parser && this.#keepMs > 0 && parseConfirmation(bytes)
-    // Data on an idle connection, such as a proxy's 408, must not be taken for the next response.
+    // Close an idle connection that receives data, such as a proxy's 408, so that the data is not mistaken for the next
+    // response.
     if (!this.#listener) this.#close()
     else if (reply) this.#finish(reply, true)
     else {
@@ -96,7 +109,10 @@ class PublishConnection {
     }
   }
 
-  /** `node:http` parses a response only after a request, so it makes one into a stream that discards it. */
+  /**
+   * Returns a stream that feeds a response to `node:http` for parsing. `node:http` parses a response only after it has
+   * sent a request, so it is made to write a dummy request, which the stream discards.
+   */
   #createParser(listener: ReplyListener): Duplex {
     const [http, { Duplex }] = [process.getBuiltinModule('node:http'), process.getBuiltinModule('node:stream')]
     const stream = new Duplex({ read: () => {}, write: (_bytes, _encoding, done) => done() })
@@ -125,7 +141,8 @@ class PublishConnection {
     const listener = this.#listener
     this.#assign(undefined)
     this.#idleWallMs = Date.now()
-    // A server may answer before it has read the whole request, and the next request must not wait behind the rest.
+    // Reuse the connection only if the whole request has been sent. A server may respond before it has read the whole
+    // request, and the next request must not wait behind the unsent bytes.
     if (staysOpen && this.#socket.readable && this.#socket.writableLength === 0) idle.push(this)
     else this.#close()
     listener?.answered(reply)
@@ -142,11 +159,12 @@ class PublishConnection {
     this.#socket.destroy()
   }
 
-  /** Takes the connection from its request or from the idle ones, and gives it to this listener. */
+  /** Detaches the connection from its previous request or from the idle pool, and assigns it to `listener`. */
   #assign(listener: ReplyListener | undefined): void {
     if (idle.includes(this)) idle.splice(idle.indexOf(this), 1)
     this.#listener = listener
-    // Only a pending request keeps the process alive. A client without time limits has no timer that would.
+    // Let the socket keep the process alive only while a request is pending. This is needed because a client without
+    // timeouts has no timer that keeps the process alive.
     if (listener) this.#socket.ref()
     else this.#socket.unref()
     this.#parser?.destroy()
@@ -160,12 +178,16 @@ const openSocket = ({ protocol, hostname, port }: URL): Socket => {
   if (protocol === 'http:') return net.connect(Number(port || 80), host)
   const options = { host, port: Number(port || 443), servername: net.isIP(host) ? '' : host }
   const socket = process.getBuiltinModule('node:tls').connect(options, () => socket.uncork())
-  // Hold the request back, or a failed handshake would look like a failed write, whose outcome is unknown.
+  // Buffer the request until the handshake is complete. Otherwise a failed handshake would look like a failed write,
+  // and the publish would be reported as having an unknown outcome.
   socket.cork()
   return socket
 }
 
-/** Returns the reply if these bytes are exactly one response with status 200 that leaves its connection open. */
+/**
+ * The fast path for parsing a response. Returns undefined unless the bytes are exactly one complete response with
+ * status 200 that keeps the connection open.
+ */
 const parseConfirmation = (bytes: Buffer): HttpReply | undefined => {
   const start = bytes.indexOf('\r\n\r\n') + 4
   const head = bytes.toString('latin1', 0, start)
@@ -177,12 +199,13 @@ const parseConfirmation = (bytes: Buffer): HttpReply | undefined => {
 
 /** The globals in which undici, the library behind `fetch`, keeps the dispatcher that makes its connections. */
 const dispatcherKeys = [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.${version}`))
-/** The values that `isFetchPlain` has examined last, and its result. */
+/** The cached result of `isFetchPlain`, and the values from which it was computed. */
 let examined = { values: [] as unknown[], isPlain: false }
 
 /**
- * True if `fetch` is that of Node.js, with its default settings. Node.js has no API that tells this, so whatever is not
- * recognized counts as configured: Deno, Bun, a wrapper, `NODE_USE_ENV_PROXY`, or a call of `setGlobalDispatcher`.
+ * True if `fetch` is the built-in function of Node.js with its default settings. Node.js has no API to check this, so
+ * anything unrecognized counts as customized: Deno, Bun, a wrapper, `NODE_USE_ENV_PROXY`, or a call of
+ * `setGlobalDispatcher`.
  */
 const isFetchPlain = (): boolean => {
   const values = [globalThis.fetch, ...dispatcherKeys.map((key) => Reflect.get(globalThis, key))]
@@ -195,7 +218,8 @@ const isFetchPlain = (): boolean => {
 
 const isDefaultDispatcher = (dispatcher: object): boolean => {
   const { name, prototype } = dispatcher.constructor
-  // This adapter only passes requests on to the dispatcher of version 2, which is judged itself.
+  // Accept undici's compatibility wrapper. It only forwards requests to the version 2 dispatcher, which is checked
+  // separately.
   if (name === 'Dispatcher1Wrapper') return true
   const fields = Object.getOwnPropertySymbols(dispatcher).map((key) => [key.description, Reflect.get(dispatcher, key)])
   const { options, factory } = Object.fromEntries(fields)

@@ -6,20 +6,20 @@ import { messageOf } from './core/failure.js'
 import { encodeMessage, type PublishOptions, type Receipt } from './core/outbox.js'
 import { deferred, type Handler, type Owner, type SubscribeOptions, type Subscription } from './subscription.js'
 
-/** Someone who is present in a room. All connections with the same `id` are one member. */
+/** A member of a presence room. All connections that join with the same `id` count as one member. */
 export interface Member<Info = Content> {
   readonly id: string
   readonly info?: Info
   /**
-   * The state that the member last set with `update`. The client chooses it freely, whereas `info` can come from a
-   * verified token.
+   * The state that the member last set with `Presence.update`. The state is not verified, whereas `info` can come from
+   * a verified token.
    */
   readonly state?: Content
 }
 
 /**
- * Who is in a room. If the room has more members than the server's `--max-presence-members` limit, `count` is still
- * correct but `members` is empty.
+ * The members of a presence room. If the room has more members than the server's `--max-presence-members` limit,
+ * `count` is still correct but `members` is empty.
  */
 export interface Room<Info = Content> {
   readonly count: number
@@ -34,8 +34,8 @@ export interface PresenceOptions<Info = Content>
    */
   readonly member?: string | undefined
   /**
-   * What others see of this member: a JSON object of at most 512 bytes. If the client has a token, the token's `info`
-   * claim is used instead.
+   * This member's profile, which everyone watching the room can see: a JSON object of at most 512 bytes. If the client
+   * has a token, the token's `info` claim is used instead.
    */
   readonly info?: Info | undefined
   /**
@@ -54,14 +54,16 @@ export interface PresenceOptions<Info = Content>
 /** The member list that is published on a presence channel. `members` is omitted if the room is too large to list. */
 type ListMessage<Info> = { readonly count: number; readonly members?: readonly ListedMember<Info>[] }
 
-/** `state_version` grows with each update of the member's state. */
+/**
+ * A member as it appears in a published member list. `state_version` increases with each update of the member's state.
+ */
 type ListedMember<Info> = Member<Info> & { readonly state_version?: number }
 
 type SubscribeFunction = (handler: Handler, options: SubscribeOptions) => Subscription
 
 /**
- * How long the client waits before it leaves a closed room. If the room is opened again meanwhile, as when React runs
- * an effect twice, the client does not leave.
+ * How long the client waits after `Presence.close` before it leaves the room. If the application joins the room again
+ * meanwhile, as when React runs an effect twice, the client does not leave.
  */
 const leaveDelayMs = 100
 /**
@@ -71,9 +73,9 @@ const leaveDelayMs = 100
 const leaveTimeoutMs = 3000
 
 /**
- * One stay of a member in a room, which may span several connections and nodes. Each session has its own id, and a
- * request to leave carries that id. So a delayed request can neither end a later session nor affect another browser
- * tab.
+ * A presence session: a member's time in a room from join to leave, which may span several connections and nodes. Each
+ * session has its own id, and a request to leave carries that id. So a delayed request can neither end a later session
+ * nor affect another browser tab.
  */
 export interface PresenceSession {
   readonly id: string
@@ -87,8 +89,8 @@ export interface PresenceSession {
 }
 
 /**
- * The members of a room. Each member list is compared with the previous list that this client has seen, so `onJoin` and
- * `onLeave` alternate for each member, even if the client missed some lists.
+ * A live view of a presence room, as returned by `Client.presence`. Each member list is compared with the previous list
+ * that this client has seen, so `onJoin` and `onLeave` alternate for each member, even if the client missed some lists.
  */
 export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   readonly #owner: Owner
@@ -98,7 +100,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   readonly #done = deferred()
   readonly #subscription: Subscription
   #room: Room<Info> = { count: 0, members: [] }
-  /** The current list as JSON, which is used to ignore the unchanged lists that nodes repeat from time to time. */
+  /** The current member list as JSON. It is used to ignore the unchanged lists that nodes resend periodically. */
   #text = ''
   /**
    * The members by id, taken from the last member list that included ids. (The list of a very large room has only a
@@ -140,7 +142,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     if (presenceSession) presenceSession.users++
   }
 
-  /** The current members. The array never changes: a change replaces it. */
+  /** The room's current members. The array is immutable: each change creates a new array. */
   get members(): readonly Member<Info>[] {
     return this.#room.members
   }
@@ -150,22 +152,22 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   }
 
   /**
-   * Resolves when the first member list arrives (it may not include this client yet), or when this object is closed.
-   * Rejects if watching the room fails first.
+   * Resolves when the first member list arrives, or when this `Presence` is closed. The first list may not include this
+   * client yet. Rejects if the room's subscription fails first.
    */
   get ready(): Promise<void> {
     return this.#ready.promise
   }
 
-  /** Resolves when this object is closed. Rejects if watching the room ends with an error. */
+  /** Resolves when this `Presence` is closed. Rejects if the room's subscription ends with an error. */
   get done(): Promise<void> {
     return this.#done.promise
   }
 
   /**
-   * Sets the state that others see of this member: a JSON object of at most 512 bytes, which replaces the previous
-   * state. The state is kept while the member is in the room. If several tabs update it, the latest update wins.
-   * Rejects like `Client.publish`.
+   * Replaces this member's state, which everyone watching the room can see. The state is a JSON object of at most 512
+   * bytes, and is retained while the member is in the room. If several browser tabs update the state, the latest update
+   * wins. Requires the option `member`. Rejects with the same errors as `Client.publish`.
    */
   async update(state: object): Promise<void> {
     if (!this.#presenceSession) throw new TypeError('update needs the option member')
@@ -177,9 +179,9 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   }
 
   /**
-   * Stops watching the room, and leaves it unless the member has another connection. Resolves when a node has confirmed
-   * the leave, or after 3 seconds. With `grace: true`, the member stays listed for a while, as after a lost connection;
-   * use that if the program will rejoin shortly.
+   * Stops watching the room, and leaves the room unless the member has another connection. Resolves when a node has
+   * confirmed the leave, or after 3 seconds. With `grace: true`, the member stays listed for a grace period, as after a
+   * lost connection. Use that option if the application will rejoin shortly.
    */
   close({ grace = false }: { readonly grace?: boolean | undefined } = {}): Promise<void> {
     this.#isClosed = true
@@ -219,7 +221,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
 
   /**
    * Sends this member's latest state again if the received member list shows an older state. That happens when the
-   * member had dropped out of the room, or when the only node that had the update died. The state is sent with its
+   * member had dropped out of the room, or when the only node that had the update crashed. The state is sent with its
    * original version, so it cannot overwrite a later update.
    */
   #restoreState(own: ListedMember<Info> | undefined): void {

@@ -1,4 +1,4 @@
-// The types and errors that both entry points of the client library export, for Node.js and for browsers.
+// The types and errors that the client library exports from both of its entry points (Node.js and browser).
 /// <reference lib="esnext.disposable" preserve="true" />
 
 export {

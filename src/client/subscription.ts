@@ -8,37 +8,44 @@ import { messageOf } from './core/failure.js'
 import type { FeedSubscriber, SubscriptionInterest, SubscriptionStatus } from './core/feed-entry.js'
 import type { ClientInput } from './core/machine.js'
 
-/** Stores a cursor, so that a subscription continues where it stopped before a restart. */
+/**
+ * Persistent storage for a subscription's cursor, so that the subscription resumes where it stopped when the
+ * application restarts.
+ */
 export interface Store {
-  /** Returns the stored cursor, or nothing. */
+  /** Returns the saved cursor, or `undefined` or `null` if no cursor has been saved yet. */
   load(): string | undefined | null | Promise<string | undefined | null>
-  /** Saves the latest cursor. If it returns a promise, `save` is not called again until the promise has settled. */
+  /** Saves the latest cursor. If `save` returns a promise, it is not called again until that promise has settled. */
   save(cursor: string): unknown
 }
 
 export interface SubscribeOptions {
   /**
-   * Where the subscription starts: `now` (default), `earliest` (the oldest retained message), `last` (the newest
-   * message of each channel), `last:50` (the newest 50 of each), `last:90s` (the messages of the last 90 seconds) or a
-   * cursor. A cursor saved in `store` overrides this option.
+   * Where the subscription starts. A cursor saved in `store` overrides this option.
+   * - `now` (default): only new messages.
+   * - `earliest`: at the oldest retained message.
+   * - `last`: with the newest message of each channel.
+   * - `last:50`: with the newest 50 messages of each channel.
+   * - `last:90s`: with the messages of the last 90 seconds.
+   * - A cursor or message id: after that position.
    */
   readonly from?: string | undefined
   readonly store?: Store | undefined
   /** The subscription is closed when this signal aborts. */
   readonly signal?: AbortSignal | undefined
   /**
-   * The number of unprocessed messages at which the subscription pauses. Nothing is lost, and other subscriptions
-   * continue. Default: 1,000.
+   * The number of unprocessed messages at which the subscription stops fetching messages until the application catches
+   * up. The remaining messages are fetched later, and other subscriptions are not affected. Default: 1,000.
    */
   readonly backlog?: number | undefined
   /**
-   * If true, each message also has `text`: its JSON exactly as published, which preserves numbers beyond 2^53 and
-   * repeated keys.
+   * If true, each message event also has the property `text`: the message's JSON exactly as published. Use it to
+   * preserve numbers beyond 2^53 and repeated keys.
    */
   readonly text?: boolean | undefined
   /** How long the first connection may take, in milliseconds, before the subscription fails. Default: no limit. */
   readonly connectTimeoutMs?: number | undefined
-  /** Called when the subscription is connected, waits for a node, or has ended. */
+  /** Called when the subscription's status changes to `connected`, `waiting` (for a retry) or `ended`. */
   readonly onStatus?: ((status: SubscriptionStatus) => unknown) | undefined
   /**
    * Called once, when all replayed (historical) events have been processed, and before the first live event is
@@ -46,14 +53,15 @@ export interface SubscribeOptions {
    */
   readonly onCaughtUp?: (() => unknown) | undefined
   /**
-   * Receives the error that ends the subscription. It also receives errors thrown by the handler or the store, which do
-   * not end it.
+   * Receives the error that ends the subscription. Also receives errors from the handler and from saving the cursor,
+   * which do not end the subscription.
    */
   readonly onError?: ((error: CarillonError) => unknown) | undefined
 }
 
 /**
- * Handles the events of a subscription, one at a time. If it returns a promise, the next event waits for that promise.
+ * Handles the events of a subscription, one at a time. If the handler returns a promise, the next event is delivered
+ * only after that promise has settled.
  */
 export type Handler<Events = BusEvent> = (event: Events) => unknown
 
@@ -70,9 +78,11 @@ export interface Owner {
 }
 
 /**
- * The messages of some channels, in order, with a gap event wherever messages are missing: `for await (const event of
- * subscription)`. The subscription survives node failures and token renewals. It ends only when it is closed, or on an
- * error that trying another node cannot fix.
+ * A subscription to one or more channels. It delivers messages in order, with a gap event wherever messages are
+ * missing. Unless you passed a handler, read the events with a `for await` loop.
+ *
+ * The subscription survives node failures and token renewals. It ends only when it is closed, or on an error that
+ * trying another node cannot fix.
  */
 export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, AsyncDisposable {
   readonly #owner: Owner
@@ -87,9 +97,9 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   #isRead = false
   #hasHandler = false
   #isCaughtUp = false
-  /** True during the synchronous part of the handler, so that `close` can tell that it was called from there. */
+  /** True during the synchronous part of the handler, so that `close` can detect that the handler called it. */
   #isInHandler = false
-  /** True while the application has an event that it has not finished with. */
+  /** True while the application is processing an event. */
   #isProcessing = false
   #onProcessed = (): void => {}
   #wake = (): void => {}
@@ -110,21 +120,23 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   }
 
   /**
-   * Resolves once the subscription is established, so that it will miss no message published afterwards, or when it is
-   * closed. Rejects if the subscription ends with an error first.
+   * Resolves when the subscription is established or closed. An established subscription receives every message that is
+   * published afterwards. Rejects if the subscription ends with an error before it is established.
    */
   get ready(): Promise<void> {
     return this.#ready.promise
   }
 
-  /** Resolves when the subscription is closed and its cursor is saved. Rejects if it ends with an error. */
+  /**
+   * Resolves when the subscription is closed and its cursor is saved. Rejects if the subscription ends with an error.
+   */
   get done(): Promise<void> {
     return this.#done.promise
   }
 
   /**
-   * The position after the last processed event. Subscribe from it to resume. Until `ready`, it equals the option
-   * `from`.
+   * The position after the last processed event. To resume later, pass this cursor as the option `from`. Until `ready`
+   * resolves, it is the position from which the subscription was asked to start.
    */
   get cursor(): string {
     return this.#backlog.cursor
@@ -145,8 +157,8 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   }
 
   /**
-   * Iterates over the events. An event counts as processed when the loop asks for the next one. Leaving the loop closes
-   * the subscription, and the last event then does not count as processed, because the loop may have thrown.
+   * Iterates over the events. An event counts as processed when the loop requests the next event. Exiting the loop
+   * closes the subscription. The last event then does not count as processed, because the loop body may have thrown.
    */
   async *[Symbol.asyncIterator](): AsyncGenerator<Events, void, void> {
     if (this.#isRead) throw new ClosedError('this subscription is being read already')
@@ -165,7 +177,10 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     }
   }
 
-  /** Begins the processing of the next event and returns it, unless there is none or the subscription is closed. */
+  /**
+   * Returns the next event and marks it as being processed. Returns undefined if the backlog is empty or the
+   * subscription is closed.
+   */
   #take(): Events | undefined {
     if (this.#state !== 'closed' && !this.#isCaughtUp && this.#backlog.isCaughtUp) {
       this.#isCaughtUp = true
@@ -211,7 +226,10 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#owner.step({ type: 'subscribe', subscriber: this.#subscriber })
   }
 
-  /** Passes each event to the handler. It bypasses the iterator, which costs several promises for each event. */
+  /**
+   * Passes each event to the application's handler. This method bypasses the async iterator, which would cost several
+   * promises per event.
+   */
   async #handle(handler: Handler<Events>): Promise<void> {
     this.#hasHandler = true
     this.#isRead = true
@@ -280,7 +298,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#owner.report(new CarillonError(code, `${what}: ${messageOf(cause)}`, { cause }), this.#options.onError)
   }
 
-  /** Calls the store's `save` repeatedly until the saved cursor is the latest one. Only one call runs at a time. */
+  /** Calls the store's `save` repeatedly until the latest cursor is saved. Only one call runs at a time. */
   #save(): void {
     const { store } = this.#options
     if (!store || this.#saving || this.#saved === undefined || this.#saved === this.cursor) return

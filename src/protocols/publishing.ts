@@ -1,6 +1,6 @@
-// What all publishing protocols share: parsing a message from a request, checking its channels, time to live and
-// idempotency key, and converting it to the engine's `NewMessage`. The native and Tryton routes call it. A message's
-// bytes reach subscribers unchanged, except for the field `message_id`.
+// The code that all publishing protocols share: parsing a message from a request, checking its channels, time to live
+// and idempotency key, and converting it to the engine's `NewMessage`. The native and Tryton routes use this file. A
+// message's bytes reach subscribers unchanged, except for the field `message_id`.
 import { isUtf8 } from 'node:buffer'
 import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
@@ -42,7 +42,7 @@ const readOwnId = (reader: JsonReader): string | undefined => {
 
 /**
  * Parses a message, keeping its bytes unchanged except for the field `message_id`. The result points into the socket's
- * read buffer, so it is valid only until that buffer is reused. `detachBlock` makes a lasting copy.
+ * read buffer, so it is valid only until that buffer is reused. `detachBlock` makes an independent copy.
  */
 export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayload => {
   if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
@@ -73,13 +73,13 @@ const computeDigest = (channel: string, { head, tail }: MessagePayload): number 
   return Number.parseInt(hex.slice(0, 8), 16) >>> 1
 }
 
-/** What all messages of a request have in common. */
+/** The details of the publisher, which all messages of a request share. */
 export interface DedupKeySource {
   readonly options: HttpOptions
   readonly tenant: string
-  /** Who publishes. See `Identity.publisher`. */
+  /** The user who publishes. See `Identity.publisher`. */
   readonly user?: string | undefined
-  /** The user in the short form that records store. */
+  /** The publishing user's id, in the form in which the log's records store it. */
   readonly publisher?: string | undefined
   /**
    * The JSON text `,"sender":…` that tells subscribers who published the message. Set only if the publisher's token
@@ -97,14 +97,14 @@ export const createDedupKeySource = ({ context, tenant, identity }: BusRequest):
 })
 
 /**
- * Idempotency keys and users up to these lengths are stored as they are, and longer ones are hashed. A readable
- * user helps in the log.
+ * Idempotency keys and user ids up to these lengths are stored unchanged, and longer values are hashed. User ids have a
+ * higher limit, because a readable user id is useful in log output.
  */
 const literalMax = { key: 16, user: 64 }
 
 /**
- * Returns a short name unchanged, and a hash of a long one. The hash is prefixed with a control character, which names
- * cannot contain, so that a hash never equals another client's name.
+ * Returns a name unchanged if it is short, and otherwise its hash. The hash is prefixed with a control character, which
+ * names cannot contain, so that a hash never equals another client's name.
  */
 const shorten = (name: string, lengthMax: number): string =>
   detachString(
@@ -113,13 +113,16 @@ const shorten = (name: string, lengthMax: number): string =>
       : `\u0001${hash('sha256', name, 'base64url').slice(0, 15)}`,
   )
 
-/** Returns a user as records store it. Operators see the result, so only an invalid name is hashed. */
+/**
+ * Returns a user id in the form in which the log's records store it. Operators see the result, so the id is hashed only
+ * if it is not a valid name.
+ */
 const toPublisher = (user: string, { channelBytes }: HttpOptions): string =>
   fits(user, channelBytes) ? user : shorten(user, 0)
 
 /**
- * Creates the claim (a user's idempotency key) by which a repeated publish is recognized. Keys are scoped to the
- * token's user, or one user could suppress or detect another's messages by guessing their keys.
+ * Creates the dedup key by which a repeated publish is recognized. Dedup keys are scoped to the token's user. Otherwise
+ * one user could suppress or detect another user's messages by guessing their idempotency keys.
  */
 export const createDedupKey = (
   { user }: Pick<DedupKeySource, 'user'>,
@@ -127,8 +130,9 @@ export const createDedupKey = (
   digest?: number,
   ackedBelow?: number,
 ): DedupKey => ({
-  // A producer's id, which comes without a digest, cannot be guessed. It must stay valid when a token without `sub` is
-  // renewed with other rights, or a retry would be stored twice.
+  // Do not scope a producer id (a key without a digest) to a token that has no `sub`. A producer id cannot be guessed,
+  // and its dedup key must stay the same when such a token is renewed with different permissions, or a retry would be
+  // stored twice.
   user:
     user === undefined || (digest === undefined && user.startsWith('no-sub:')) ? '' : shorten(user, literalMax.user),
   key: shorten(key, literalMax.key),
@@ -231,7 +235,10 @@ export const itemReaders = {
 
 export const itemFields = new Fields<Required<PublishItem>, DedupKeySource>(itemReaders)
 
-/** Returns the header `Idempotency-Key`. node:http decodes headers as latin1, but keys are UTF-8, as in a body. */
+/**
+ * Returns the value of the `Idempotency-Key` header, decoded as UTF-8 like a key in the body. node:http decodes headers
+ * as latin1.
+ */
 export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
   const given = headers['idempotency-key']
   if (given === undefined) return undefined
@@ -240,7 +247,9 @@ export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
   return bytes.toString()
 }
 
-/** Formats the JSON response to a publish of one message. It is pure ASCII, and so needs no encoding. */
+/**
+ * Formats the JSON response to a publish of one message. The response is pure ASCII, and so needs no UTF-8 encoding.
+ */
 export const publishedOne: PublishFormat = ({ ids, replicas, duplicates }) =>
   `{"message_id":"${ids[0]}","replicas":${replicas}${duplicates[0] ? ',"duplicate":true' : ''}}`
 

@@ -1,5 +1,5 @@
-// What all subscribing protocols share: parsing and authorizing channels, patterns and room membership, and formatting
-// delivered messages.
+// The code that all subscribing protocols share: parsing and authorizing channels, patterns and room membership, and
+// formatting delivered messages.
 import { parseJson } from '../client/core/failure.js'
 import { isPresenceName, patternName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
@@ -12,7 +12,7 @@ import { isNull, readString, refuse, wrongType } from '../json/fields.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 
-/** Reads a list of channels, and drops repeated ones. */
+/** Parses a list of channel names, and removes duplicates. */
 export const readChannels = (reader: JsonReader, options: HttpOptions): readonly string[] => {
   if (reader.kind !== 'array') wrongType(reader, 'channels must be a list of strings')
   reader.open()
@@ -34,8 +34,8 @@ export const readList = <Item>(reader: JsonReader, name: string, readItem: () =>
 }
 
 /**
- * What a subscriber asks for. The names in `channels` have been validated; the other fields are validated by
- * `authorize`.
+ * The channels, patterns and room membership that a subscriber requests. The names in `channels` have been validated;
+ * the other fields are validated by `authorize`.
  */
 export interface Interest {
   readonly channels?: readonly string[] | undefined
@@ -111,8 +111,8 @@ const createMemberships = (
 }
 
 /**
- * Validates what a client wants to subscribe to, checks its rights, and returns the channels and memberships for the
- * core. Throws BusError if either fails.
+ * Validates what a client wants to subscribe to, checks the client's permissions, and returns the channels and
+ * memberships for the core. Throws BusError if the request is invalid or forbidden.
  */
 export const authorize = (request: BusRequest, interest: Interest): Authorized => {
   const memberships = createMemberships(request, interest)
@@ -122,7 +122,9 @@ export const authorize = (request: BusRequest, interest: Interest): Authorized =
   }
 }
 
-/** Limits a poll's waiting time, so that the poll ends no later than the client's token or session. */
+/**
+ * Limits a long poll's waiting time, so that the poll ends no later than when the client's token or session expires.
+ */
 export const waitWithin = (waitMs: number, { untilMs, waitMaxMs = waitMs }: Identity): number =>
   Math.min(waitMs, waitMaxMs, untilMs === undefined ? waitMs : Math.max(0, untilMs - performance.now()))
 

@@ -41,7 +41,7 @@ type Owed = (socket: Socket) => void
 interface Local {
   readonly socket: Socket
   readonly held: HeldSession
-  /** The packets that the program has emitted to this client and that have not been sent yet, in order. */
+  /** The packets that the application has emitted to this client and that have not been sent yet, in order. */
   readonly owed: Set<Owed>
   timer?: NodeJS.Timeout
   /** True if the socket disconnected for a reason after which Socket.IO lets its client recover the session. */
@@ -201,8 +201,9 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Adds a socket to rooms. Socket.IO first calls this while a socket connects, with the room that is named after the
-   * socket. That is how the adapter learns of a new socket before the program's `connection` listeners run.
+   * Adds a socket to rooms. Socket.IO first calls this method while a socket connects, with the room that is named
+   * after the socket. That is how the adapter learns of a new socket before the application's `connection` listeners
+   * run.
    */
   override addAll(id: string, rooms: Set<Room>): void {
     const socket = this.nsp.sockets.get(id)
@@ -271,7 +272,7 @@ export class CarillonAdapter extends Adapter {
 
   /**
    * Applies a join, leave or disconnect on all servers. This server's sockets are changed immediately, so that the
-   * program's next `emit` finds them in their new rooms.
+   * application's next `emit` finds them in their new rooms.
    */
   #applyEverywhere(call: EntryContent & { type: 'join' | 'leave' | 'disconnect' }): void {
     if (!call.opts.flags.local) this.#append(call)
@@ -315,7 +316,7 @@ export class CarillonAdapter extends Adapter {
     const receivers = this.#findReceivers(opts)
     if (request === undefined) {
       // Also send this event to disconnecting clients that still have later events queued. Otherwise those later events
-      // would move the client's offset past this one, and a recovery would not replay it.
+      // would move the client's offset past this event, and a recovery would not replay it.
       for (const [local, rooms] of this.#leaving) if (local.owed.size > 0 && isTarget(opts, rooms)) receivers.add(local)
       this.#write(receivers, event, offset)
       return
@@ -372,7 +373,8 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Sends a replayed event with its offset. Without an event, it sends a packet that only updates the client's offset.
+   * Sends a replayed event with its recovery offset. If `event` is undefined, sends a packet that only updates the
+   * client's offset.
    */
   #sendOffset(socket: Socket, offset: string, event?: AdapterEntry<'event'>): void {
     const packet = event ? this.#toPacket(event, offset) : { type: packetTypes.event, data: [offsetEvent, offset] }
@@ -380,14 +382,15 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Takes over the session of a reconnecting client. It asks the servers that may own the session to close the old
-   * socket and to log the session's latest data. Once they have replied or are dead, this server has read every event
-   * that the client can have received, and computes the missed events. Returns undefined if the client cannot recover.
+   * Takes over the session of a reconnecting client, and returns the events that the client has missed, or undefined if
+   * the client cannot recover. The servers that may own the session are asked to close the old socket and to log the
+   * session's latest data. Once they have replied or been declared dead, this server has read every event that the
+   * client can have received.
    */
   async #claim(pid: string, offset: string): Promise<Replay | undefined> {
     const { log, peers, history, sessions } = this.#shared
     const key = sessionKey({ nsp: this.nsp.name, pid })
-    // A new server may still be reading the history, without which a replay would skip events.
+    // Wait until a newly started server has read the log's history. Otherwise the replay would skip events.
     if (!(await log.awaitHistory(timeouts.claimMs))) return undefined
     const { id, expect, outcome } = peers.open(timeouts.claimMs)
     let isStored = false
@@ -496,7 +499,7 @@ export class CarillonAdapter extends Adapter {
     }
   }
 
-  /** Closes a socket's connection and discards its unsent packets. The client, if it is still there, reconnects. */
+  /** Closes a socket's connection and discards its unsent packets. If the client is still alive, it reconnects. */
   #release(local: Local, offset?: string): void {
     if (offset !== undefined && this.#shared.history) this.#sendOffset(local.socket, offset)
     local.owed.clear()
@@ -512,8 +515,8 @@ export class CarillonAdapter extends Adapter {
     clearTimeout(local.timer)
     this.#locals.delete(socket.id)
     this.#byPid.delete(socket.pid)
-    // If the client may recover, keep its queued events waiting until they are read back from the log: sent earlier,
-    // they would have no offset, and the recovery would fail. Otherwise send them now.
+    // If the client may recover, keep its events queued until they are read back from the log. Events that were sent
+    // earlier would have no offset, and the recovery would fail. If the client cannot recover, send the events now.
     if (mayReturn) this.#leaving.set(local, new Set(socket.rooms))
     else sendOwed(local)
     this.#shared.sessions?.write(held, mayReturn ? 'closed' : 'ended', undefined, () => this.#leaving.delete(local))

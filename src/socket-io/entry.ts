@@ -2,7 +2,10 @@
 import { randomBytes } from 'node:crypto'
 import type { BroadcastFlags, Room } from 'socket.io-adapter'
 
-/** A packet of Socket.IO. An event has its name and arguments in `data`, and an `id` if it wants an acknowledgement. */
+/**
+ * A Socket.IO packet. An event has its name and arguments in `data`, and an `id` if the sender expects an
+ * acknowledgement.
+ */
 export interface Packet {
   readonly type: number
   readonly data?: readonly unknown[]
@@ -29,7 +32,10 @@ export interface SessionFields {
   readonly state: 'open' | 'changed' | 'closed' | 'ended'
   readonly sid: string
   readonly pid: string
-  /** Increases with each recovery, so that delayed entries from the client's former server can be ignored. */
+  /**
+   * The session's epoch. It increases with each recovery, so that delayed entries from the client's former server can
+   * be ignored.
+   */
   readonly epoch: number
   readonly rooms?: readonly Room[] | undefined
   readonly data?: unknown

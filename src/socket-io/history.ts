@@ -7,8 +7,8 @@ import { decodeEntries, type EntryBatch, formatOffset } from './log.js'
 
 export const historyLimits = {
   /**
-   * The maximum size of the history that a server keeps for recovery, in characters of JSON. Beyond this, the oldest
-   * entries are dropped early.
+   * The maximum size of the history that a server retains for recovery, in characters of JSON. Beyond this size, the
+   * oldest entries are dropped early.
    */
   size: 2 ** 26,
   /**
@@ -141,9 +141,11 @@ export class Replay {
   }
 }
 
-/** An index of one session's entries, so that a recovery need not search the log. */
+/** An index of one session's log entries, so that a recovery need not search the log. */
 interface Trail {
-  /** The positions of the session's `open` entries, which list its rooms. A replay starts at one of them. */
+  /**
+   * The log positions of the session's `open` entries, which list its rooms. A replay starts at one of these positions.
+   */
   readonly positions: RecoveryPosition[]
   epoch: number
   /**
@@ -155,7 +157,10 @@ interface Trail {
   claim?: string
 }
 
-/** The recent batches of all servers. Each server keeps its own copy, so a recovery needs no request to the bus. */
+/**
+ * Retains the recent batches of all Socket.IO servers for connection state recovery. Each server has its own copy, so a
+ * recovery need not fetch history from Carillon.
+ */
 export class RecoveryHistory {
   readonly #byKey = new Map<string, Kept>()
   readonly #trails = new Map<string, Trail>()

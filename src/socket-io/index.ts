@@ -14,26 +14,28 @@ import { Sessions } from './sessions.js'
 import { type Namespace, PacketWriter } from './writer.js'
 
 export interface AdapterOptions {
-  /** The channel that all servers of one application share. Default: `socket.io`. */
+  /** The Carillon channel that all Socket.IO servers of one application share. Default: `socket.io`. */
   readonly channel?: string | undefined
   /**
-   * The minimum interval between two publishes of a server, in milliseconds. Events emitted in between are sent as one
-   * batch. Default: 10.
+   * The minimum interval between two publishes by one Socket.IO server, in milliseconds. Events emitted in between are
+   * sent as one batch. Default: 10.
    */
   readonly batchMs?: number | undefined
-  /** Receives errors from the bus and from the program's listeners. Default: they are written to the console. */
+  /**
+   * Receives errors from Carillon and from the application's listeners. Default: the errors are logged to the console.
+   */
   readonly onError?: ((error: unknown) => void) | undefined
 }
 
 /** A client or an embedded node. An embedded node also emits an event when another node joins or leaves the cluster. */
 type AnyBus = Bus & Partial<Pick<Node, 'name' | 'address' | 'on' | 'off'>>
 
-/** How long `io.close()` waits for a bus that does not respond. */
+/** How long `io.close()` waits for the last log entries to be stored, if Carillon does not respond. */
 const closeMs = 5000
 
 /**
- * The adapter's state for one Socket.IO server. Its namespaces share one subscription, which ends when the last of them
- * closes.
+ * The adapter's state for one Socket.IO server. The server's namespaces share one subscription, which ends when the
+ * last namespace closes.
  */
 class SocketIoServer implements Shared {
   readonly log: Log
@@ -144,8 +146,8 @@ class SocketIoServer implements Shared {
 }
 
 /**
- * Returns the value for the option `adapter` of a Socket.IO server. `bus` is a node or a client. Close the server
- * before the bus.
+ * Creates the value for the `adapter` option of a Socket.IO server. `bus` is a Carillon client or an embedded node. On
+ * shutdown, close the Socket.IO server before you close `bus`.
  *
  *     const io = new Server(http, { adapter: createAdapter(bus), connectionStateRecovery: {} })
  */
@@ -167,7 +169,7 @@ export const createAdapter = <Channels extends object>(
     const adapter = new CarillonAdapter(nsp, server)
     servers.set(nsp.server, server)
     server.adapters.set(nsp.name, adapter)
-    // Close the new adapter at once if the server is already shutting down. A client can still create a dynamic
+    // Close the new adapter immediately if the server is already shutting down. A client can still create a dynamic
     // namespace during `io.close()`, and nothing else would close that namespace's adapter.
     if (isClosed && !isNew) void adapter.close()
     return adapter

@@ -12,7 +12,9 @@ import { type AdapterEntry, decode, type EntryContent, encode, randomId } from '
  */
 interface BatchPart {
   readonly uid: string
-  /** The name of the Carillon node that is embedded in that server's process, if there is one. */
+  /**
+   * The name of the Carillon node that is embedded in the publishing server's process, if that server embeds a node.
+   */
   readonly node: string | undefined
   /** The sequence number of the batch's first entry. Each server numbers its own entries. */
   readonly first: number
@@ -42,7 +44,10 @@ export type Returned = (entry?: AdapterEntry, offset?: string) => void
 
 interface AdapterLogOptions {
   readonly channel: string
-  /** The shortest time between two batches. It limits the number of messages that the channel must keep. */
+  /**
+   * The minimum interval between two batches of one server. It limits the number of messages that the channel must
+   * retain.
+   */
   readonly batchMs: number
   /**
    * How long a client may be disconnected and still recover. This determines how much of the log a server reads at
@@ -53,13 +58,16 @@ interface AdapterLogOptions {
 
 export interface LogListener {
   /**
-   * Receives a batch before its entries are passed on. `isLive` is false for batches from before this server started.
-   * Those are left out once a live batch has been received.
+   * Receives a batch before its entries are passed to `entry`. `isLive` is false for historical batches, which were
+   * published before this server started. Historical batches are skipped once a live batch has been received.
    */
   batch(batch: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void
-  /** Receives every batch in the order of the log, for recoveries. */
+  /** Receives every batch in log order, so that the listener can retain it for connection state recovery. */
   keep(batch: EntryBatch, entries: readonly AdapterEntry[]): void
-  /** Called when entries have offsets again, after a slow start during which they were passed on without. */
+  /**
+   * Called when a slow start-up has finished reading the log's history. Until then, live entries were delivered without
+   * recovery offsets; from now on they have offsets.
+   */
   caughtUp(): void
   /** Receives each entry that another server has written since this server started. */
   entry(entry: AdapterEntry, offset: string): void
@@ -84,7 +92,7 @@ export const logLimits = {
    * servers write a heartbeat every 3 s.
    */
   activeMs: 60_000,
-  /** How long to wait before retrying after the bus has refused a publish or the subscription. */
+  /** How long to wait before retrying after Carillon has refused a publish or the subscription. */
   retryMs: 1000,
   /**
    * If Carillon keeps refusing this server's publishes or its subscription for this long, the Socket.IO clients are
@@ -92,26 +100,30 @@ export const logLimits = {
    */
   refusedMs: 30_000,
   /**
-   * How long a new server waits for the history before it reads the live entries separately. The other servers answer
-   * its first heartbeat within this time, so its first request still finds them.
+   * How long a newly started server waits for the log's history before it opens a second subscription for the live
+   * entries. The other servers respond to its first heartbeat within this time, so its first request still reaches
+   * them.
    */
   historyMs: 1000,
 }
 
-/** An offset that names no log position. A client that reconnects with it is told that it has not recovered. */
+/**
+ * A recovery offset that refers to no log position. A client that reconnects with this offset is told that its session
+ * was not recovered.
+ */
 export const noOffset = ''
 
 /** The upper bound of a batch's random tag. It is small enough that the sum of two tags is a safe integer. */
 const tagsMax = 2 ** 48 - 1
 
 /**
- * Writes this server's entries to one channel, and reads the entries of all servers from it.
+ * Writes this server's entries to one channel, and reads the entries of all servers from that channel.
  * 1. This server publishes one batch at a time. Entries that are appended meanwhile form the next batch.
- * 2. Reading starts a few minutes in the past. Entries from before this server's first batch are kept for recoveries,
- *    but not sent to clients.
- * 3. If reading those minutes is slow, a second subscription, the shortcut, passes on the live entries meanwhile. They
- *    have no offsets, because an offset depends on the preceding batches. Whenever the shortcut is in doubt, it ends,
- *    and the main subscription passes on the rest.
+ * 2. Reading starts a few minutes in the past. Entries from before this server's first batch are retained for
+ *    recoveries, but not sent to clients.
+ * 3. If reading that history is slow, a second subscription, called the shortcut, delivers the live entries meanwhile.
+ *    These entries have no offsets, because an offset depends on the preceding batches. If the shortcut may have missed
+ *    anything, it is closed, and the main subscription delivers the remaining entries.
  * 4. A refused publish or subscription is retried. The log stops only when it is closed, or when its Carillon client or
  *    node is closed.
  */
@@ -119,7 +131,10 @@ export class Log {
   readonly uid = randomId()
   #subscription: Subscription<unknown> | undefined
   #shortcut: Subscription<unknown> | undefined
-  /** The tags of the batches that the shortcut has passed on, and that the main subscription has not reached yet. */
+  /**
+   * The tags of the batches that the temporary live subscription (`#shortcut`) has already delivered, and that the main
+   * subscription has not reached yet.
+   */
   readonly #ahead = new Set<number>()
   #resolveCaughtUp = (): void => {}
   readonly #caughtUp = new Promise<boolean>((resolve) => {
@@ -129,7 +144,7 @@ export class Log {
   readonly #pending = new Map<number, Returned>()
   /** For each server, the parts received so far of a batch that was split over several messages. */
   readonly #parts = new Map<string, BatchPart[]>()
-  /** The last batch of each server. */
+  /** The tag and time of each server's latest batch, by server id. */
   readonly #last = new Map<string, Pick<BatchPart, 'tag' | 'at'>>()
   #unsent: string[] = []
   #written = 0
@@ -176,7 +191,7 @@ export class Log {
     return new Promise((resolve) => this.afterPending(resolve))
   }
 
-  /** Resolves with true once the listener has the history up to the live entries, or with false after the timeout. */
+  /** Resolves with true once the listener has received the log's whole history, or with false after the timeout. */
   awaitHistory(timeoutMs: number): Promise<boolean> {
     return Promise.race([this.#caughtUp, sleep(timeoutMs, false, { ref: false })])
   }
@@ -186,7 +201,7 @@ export class Log {
     await Promise.all([this.#subscription?.close(), this.#shortcut?.close()])
   }
 
-  /** Reads the channel until the log is closed. After an error it subscribes again from the last cursor. */
+  /** Reads the channel until the log is closed. After an error, subscribes again from the last cursor. */
   async #read(): Promise<void> {
     // Start reading two minutes before the recovery window. One minute is needed because an idle session is written
     // only once a minute, and the other because a batch's key is computed from the batches of the preceding minute.
@@ -213,7 +228,8 @@ export class Log {
   async #send(): Promise<void> {
     while (this.#unsent.length > 0) {
       const first = this.#written - this.#unsent.length
-      // The first batch has only the first heartbeat, so that all requests follow the other servers' answers to it.
+      // Put only the first heartbeat into the first batch, so that this server's requests come after the other servers'
+      // responses to that heartbeat in the log.
       const text = `[${this.#unsent.splice(0, first === 0 ? 1 : this.#unsent.length)}]`
       const pause = this.options.batchMs > 0 && sleep(this.options.batchMs)
       if (!(await this.#publishPatiently(first, text))) this.#lose()
@@ -253,7 +269,10 @@ export class Log {
     return Promise.all(Array.from({ length: count }, publish))
   }
 
-  /** Opens the shortcut behind this server's first batch, unless that batch is read back in time. */
+  /**
+   * Opens a temporary second subscription (`#shortcut`) for the live entries, starting after this server's first batch.
+   * Does nothing if the main subscription reads that batch back within `historyMs`.
+   */
   async #openShortcut(firstPart: BatchPart, from: string): Promise<void> {
     await this.awaitHistory(logLimits.historyMs)
     if (this.#isLive || this.#hasEnded) return
@@ -295,8 +314,8 @@ export class Log {
     if (text === undefined) return
     const batch = { uid, node, at, key: this.#computeKey(part), text }
     const entries = decodeEntries(batch)
-    // This server receives its own batches back from the channel. If the first one to arrive is not the first that it
-    // published, the earlier ones were lost, so report that.
+    // This server receives its own batches back from the channel. If the first batch to arrive is not the first that
+    // the server published, the earlier batches were lost, so report the loss.
     if (uid === this.uid && !this.#isLive && first > 0) this.#lose()
     this.#isLive ||= uid === this.uid
     this.listener.keep(batch, entries)
@@ -309,7 +328,10 @@ export class Log {
     if (!isPassed) this.#passAll(batch, entries, first)
   }
 
-  /** Ends the start of this server, because the main subscription has come as far as the shortcut, if there is one. */
+  /**
+   * Completes this server's start-up once the main subscription has caught up, and closes the temporary live
+   * subscription (`#shortcut`) if it was opened.
+   */
   #catchUp(): void {
     this.#resolveCaughtUp()
     if (!this.#shortcut) return
@@ -341,9 +363,9 @@ export class Log {
 
   /**
    * Computes the key that identifies a batch's position in the log: the sum of the random tags of each server's latest
-   * batch. After a network split, two servers may have read different batches before the same batch. They then compute
-   * different keys, so an offset from one server is invalid at the other, and a client cannot recover there and
-   * silently miss events.
+   * batch. After a network partition, two servers may have read different batches before the same batch. They then
+   * compute different keys, so an offset from one server is invalid at the other server, and a client cannot recover
+   * there and silently miss events.
    */
   #computeKey({ uid, tag, at }: BatchPart): string {
     let sum = tag
@@ -361,7 +383,10 @@ export class Log {
   }
 }
 
-/** Collects the parts of each server's batch in `received`, and returns its text once all of them have arrived. */
+/**
+ * Adds one part of a split batch to `received`. Returns the batch's text once all of its parts have arrived, and
+ * otherwise undefined.
+ */
 const assemble = (received: Map<string, BatchPart[]>, part: BatchPart): string | undefined => {
   const before = received.get(part.uid) ?? []
   const parts = before[0]?.tag === part.tag ? [...before, part] : [part]

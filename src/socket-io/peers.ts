@@ -4,7 +4,7 @@
 // Heartbeats and requests travel through one shared log. A server decides whose replies to wait for when it reads its
 // own request back from that log. By then it has read all earlier heartbeats, so even its very first request finds
 // every server. Every server replies, even if it lacks the namespace. A request stops waiting for a server that shuts
-// down or dies.
+// down or crashes.
 import { type AdapterEntry, randomId } from './entry.js'
 import type { EntryBatch, Log } from './log.js'
 
@@ -17,21 +17,26 @@ export const peerLimits = {
   /** A server that has been silent for this long counts as dead. */
   silenceMs: 10_000,
   /**
-   * How long a newly started server waits to hear from a server that it knows only from old log entries, before it
-   * considers that server dead.
+   * How long a newly started server waits for a heartbeat from a server that it knows only from old log entries, before
+   * it considers that server dead.
    */
   greetingMs: 2000,
   checkMs: 250,
 }
 
 interface Peer {
-  /** The name of the Carillon node that is embedded in that server's process, if there is one. */
+  /** The name of the Carillon node that is embedded in the other server's process, if that server embeds a node. */
   readonly node: string | undefined
-  /** The wall-clock time, in milliseconds, after which the server counts as dead unless it is heard from again. */
+  /**
+   * The wall-clock time, in milliseconds, after which the server counts as dead unless another batch arrives from it.
+   */
   deadAt: number
 }
 
-/** What the servers have replied. After a timeout, `error` says how many replies are missing. */
+/**
+ * The replies of the other Socket.IO servers to one request. After a timeout, `error` says how many replies are
+ * missing.
+ */
 interface ServerReplies {
   readonly values: unknown[]
   readonly error?: Error
@@ -105,7 +110,7 @@ export class Peers {
     return { id, expect, outcome }
   }
 
-  /** Updates the list of servers from a batch of the log. Any batch counts as a sign of life from a known server. */
+  /** Updates the list of servers from a batch of the log. Any batch from a known server counts as a heartbeat. */
   read({ uid, node, at }: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void {
     if (uid === this.log.uid) return void this.#noteOwnBatch()
     const isNew = !this.#peers.has(uid)
@@ -115,8 +120,8 @@ export class Peers {
     if (isNew && isLive) this.beat()
     const deadAt = (isLive ? Date.now() : at) + peerLimits.silenceMs
     if (deadAt > Date.now()) this.#peers.set(uid, { node, deadAt })
-    // Remove a server that says goodbye only after the rest of its batch has been processed, because the batch may
-    // still contain replies.
+    // Remove a server that announces its shutdown (`goodbye`) only after the rest of its batch has been processed,
+    // because the batch may still contain replies.
     if (entries.some(({ type }) => type === 'goodbye')) queueMicrotask(() => this.remove((_, other) => other === uid))
   }
 
@@ -136,7 +141,10 @@ export class Peers {
     }
   }
 
-  /** Says goodbye to the other servers and forgets them, so that later requests return only this server's result. */
+  /**
+   * Announces this server's shutdown to the other servers and forgets them, so that later requests return only this
+   * server's result.
+   */
   close(): void {
     this.#isClosed = true
     for (const timer of this.#timers) clearInterval(timer)
@@ -146,8 +154,9 @@ export class Peers {
 
   /**
    * Records that this server has read one of its own batches back, which proves that the message bus works. At
-   * start-up, this shortens the time left until silent servers count as dead, because live servers answer the first
-   * heartbeat promptly. After an outage of the bus, it extends that time, so that the servers can be heard again.
+   * start-up, this shortens the time until silent servers count as dead, because live servers respond to the first
+   * heartbeat promptly. After an outage of the bus, it extends that time, so that the other servers' heartbeats can
+   * arrive again.
    */
   #noteOwnBatch(): void {
     const choose = this.#returnedAt === 0 ? Math.min : Math.max
@@ -156,7 +165,7 @@ export class Peers {
     this.#returnedAt = Date.now()
   }
 
-  /** Stops waiting for the reply of one server, and finishes the request if that was the last one. */
+  /** Stops waiting for the reply of one server, and finishes the request if no other reply is outstanding. */
   #excuse(request: Request, uid: string): void {
     request.missing?.delete(uid)
     if (request.missing?.size === 0) request.finish()

@@ -17,9 +17,12 @@ export const sessionLimits = {
 /** A session for which this server is responsible. */
 export interface HeldSession extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'> {
   readonly nsp: string
-  /** The socket. After a disconnect it is replaced by an object with only its data, so that the socket can be freed. */
+  /**
+   * The object from which `socket.data` is read. It is the socket until the disconnect, and then an object with only
+   * the data, so that the socket can be garbage-collected.
+   */
   source: { readonly data: unknown }
-  /** The encoded data as it was last written to the log. */
+  /** The encoded `socket.data`, as it was last written to the log. */
   snapshot?: string
   /** The wall-clock time, in milliseconds, after which the disconnected client can no longer recover. */
   expiresAt?: number
@@ -72,8 +75,8 @@ export class Sessions {
   }
 
   /**
-   * Writes the latest data of a session, and gives up responsibility for it. Returns false if this server did not hold
-   * it.
+   * Writes the latest data of a session to the log, and gives up ownership of the session. Returns false if this server
+   * did not own the session.
    */
   handOver(key: string): boolean {
     const held = this.#all.get(key)

@@ -1,13 +1,13 @@
 // Writes packets to clients as Socket.IO does, but only to the sockets that the adapter has chosen.
 //
-// The inherited `Adapter.prototype.broadcast` is not usable for this: `io.attachApp` (uWebSockets.js) replaces it with
-// a method that ignores the chosen sockets and publishes to all clients of a namespace.
+// The inherited `Adapter.prototype.broadcast` cannot be used for that purpose: `io.attachApp` (uWebSockets.js) replaces
+// it with a method that ignores the chosen sockets and publishes to all clients of a namespace.
 import type { EventEmitter } from 'node:events'
 import type { Writable } from 'node:stream'
 import { Adapter, type BroadcastFlags, type Room } from 'socket.io-adapter'
 import type { Packet } from './entry.js'
 
-/** A connection of Engine.IO. The sockets of several namespaces may share it. */
+/** An Engine.IO connection. The sockets of several namespaces may share one connection. */
 interface EngineConnection extends EventEmitter {
   readonly transport: { readonly writable: boolean; readonly socket?: { readonly _socket?: Writable } }
   close(): void
@@ -31,7 +31,7 @@ export interface Socket {
   _onclose(reason: string): void
 }
 
-/** What the adapter uses of a namespace. */
+/** The parts of a Socket.IO namespace that the adapter uses. */
 export interface Namespace {
   readonly name: string
   readonly sockets: ReadonlyMap<string, Socket>

@@ -1,4 +1,5 @@
-// Answers "who is connected?": each process lists its streams and waiting polls, and the asker merges the lists.
+// Implements `/clients`, which shows who is connected. Each process lists its streaming connections and waiting long
+// polls, and the process that received the request merges the lists.
 import { Glob } from '../../core/channels/glob.js'
 import { isPatternName, plainName } from '../../core/channels/names.js'
 import type { ClientList, ConnectedClient } from '../../core/inspection.js'
@@ -8,10 +9,10 @@ import type { HttpServer } from '../../http/server.js'
 import type { Stream } from '../../http/stream.js'
 import type { Surveys } from './surveys.js'
 
-/** Upper limits on the channels listed per client, the events per answer, and the bytes of JSON per process. */
+/** Upper limits on the channels listed per client, the events per response, and the bytes of JSON per process. */
 export const clientLimits = { channels: 20, events: 50, bytes: 800_000 }
 
-/** Narrows a question. In `channel`, each `*` matches any characters. */
+/** The filter of an admin query. In `channel`, each `*` matches any sequence of characters. */
 export interface Filter {
   readonly user?: string | undefined
   readonly tenant?: string | undefined
@@ -37,7 +38,10 @@ function* listAll({ streams, connections }: HttpServer): Generator<OpenClient | 
   }
 }
 
-/** Calls `take` for each matching client of this process. It yields wherever the caller may pause. */
+/**
+ * Calls `take` for each client of this process that matches the filter. The generator yields after each client, so that
+ * a long scan does not block the event loop.
+ */
 export function* visitClients(server: HttpServer, filter: Filter, take: (client: OpenClient) => void): Generator<void> {
   const { user, tenant, channel = '' } = filter
   const glob = new Glob(channel)
@@ -78,7 +82,7 @@ const describe = ({ streams }: HttpServer, node: string, client: OpenClient): Co
   }
 }
 
-/** Returns the function behind `/clients`. */
+/** Registers the survey that lists clients, and returns the function that serves `/clients`. */
 export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: Filter) => Promise<ClientList>) => {
   const { workQueue, counters } = server.context
   const ask = surveys.define('clients', async (filter: Filter) => {
@@ -100,7 +104,8 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
     const total = values.reduce((sum, value) => sum + value.total, 0)
     const clients = values.flatMap((value) => value.clients).slice(0, filter.limit)
     const all = values.flatMap((value) => value.events).sort((a, b) => a.time.localeCompare(b.time))
-    // Keep the user's own events in preference to those of unknown clients, which anybody can cause.
+    // If there are too many events, drop those of unidentified clients before the user's own, because anybody can cause
+    // events of unidentified clients.
     const kept = all.toSorted((a, b) => Number('user' in a) - Number('user' in b)).slice(-clientLimits.events)
     return { ...coverage, total, clients, events: all.filter((event) => kept.includes(event)) }
   }

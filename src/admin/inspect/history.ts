@@ -1,4 +1,5 @@
-// Answers "what is in this channel?". It reads as a subscriber would, but with the time and the sender of each message.
+// Implements `/history`, which shows the retained messages of a channel. It reads the channel like a subscriber, but
+// also returns the time and the sender of each message.
 import { BusError } from '../../core/errors.js'
 import type { HistoryPage } from '../../core/inspection.js'
 import type { Delivery, Poll } from '../../core/step.js'
@@ -22,7 +23,9 @@ const read = ({ bus, workQueue }: BusContext, wanted: HistoryQuery): Promise<Del
     poll(wanted.from)
   })
 
-/** Reads one page. Rejects with BusError if the cursor is invalid, or if the node is not ready. */
+/**
+ * Reads one page of a channel's history. Rejects with BusError if the cursor is invalid, or if the node is not ready.
+ */
 export const readHistory = async (context: BusContext, node: string, wanted: HistoryQuery): Promise<HistoryPage> => {
   const { messages, gap, more, cursor } = await read(context, wanted)
   const nowMs = Date.now()

@@ -1,4 +1,4 @@
-// The routes by which an operator looks at users and channels. `Admin` mounts them, and admits only admins.
+// The routes with which an operator inspects users and channels. `Admin` mounts these routes, and admits only admins.
 import type { Channels } from '../../core/channels/channels.js'
 import { rowLimits, topOrders } from '../../core/inspection.js'
 import { checkReady } from '../../http/errors.js'
@@ -13,15 +13,15 @@ import { readHistory } from './history.js'
 import type { Surveys } from './surveys.js'
 import { defineTop } from './top.js'
 
-/** What the routes need of their node. */
+/** The parts of a node that the inspection routes use. */
 export interface Inspected {
   readonly surveys: Surveys
   stores(): readonly Channels[]
 }
 
 /**
- * Reads the common query parameters, and the one that is specific to the route. An unknown parameter is refused,
- * because ignoring a misspelt filter would give a misleading answer.
+ * Parses the common query parameters, and the route's own parameter `extra`. An unknown parameter is refused, because
+ * ignoring a misspelled filter would give a misleading result.
  */
 const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimits, extra: string) => {
   const [usual, most] = rowLimits[route]
@@ -34,7 +34,9 @@ const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimi
   return [{ tenant, channel, limit: Number(limit) } satisfies Filter, own] as const
 }
 
-/** The handler of each path. It resolves with the JSON of the response, or fails with BusError. */
+/**
+ * The inspection handlers, by URL path. Each handler resolves with the JSON of the response, or fails with BusError.
+ */
 export type Inspection = { readonly [path: string]: (request: HttpRequest) => Promise<object> }
 
 export const createInspection = (server: HttpServer, { surveys, stores }: Inspected): Inspection => {
@@ -60,7 +62,8 @@ export const createInspection = (server: HttpServer, { surveys, stores }: Inspec
     '/history': async (request) => {
       const [{ tenant = 'main', channel, limit }, from = 'earliest'] = parseQuery(request, 'history', 'from')
       const channels = [channel ?? refuse('name a channel: /history?channel=…')]
-      // A key that may only watch the nodes, such as that of Prometheus, must not read messages.
+      // Require the `subscribe` permission too. An API key that is meant only for monitoring, such as the key of
+      // Prometheus, must not be able to read messages.
       request.tenant = tenant
       await request.authenticate('subscribe')
       request.authorizeChannels(channels)

@@ -1,8 +1,8 @@
-// Asks every process of the cluster one question, and collects the replies.
+// Surveys: sends a query to every process of the cluster, and collects the replies.
 //
-// A question is flooded over the links between nodes, and each reply returns along the path that the question took. So
-// it reaches observers and workers, and gets around a broken link. It does not enter the log, because operators need
-// answers most when the cluster cannot commit anything.
+// A query is flooded over the links between nodes, and each reply returns along the path that the query took. A survey
+// therefore reaches observers and workers, and routes around a broken link. Surveys bypass the replicated log, because
+// operators need them most when the cluster cannot commit anything.
 import { LRUCache } from 'lru-cache'
 import { BusError } from '../../core/errors.js'
 import type { Coverage } from '../../core/inspection.js'
@@ -12,29 +12,32 @@ import type { Status } from '../../core/status.js'
 import { messageOf } from '../../runtime/error-message.js'
 
 export const surveyLimits = {
-  /** How long the asking process waits for the other replies after it has computed its own. */
+  /** How long the process that started a survey waits for the other replies, after it has computed its own reply. */
   waitMs: 5000,
-  /** The number of questions that one process asks at a time, and that it works on at a time. */
+  /** The maximum number of concurrent surveys that a process starts, and also the maximum number that it replies to. */
   open: 16,
-  /** The number of questions that a process remembers, so that it passes each on only once. */
+  /** The number of recent surveys that a process remembers, so that it forwards each query only once. */
   remembered: 4096,
-  /** The size of a question or reply, which must fit the default `max_payload` of NATS. */
+  /** The maximum size of a query or reply, in bytes. It must not exceed the default `max_payload` of NATS. */
   bytes: 1_000_000,
 }
 
 interface KnownNode {
   readonly id: NodeId
   readonly name: string
-  /** False if a reply is unlikely, so that nobody waits for it. */
+  /** False if the process is unlikely to reply. A survey does not wait for such a process. */
   readonly isRunning: boolean
 }
 
-/** Each reply names the processes that its sender knows. Together they tell the asker whose reply is missing. */
+/**
+ * One process's reply to a survey. Each reply lists the processes that its sender knows, so that the process that
+ * started the survey can tell whose reply is missing.
+ */
 interface Reply {
   readonly id: NodeId
   readonly name: string
   readonly known: readonly KnownNode[]
-  /** Missing if the process could not answer. */
+  /** The result of the query. Absent if the process failed to compute a result. */
   readonly value?: unknown
 }
 
@@ -42,21 +45,27 @@ export interface Replies<Value> extends Coverage {
   readonly values: readonly Value[]
 }
 
-/** Asks all processes. It does not wait for those that `earlier`, the result of a related question, found missing. */
+/**
+ * Sends a query to all processes. If `earlier`, the result of a related survey, is given, the new survey does not wait
+ * for the processes that failed to reply to the earlier survey.
+ */
 export type Ask<Question, Value> = (question: Question, earlier?: Coverage) => Promise<Replies<Value>>
 
 interface SurveyPorts {
   readonly self: { readonly id: NodeId; readonly name: string }
-  /** Returns the state of the whole node. It throws while the node is starting. */
+  /** Returns the status of the whole node. Throws while the node is starting. */
   status(): Status
-  /** Sends to one neighbour, or else to all. */
+  /** Sends a query or reply to the neighbour `to`, or to all neighbours if `to` is undefined. */
   send(survey: Survey, to?: NodeId): void
   failed(reason: string): void
 }
 
 export class Surveys {
   readonly #handlers = new Map<string, (question: never) => unknown>()
-  /** For each recent question, the function that takes its replies: it collects them, or passes them on. */
+  /**
+   * For each recent survey, the function that handles its replies. The function collects the replies if this process
+   * started the survey, and otherwise forwards them.
+   */
   readonly #routes = new LRUCache<string, (reply: Survey) => void>({ max: surveyLimits.remembered })
   #asked = 0
   #asking = 0
@@ -68,7 +77,10 @@ export class Surveys {
     return this.ports.self.name
   }
 
-  /** Registers how this process answers one kind of question. Questions and answers must survive JSON. */
+  /**
+   * Registers this process's handler for one kind of survey, and returns the function that starts such a survey.
+   * Queries and results must be serializable as JSON.
+   */
   define<Question, Value>(kind: string, answer: (question: Question) => Value | Promise<Value>): Ask<Question, Value> {
     this.#handlers.set(kind, answer)
     return async (question, earlier) => {
@@ -106,7 +118,7 @@ export class Surveys {
     })
   }
 
-  /** Takes a question or a reply from the neighbour `from`. */
+  /** Handles a survey's query or reply that has arrived from the neighbour `from`. */
   receive(from: NodeId, survey: Survey): void {
     const route = this.#routes.get(keyOf(survey))
     try {
@@ -156,7 +168,7 @@ export class Surveys {
 
 const keyOf = ({ asker, number }: Survey): string => `${asker} ${number}`
 
-/** Returns the processes that these replies know of, except those in `present`. */
+/** Returns the processes that are listed as known in `replies`, but have no reply in `present`. */
 const findMissing = (replies: readonly Reply[], present: readonly Reply[]): readonly KnownNode[] => {
   const ids = new Set(present.map(({ id }) => id))
   return replies.flatMap(({ known }) => known.filter(({ id }) => !ids.has(id)))

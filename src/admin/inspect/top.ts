@@ -1,8 +1,8 @@
-// Answers "who is heavy?": ranks channels, tenants and users by rate, retained bytes or subscribers.
+// Implements `/top`, which ranks channels, tenants and users by message rate, retained bytes or subscribers.
 //
-// Nothing is counted while nobody asks. A question watches the commits for one second, and walks through the channels
-// and clients in short slices. Each process reports only its largest rows, so a later round asks all of them for the
-// figures of exactly the rows that will be shown.
+// Statistics are collected only during a query. The query samples the commits for one second, and scans the channels
+// and clients in short time slices. Each process reports only its top rows, so a later round asks all processes for the
+// values of exactly the rows that will be shown.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Channel, SharedChannels } from '../../core/channels/channel.js'
 import type { Channels } from '../../core/channels/channels.js'
@@ -19,7 +19,7 @@ const sampleMs = 1000
 
 export interface TopQuestion extends Filter {
   readonly sort: (typeof topOrders)[number]
-  /** Rows whose figures are wanted even if they are not among the largest. */
+  /** Rows whose values a process must report even if they are not among its top rows. */
   readonly wanted?: TopRows
 }
 
@@ -28,7 +28,10 @@ const forEachKind = <T>(make: (kind: keyof TopRows) => T): Record<keyof TopRows,
 
 const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
 
-/** Adds up the figures of rows. Of the finished rows it keeps only the largest, and those that are wanted. */
+/**
+ * Accumulates the values of the rows of one table. Once a row is complete, it is kept only if it is among the top rows
+ * or was explicitly requested.
+ */
 class Ranking {
   readonly open = new Map<string, TopRow>()
   readonly #largest: TopRow[] = []
@@ -65,7 +68,10 @@ class Ranking {
   }
 }
 
-/** One process's count for one question. Its generators yield wherever the work may pause. */
+/**
+ * Collects one process's statistics for one `/top` query. The generator methods yield often, so that a long scan does
+ * not block the event loop.
+ */
 class Census {
   readonly #rankings: Record<keyof TopRows, Ranking>
   readonly #glob: Glob
@@ -83,7 +89,7 @@ class Census {
     return (this.question.tenant ?? tenant) === tenant && this.#glob.matches(name)
   }
 
-  /** Returns the rows of a tenant and of one of its users. */
+  /** Returns the two rows to which a user's activity is added: the tenant's row and the user's row. */
   #owners(tenant: string, user: string | undefined): readonly TopRow[] {
     return [this.#rankings.tenants.row(tenant), this.#rankings.users.row(tenant, user)]
   }
@@ -146,7 +152,10 @@ class Census {
 const subscribersOf = ({ subscribers, patterns }: Channel): number =>
   patterns.reduce((sum, pattern) => sum + pattern.subscribers.length, subscribers.length)
 
-/** Joins the rows of several processes. Their subscribers add up, while their messages are copies of each other. */
+/**
+ * Merges the rows of several processes. Subscriber counts are summed. For message statistics the maximum is used,
+ * because the processes hold replicas of the same messages.
+ */
 const combine = (question: TopQuestion, parts: readonly TopRows[]): TopRows =>
   forEachKind((kind) => {
     const ranking = new Ranking(question)
@@ -159,7 +168,7 @@ const combine = (question: TopQuestion, parts: readonly TopRows[]): TopRows =>
     return ranking.rows
   })
 
-/** Returns the function behind `/top`. */
+/** Registers the surveys that collect the statistics, and returns the function that serves `/top`. */
 export const defineTop = (
   surveys: Surveys,
   server: HttpServer,
@@ -177,7 +186,8 @@ export const defineTop = (
   })
   return async (question) => {
     const first = await askSubscribers(question)
-    // In the mesh, each ready node has all messages. On JetStream, it has only the tenants that it has opened.
+    // In the mesh, each ready node has all messages, so this node can count them alone. On JetStream, a node has only
+    // the messages of the tenants that it has opened, so all nodes must count.
     const only = bus.ready && bus.status().log.kind === 'mesh' ? surveys.ownName : ''
     const messages = await askMessages({ ...question, only, wanted: combine(question, first.values) }, first)
     const wanted = combine(question, [...first.values, ...messages.values])

@@ -1,4 +1,4 @@
-// Holds the events that a subscription has received and the program has not processed yet.
+// Holds the events that a subscription has received and the application has not processed yet.
 import type { BusEvent } from './event.js'
 
 interface BacklogEntry {
@@ -24,12 +24,12 @@ export class Backlog {
   cursor: string
   end: string
   /**
-   * True from when the backlog fills up until half of it has been processed. Meanwhile the client requests no further
-   * events.
+   * True from when the backlog fills up until half of its events have been processed. Meanwhile the client requests no
+   * further events for this subscription.
    */
   isFull = false
   #entries: BacklogEntry[] = []
-  /** Index of the first entry that is not processed. */
+  /** The index of the oldest unprocessed event in `#entries`. */
   #first = 0
   #size = 0
   /**
@@ -46,7 +46,7 @@ export class Backlog {
     this.end = from
   }
 
-  /** The oldest event that is not processed. */
+  /** The oldest unprocessed event in the backlog. */
   get next(): BusEvent | undefined {
     return this.#entries[this.#first]?.event
   }

@@ -1,4 +1,5 @@
-// Asks `/cluster` for the other nodes while no stream brings their list, and probes the nodes that are new to the client.
+// Node discovery in the client. Requests the list of nodes from `/cluster` when no streaming connection supplies that
+// list, and probes newly discovered nodes.
 import { type Failure, parseJson } from './failure.js'
 import type { Feed } from './feed.js'
 import { answerMs } from './feed-connection.js'
@@ -12,9 +13,10 @@ import type { Tokens } from './tokens.js'
 const idleTimeoutMs = 200
 
 /**
- * Keeps the list of nodes up to date for a client that polls, only publishes, or finds no node that serves it. For a
- * polling client, the request doubles as a health check, which detects a dead node long before the poll would time out.
- * A client on a WebSocket or event stream asks nothing, because its node sends lists and pings.
+ * Keeps the list of nodes up to date for a client that uses long polling, only publishes, or cannot connect to any
+ * node. For a polling client, the request to `/cluster` doubles as a health check, which detects a dead node long
+ * before the poll would time out. A client on a WebSocket or SSE connection sends no such requests, because its node
+ * pushes node lists and pings.
  */
 export class Discovery {
   /** The requests in progress, by URL. */
@@ -31,7 +33,7 @@ export class Discovery {
     const { network, feed } = this
     const { options, pool, now } = network
     const isIdle = feed.isEmpty && !isPublishing
-    // A node is used only after it has answered, because its address may be unreachable from here.
+    // Probe each discovered node before using it, because its address may be unreachable from this client.
     for (const server of pool.toProbe)
       this.#ask({ server, token: '' }, '/readyz', (_, failure) => failure ?? pool.worked(server))
     pool.toProbe.clear()
@@ -44,7 +46,8 @@ export class Discovery {
     // Vary the interval by ±50 %, so that many clients do not send their requests at the same moment.
     this.#nextMs = now.ms + options.pingIntervalMs * (0.5 + network.random())
     const server = feed.server ?? pool.pick(now.ms)
-    // A node with access control reveals the list only if the client's URL is the node's own, and not a proxy's.
+    // Send the URL that the client uses for this server. A node with access control reveals the list of nodes only if
+    // that URL is the node's own, and not a proxy's.
     this.#ask({ server, token }, `/cluster?server=${encodeURIComponent(server)}`, (text, failure) => {
       if (failure) return this.#failed(server, failure)
       // Stop asking if the node lists no addresses. The client is then behind a proxy, and has no other node to choose.
@@ -58,8 +61,8 @@ export class Discovery {
   }
 
   /**
-   * Sends one GET request, unless the same is in progress. Calls `then` with the response's text, or with an empty text
-   * and the failure.
+   * Sends one GET request, unless a request for the same URL is in progress. Calls `then` with the response's text, or
+   * with an empty text and the failure.
    */
   #ask(attempt: Attempt, path: string, then: (text: string, failure?: Failure) => unknown): void {
     const url = attempt.server + path
@@ -80,8 +83,9 @@ export class Discovery {
    * its connection, which may still work.
    */
   #failed(server: string, failure: Failure): void {
-    // A status below 500 means that a proxy hides `/cluster` or that the token is refused. The node itself may be
-    // healthy. A node that sheds this request is alive too, and still serves the clients that it has.
+    // Do not fail over on a status below 500, which means that a proxy hides `/cluster` or that the token is refused,
+    // while the node may be healthy. A node that sheds this request is alive too, and still serves its existing
+    // clients.
     const isHidden = (failure.status !== undefined && failure.status < 500) || failure.code === 'overloaded'
     if (!isHidden && this.network.pool.urls.length > 1) this.feed.leave(server, failure)
   }

@@ -1,14 +1,20 @@
-// The errors that the client library reports to programs.
+// The errors that the client library reports to applications.
 
 type InvalidCode = 'bad_request' | 'bad_channel' | 'bad_cursor' | 'bad_key' | 'bad_message' | 'bad_option' | 'too_large'
 type DeniedCode = 'unauthorized' | 'forbidden' | 'not_found' | 'key_conflict'
 type UnfinishedCode = 'unreachable' | 'too_few_replicas' | 'outcome_unknown' | 'queue_full' | 'closed' | 'node_failed'
 type CallbackCode = 'token_failed' | 'handler_failed' | 'store_failed'
 
-/** The usual codes, which an editor offers. A node may send others, and later releases may add some. */
+/**
+ * The code of a `CarillonError`. The common codes are listed for autocompletion. The list is not exhaustive: a node may
+ * send other codes, and later releases may add codes.
+ */
 export type ErrorCode = InvalidCode | DeniedCode | UnfinishedCode | CallbackCode | (string & {})
 
-/** Base class of all errors of a client or an embedded node. Programs can rely on `code`; `message` is for people. */
+/**
+ * The base class of all errors of a client or an embedded node. Applications can rely on `code`, whereas `message` is
+ * meant for humans.
+ */
 export class CarillonError extends Error {
   override readonly name: string = 'CarillonError'
   constructor(
@@ -21,8 +27,8 @@ export class CarillonError extends Error {
 }
 
 /**
- * The request itself is invalid or forbidden, and repeating it cannot help. `code` comes from the server.
- * Nothing was changed.
+ * The request is invalid or forbidden, so retrying it cannot help. The request had no effect. `code` identifies the
+ * reason.
  */
 export class RefusedError extends CarillonError {
   override readonly name = 'RefusedError'
@@ -39,13 +45,13 @@ export class RefusedError extends CarillonError {
 
 const notDone = {
   unreachable: 'no server is reachable and ready',
-  /** Nodes were reachable, but the cluster had fewer of them than the publish's `minReplicas` requires. */
+  /** Nodes were reachable, but the cluster had fewer nodes than the publish's `minReplicas` requires. */
   too_few_replicas: 'there are too few nodes',
 } as const
 
 /**
- * The request was not executed within its time limit, because no node was reachable and ready, or because the cluster
- * had fewer nodes than the publish's `minReplicas`.
+ * The request timed out and was not executed, because no node was reachable and ready, or because the cluster had fewer
+ * nodes than the publish's `minReplicas`. It is safe to retry.
  */
 export class UnreachableError extends CarillonError {
   override readonly name = 'UnreachableError'
@@ -58,7 +64,8 @@ export class UnreachableError extends CarillonError {
 }
 
 /**
- * No node confirmed the request in time, so it may have been executed. Publishing again with the same `key` is safe.
+ * No node confirmed the request in time, so the request may or may not have been executed. To retry a publish without
+ * creating a duplicate, pass this error's `key` as the option `key`.
  */
 export class UnknownOutcomeError extends CarillonError {
   override readonly name = 'UnknownOutcomeError'

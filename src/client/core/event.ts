@@ -10,19 +10,21 @@ export interface Content {
 export interface Message<Body = Content, Channel extends string = string> {
   readonly type: 'message'
   /**
-   * The message's channel. If it was published to several, this is the alphabetically first one that the subscription
-   * includes.
+   * The message's channel. If the message was published to several channels, this is the first in alphabetical order
+   * among those that the subscription includes.
    */
   readonly channel: Channel
-  /** All of the message's channels that this subscription includes. Present only if there is more than one. */
+  /**
+   * All of the message's channels that this subscription includes. Present only if there is more than one such channel.
+   */
   readonly channels?: readonly string[]
-  /** The published object, with the id that the node added. */
+  /** The published object, plus the `message_id` that the node added. */
   readonly message: Body & { readonly message_id: string }
-  /** Id of the message. It is also a cursor: reading from it returns the messages after this one. */
+  /** The id of the message. The id is also a cursor: pass it as the option `from` to resume after this message. */
   readonly id: string
   /**
-   * True if the message arrives out of order, because it was published on the other side of a network split that has
-   * now healed.
+   * True if the message arrives out of order, because it was published on the other side of a network partition that
+   * has since healed.
    */
   readonly late: boolean
   /** The publisher's `traceparent` header (W3C Trace Context), if the publisher sent one. */
@@ -37,24 +39,26 @@ export interface Message<Body = Content, Channel extends string = string> {
 export interface Gap {
   readonly type: 'gap'
   /**
-   * Why messages are missing. `evicted`: they are no longer retained. `unknown_cursor`: the subscription's cursor
-   * refers to nodes that this cluster does not know. `log_replaced`: the cursor comes from another cluster or stream.
-   * `data_lost`: the cluster has lost its quorum, and acknowledged messages may be gone.
+   * Why messages are missing:
+   * - `evicted`: the messages are no longer retained.
+   * - `unknown_cursor`: the subscription's cursor refers to nodes that this cluster does not know.
+   * - `log_replaced`: the cursor comes from another cluster or another JetStream stream.
+   * - `data_lost`: the cluster lost its quorum, and acknowledged messages may be gone.
    */
   readonly reason: 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost' | (string & {})
   /** The id of the oldest message that is still retained. */
   readonly oldest?: string
-  // A gap has no `channel`, `message` or `id`. They are declared so that a handler can destructure any event in
-  // TypeScript.
+  // A gap has no `channel`, `message` or `id`. These properties are declared only so that a TypeScript handler can
+  // destructure any event.
   readonly channel?: undefined
   readonly message?: undefined
   readonly id?: undefined
 }
 
-/** An event of a subscription. */
+/** An event that a subscription delivers: a message, or a gap that reports missing messages. */
 export type BusEvent<Body = Content> = Message<Body> | Gap
 
-/** A frame that a node sends on any transport. Which of these fields it has depends on its `type`. */
+/** A JSON frame that a node sends on any transport. The frame's `type` determines which fields are present. */
 export interface Frame
   extends Partial<
     Pick<Message, 'channel' | 'channels' | 'message' | 'late' | 'traceparent' | 'sender'> &
@@ -62,7 +66,7 @@ export interface Frame
   > {
   readonly type?: string
   readonly subscription?: number
-  /** The id of the client's request that this frame answers. */
+  /** The id of the client's request to which this frame responds. */
   readonly id?: unknown
   readonly cursor?: string
   /**

@@ -1,4 +1,4 @@
-// Decides at which node, and after what delay, the client repeats a request that has failed.
+// Decides at which node, and after what delay, the client retries a failed request.
 import { type CarillonError, RefusedError, UnknownOutcomeError, UnreachableError } from './errors.js'
 import { type Failure, tooFast } from './failure.js'
 import { type Attempt, type Network, retryBudget } from './network.js'
@@ -8,24 +8,30 @@ import type { Tokens } from './tokens.js'
 const attemptMinMs = 50
 
 /**
- * The number of refusals of access after which a request fails. Behind a proxy, the client cannot choose the node, and
- * can only repeat the request in the hope of reaching another node.
+ * How many times nodes may deny access before a request fails, by the kind of denial. Behind a proxy, the client cannot
+ * choose the node, so it can only retry and hope to reach another node.
  */
 export const refusalsMax = {
   /** The token is valid but lacks a permission, or the node does not accept the host name. */
   permission: 2,
-  /** The token is invalid, and the client has not been served yet. */
+  /** The token is refused as invalid, and no node has served this client yet. */
   newClient: 4,
-  /** The token is invalid although the client was being served, which suggests that the node is at fault. */
+  /**
+   * The token is refused as invalid although nodes have been serving this client, which suggests that the refusing node
+   * is misconfigured.
+   */
   servedClient: 12,
 }
 
-/** The statuses of refusals that depend on a node's access settings, which differ between nodes during a rollout. */
+/**
+ * The HTTP statuses of refusals that depend on a node's auth configuration, which can differ between nodes during a
+ * rolling update.
+ */
 const accessStatuses = new Set([401, 403, 421])
 
 /**
- * The error codes of a node that is starting or stopping. Its `Retry-After` only widens the random delay, because
- * behind a proxy the next request to the same URL reaches another node.
+ * The error codes of a node that is starting or stopping. With these codes, `Retry-After` does not block the server,
+ * but only widens the random delay, because behind a proxy the next request to the same URL reaches another node.
  */
 const restartCodes = /^(not_ready|draining)$/
 
@@ -34,25 +40,31 @@ const isProxyRefusal = (failure?: Failure): boolean => failure?.isRefusal === tr
 /**
  * Decides when and at which node a failed request is retried, and which failures are final. Publishes and subscriptions
  * both follow these rules:
- * 1. After a failure, the other nodes are tried immediately. Each time all nodes have failed, the delay doubles.
- * 2. If a node refuses the request as invalid, that is final. A proxy's refusal is final only when all servers return
- *    one.
+ * 1. After a failure, the next node is tried after a short random delay. Each time all nodes have failed, the delay
+ *    doubles.
+ * 2. If a node refuses the request as invalid, the refusal is final. A proxy's refusal is final only when the request
+ *    has been refused at every server URL.
  * 3. An invalid token is replaced once before the refusal is final. A valid token that only lacks a permission is not
  *    discarded.
- * 4. A refusal of access is final when two nodes agree and no healthy node is left to ask, or after `refusalsMax`.
+ * 4. A denial of access is final when two nodes have denied access and no healthy node is left to try, or after
+ *    `refusalsMax` denials.
  * 5. A server is not tried again before its `Retry-After` and a random delay have passed.
- * 6. After `overloaded` or a timeout, the next attempt waits for the client's retry budget, whichever node it goes to.
+ * 6. After `overloaded` or a timeout, the next attempt waits until the client's retry budget allows it, even if the
+ *    attempt goes to another node.
  */
 export class Failover {
   /** When the next attempt may begin. */
   retryMs = 0
   /** The number of rounds in which every known node has failed. It determines the back-off. */
   rounds = 0
-  /** True if the last attempt was shed or has timed out. */
+  /** True if the last attempt timed out, or was shed by an overloaded node. */
   isOverloaded = false
   readonly #tried = new Set<string>()
   readonly #failures = new Map<string, Failure>()
-  /** The time before which each server does not want a retry. Unlike the failures, it outlasts a success elsewhere. */
+  /**
+   * For each server, the earliest time of the next attempt, based on its `Retry-After`. Unlike `#failures`, this map is
+   * not cleared when another server succeeds.
+   */
   readonly #retryAfterMs = new Map<string, number>()
   #hasRenewed = false
   #refusals = 0
@@ -88,8 +100,8 @@ export class Failover {
 
   /**
    * Returns true if publishes or subscriptions that were refused as `forbidden` should be retried with a fresh token,
-   * because the user may have gained the permission after the current token was issued. Each of them is retried only
-   * once.
+   * because the user may have gained the permission after the current token was issued. Each publish or subscription
+   * gets only one such retry.
    */
   retriesWithNewerToken({ code }: RefusedError, refused: readonly { hasRenewed: boolean }[]): boolean {
     if (code !== 'forbidden' || !this.tokens.canRenew || refused.every(({ hasRenewed }) => hasRenewed)) return false
@@ -106,7 +118,7 @@ export class Failover {
     this.reset()
   }
 
-  /** Forgets the failures so far. */
+  /** Clears the recorded failures and resets the back-off. */
   reset(): void {
     this.rounds = 0
     this.isOverloaded = false
@@ -117,8 +129,8 @@ export class Failover {
   }
 
   /**
-   * Records a failed attempt and schedules the next. Returns an error if the failure is final. `endMs` is the request's
-   * deadline.
+   * Records a failed attempt and schedules the next attempt. Returns an error if the failure is final. `endMs` is the
+   * request's deadline.
    */
   failed({ server, token }: Attempt, failure: Failure, endMs = Number.POSITIVE_INFINITY): RefusedError | undefined {
     const { network, tokens } = this
@@ -177,7 +189,8 @@ export class Failover {
     const hasUnasked = pool.hasHealthy(now.ms, this.#tried)
     const refusers = [...this.#failures.values()].filter(({ status = 0 }) => accessStatuses.has(status)).length
     if (++this.#refusals >= refusalsMax[kind] || (refusers > 1 && !hasUnasked)) return false
-    // Pause before a server is asked again, so that a proxy's health check has time to take the node out.
+    // Pause before retrying a server that has already denied access, so that a proxy's health check has time to take
+    // the misconfigured node out of rotation.
     if (kind === 'servedClient' && !hasUnasked) this.retryMs = now.ms + network.backoffMs(0)
     return true
   }

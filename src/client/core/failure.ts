@@ -1,22 +1,25 @@
-// Classifies what went wrong in one attempt: whether a node or a proxy answered, whether a retry can help, and whether
-// the request may have been executed.
+// Classifies the failure of one attempt at a request: whether a node or a proxy responded, whether a retry can help,
+// and whether the request may have been executed.
 
-/** Why one attempt has failed. Another server, or the same one later, may succeed unless `isRefusal` is set. */
+/**
+ * Why one attempt at a request has failed. Unless `isRefusal` is set, a retry may succeed, at another server or later
+ * at the same server.
+ */
 export interface Failure {
   readonly reason: string
-  /** True if the request may have been executed anyway. */
+  /** True if the request may have been executed despite the failure. */
   readonly inDoubt?: boolean
-  /** True if a node itself gave the error, and not a proxy or the network. */
+  /** True if the error came from a Carillon node, and not from a proxy or the network. */
   readonly isFromNode?: boolean
   /** True if the server rejects the request as invalid or forbidden, so that repeating it cannot help. */
   readonly isRefusal?: boolean
-  /** True if nothing has arrived within the time limit. */
+  /** True if the attempt timed out because nothing arrived from the server. */
   readonly isTimeout?: boolean
   readonly code?: string
   readonly status?: number
   /** How long the server asked the client to wait before retrying (`Retry-After`), in milliseconds. */
   readonly hintMs?: number
-  /** The messages for which a node has refused a batch. */
+  /** If a node has refused a batch, the errors of the individual messages that caused the refusal. */
   readonly errors?: readonly BatchError[]
   /** The body of the response, if the node has stored all messages of the batch except for its `errors`. */
   readonly partial?: object
@@ -40,7 +43,7 @@ export interface HttpReply {
 
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
-/** Returns undefined for text that is not JSON. */
+/** Parses JSON text. Returns undefined if the text is not valid JSON. */
 export const parseJson = (text: string): unknown => {
   try {
     return JSON.parse(text)
@@ -57,7 +60,7 @@ const isNodeCode = (code: unknown): code is string => typeof code === 'string' &
 
 export const tooFast = 'too_many_requests'
 
-/** The longest `Retry-After` delay that the client obeys. Longer delays are capped at this. */
+/** The longest `Retry-After` delay that the client honors. Longer delays are reduced to this value. */
 const hintMaxMs = 3_600_000
 
 interface ErrorBody {
@@ -76,7 +79,7 @@ const readRetryHint = ({ retry_after: seconds }: ErrorBody, header?: string | nu
 /** The error codes of temporary conditions at a node. The request itself is fine, and can be retried. */
 const passingCodes = /^(not_ready|draining|overloaded|auth_unavailable|too_many_requests|timeout|internal)$/
 
-/** Describes an error that a node has sent in a frame. */
+/** Converts a node's error frame to a `Failure`. */
 export const parseErrorFrame = (frame: ErrorBody): Failure => {
   const { code, message: reason = 'the stream ended' } = frame.error ?? {}
   if (!isNodeCode(code)) return { reason: reason }
@@ -95,8 +98,9 @@ export const parseErrorFrame = (frame: ErrorBody): Failure => {
 const passingStatuses = new Set([408, 425, 429])
 
 /**
- * The statuses with which a proxy says that the request itself is invalid. The client gives up if every server returns
- * one of them. 403 and 404 are not listed, because a proxy may return them while its node is briefly unavailable.
+ * The HTTP statuses with which a proxy says that the request itself is invalid. The client gives up if every server
+ * returns such a status. 403 and 404 are not listed, because a proxy may return them while its node is briefly
+ * unavailable.
  */
 const requestRefused = new Set([400, 401, 409, 411, 413, 414, 415, 417, 422, 431])
 

@@ -1,5 +1,6 @@
-// One WebSocket, event stream or poll of the client. A `FeedConnection` knows how its transport requests subscriptions,
-// and how long it may be silent. `Feed` decides which subscriptions it carries, and what follows its end.
+// One WebSocket, SSE connection or long poll of the client. A `FeedConnection` knows how to request subscriptions on
+// its transport, and when the connection times out. `Feed` decides which subscriptions the connection carries, and what
+// to do when it ends.
 import { type FeedEntry, isMember } from './feed-entry.js'
 import type { Attempt, Exchange, ExchangeListener, Network } from './network.js'
 import type { TransportName } from './options.js'
@@ -14,7 +15,7 @@ export class FeedConnection implements Attempt {
   readonly server: string
   token: string
   readonly exchange: Exchange
-  /** The subscriptions whose frames are accepted, by their numbers. */
+  /** The subscriptions whose frames this connection accepts, by subscription number. */
   readonly entries = new Map<number, FeedEntry>()
   /** True once the WebSocket has opened and can send frames. */
   isOpen = false
@@ -24,7 +25,7 @@ export class FeedConnection implements Attempt {
   isPinged = false
   #numbers = 0
 
-  /** Opens the connection. `isReturn` is true if the previous one went to the same server, and did not fail. */
+  /** Opens the connection. `isReturn` is true if the previous connection went to the same server and did not fail. */
   constructor(
     private readonly network: Network,
     readonly transport: TransportName,
@@ -51,8 +52,8 @@ export class FeedConnection implements Attempt {
     // that the new subscriptions get a cursor and miss nothing.
     const isKnown = wanted.every(({ server }) => server === this.server)
     if (isKnown) for (const entry of wanted) entry.state = 'on'
-    // Let the poll wait for new messages only if all subscriptions have caught up. Otherwise the application would
-    // not be told that it has caught up until the next message arrives.
+    // Let the poll wait for new messages only if all subscriptions have caught up. Otherwise `onCaughtUp` would not be
+    // called until the next message arrives.
     const isCurrent = wanted.every(
       ({ subscriber, awaitsState }) => subscriber.backlog.hasReachedPresent && !awaitsState,
     )
@@ -77,7 +78,7 @@ export class FeedConnection implements Attempt {
     Object.assign(entry, { state: 'off', number: undefined })
   }
 
-  /** Sends the frames that give a WebSocket this token and exactly these subscriptions. */
+  /** Sends the frames that switch an open WebSocket to the given token and to exactly the `wanted` subscriptions. */
   updateSocket(wanted: ReadonlySet<FeedEntry>, token: string | undefined): void {
     const { network, exchange, entries } = this
     if (!this.isOpen) return
@@ -104,8 +105,8 @@ export class FeedConnection implements Attempt {
   }
 
   /**
-   * True if an event stream or poll must be reopened because the subscriptions or the token have changed. Always false
-   * while a subscription is still waiting for the node to accept it.
+   * True if an SSE connection or long poll must be reopened because the subscriptions or the token have changed. Always
+   * false while a subscription is still waiting for the node to accept it.
    */
   isOutdated(wanted: ReadonlySet<FeedEntry>, token: string): boolean {
     const requested = [...this.entries.values()].filter(({ state }) => state !== 'off')
@@ -118,11 +119,12 @@ export class FeedConnection implements Attempt {
   }
 
   /**
-   * Sets how long the connection may be silent: briefly while a request is unanswered, and longer between heartbeats.
+   * Sets the connection's inactivity timeout. The timeout is short while a subscription awaits the node's response, and
+   * longer while the client only waits for messages and heartbeats.
    */
   limitSilence(): void {
     const { options, pool, timeoutMultiplier } = this.network
-    // A missing ping is a reason to leave only if there is another node to go to.
+    // Time out on a missing ping only if the client knows another node to fail over to.
     const pingMs = this.isPinged && pool.size > 1 ? options.pingIntervalMs + answerMs : Number.POSITIVE_INFINITY
     const states = [...this.entries.values()].map(({ state }) => state)
     const idleMs = states.includes('on') ? Math.min(options.idleTimeoutMs, pingMs) : Number.POSITIVE_INFINITY
@@ -130,8 +132,8 @@ export class FeedConnection implements Attempt {
   }
 
   /**
-   * True if the node may have closed this event stream on purpose. Nodes periodically close the streams of clients that
-   * are in a presence room, to check that the client is still there and reconnects.
+   * True if the node may have closed this SSE connection on purpose. Nodes periodically close the SSE connections of
+   * clients that are in a presence room, to check that each client is still alive and reconnects.
    */
   get endsRoutinely(): boolean {
     return this.transport === 'sse' && this.isLive && [...this.entries.values()].some(isMember)

@@ -1,21 +1,24 @@
-// One subscription inside the client's state machine: what it asks a node for, what it makes of the node's frames, and
-// which statuses the application receives. A `FeedEntry` outlives the connections that carry it.
+// One subscription inside the client's state machine. A `FeedEntry` builds the subscription's requests, turns the
+// node's frames into events, and reports status changes to the application. It persists across reconnects.
 import type { Backlog } from './backlog.js'
 import type { CarillonError } from './errors.js'
 import { createEvent, type Frame, type Gap } from './event.js'
 import type { Network } from './network.js'
 import type { TransportName } from './options.js'
 
-/** The state of a subscription. */
+/** The connection status of a subscription, as passed to `onStatus`. */
 export type SubscriptionStatus =
   /** The subscription is established at `server`, and will miss no message from now on. */
   | { readonly type: 'connected'; readonly server: string; readonly transport: TransportName }
-  /** The node or the token function has failed. The client tries again after `ms` milliseconds. */
+  /** The node or the token function has failed. The client retries after `ms` milliseconds. */
   | { readonly type: 'waiting'; readonly server: string; readonly reason: string; readonly ms: number }
-  /** The subscription has ended and delivers no more messages. If there is no `error`, the application closed it. */
+  /**
+   * The subscription has ended and delivers no more messages. If there is no `error`, the application closed the
+   * subscription.
+   */
   | { readonly type: 'ended'; readonly error?: CarillonError }
 
-/** What a subscription asks a node for. */
+/** The channels, patterns and room membership that a subscription requests from a node. */
 export interface SubscriptionInterest {
   readonly channels: readonly string[]
   readonly patterns?: readonly string[] | undefined
@@ -24,15 +27,16 @@ export interface SubscriptionInterest {
   readonly presenceSession?: string | undefined
   readonly info?: unknown
   /**
-   * True if only the channel's newest message matters, as for a room's member list. Each new connection then asks for
-   * the newest message instead of resuming from a cursor, because the previous node may have died with a list that the
-   * other nodes never saw. If the channel has no message, the subscriber receives a gap event with the reason `empty`.
+   * True if only the channel's newest message matters, as for a room's member list. Each new connection then requests
+   * the newest message instead of resuming from a cursor, because the previous node may have crashed with a list that
+   * the other nodes never received. If the channel has no message, the subscriber receives a gap event with the reason
+   * `empty`.
    */
   readonly isState?: true
 }
 
 /**
- * A subscription as `Client` passes it to this state machine: what it asks for, and the backlog that receives its
+ * A subscription as `Client` passes it to the state machine: the requested channels, and the backlog that receives its
  * events.
  */
 export interface FeedSubscriber extends SubscriptionInterest {
@@ -61,8 +65,8 @@ export class FeedEntry {
   /** The subscription's number on the current connection. Only frames that carry this number are accepted. */
   number: number | undefined
   /**
-   * Whether the subscription is not requested (`off`), requested but not yet answered (`pending`), or accepted by the
-   * node (`on`).
+   * Whether the subscription is not requested (`off`), requested and awaiting the node's response (`pending`), or
+   * accepted by the node (`on`).
    */
   state: 'off' | 'pending' | 'on' = 'off'
   /** When to request the subscription again, after a node has refused it for lack of capacity. */
@@ -75,7 +79,7 @@ export class FeedEntry {
   hasRenewed = false
   /** True once any node has accepted the subscription. */
   wasServed = false
-  /** True if a node refused the subscription as `forbidden`, and the client is asking a second node. */
+  /** True if a node refused the subscription as `forbidden`, and the client is retrying at a second node. */
   hasAppealed = false
   /**
    * Calls of the application's token function are numbered. This subscription is not requested again until the call
@@ -102,8 +106,8 @@ export class FeedEntry {
   }
 
   /**
-   * Returns the request for this subscription under a new number. `isNextPoll` is true if the same server served its
-   * last poll.
+   * Builds the request for this subscription, with a new subscription number. `isNextPoll` is true if the request goes
+   * to the server that served the subscription's previous poll.
    */
   request(subscription: number, isNextPoll: boolean): object {
     const { channels, patterns, member, presenceSession, info, isState, backlog } = this.subscriber
@@ -128,7 +132,7 @@ export class FeedEntry {
     }
   }
 
-  /** Adds a frame's event to the backlog, or only its cursor if it has no event. */
+  /** Adds a frame's event to the backlog. If the frame has no event, only advances the backlog's end cursor. */
   take(frame: Frame, text: string, cursor: string, transport: TransportName): void {
     const { backlog, withText } = this.subscriber
     const isPresent = showsPresent(frame, transport, backlog.end)

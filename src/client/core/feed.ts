@@ -1,6 +1,6 @@
-// The receiving side of the client's state machine. `Feed` keeps one connection that carries the subscriptions that
-// want events, passes its frames to them, and decides what follows when a node refuses something or the connection
-// ends. `ClientMachine` calls it on each step.
+// The receiving side of the client's state machine. `Feed` maintains one connection for all active subscriptions,
+// passes each frame to its subscription, and decides what to do when a node refuses a request or the connection ends.
+// `ClientMachine` calls `Feed` on each step.
 import { type CarillonError, RefusedError } from './errors.js'
 import { extractElements, type Frame, parseFrame } from './event.js'
 import { Failover } from './failover.js'
@@ -23,27 +23,30 @@ export const feedLimits = {
    * connection fails later.
    */
   steadyMs: 1000,
-  /** The largest factor by which time limits are extended on a slow line. See `Network.timeoutMultiplier`. */
+  /** The largest factor by which timeouts are extended on a slow link. See `Network.timeoutMultiplier`. */
   timeoutMultiplierMax: 16,
 }
 
 /**
  * Serves all subscriptions over one connection. Each subscription is always requested from the cursor of the last event
  * that it received, so the connection can be replaced at any moment without losing or repeating a message.
- * 1. A subscription whose backlog of unprocessed events is full is paused, while the others continue.
- * 2. On a WebSocket, subscriptions and the token are changed by sending frames. An event stream or a poll must be
- *    reopened instead.
- * 3. If a transport fails to open without any answer from a node, the next transport is tried at the same server.
- *    After a timeout, that attempt backs off like a retry.
+ * 1. A subscription whose backlog of unprocessed events is full is paused, while the other subscriptions continue.
+ * 2. On a WebSocket, subscriptions and the token are changed by sending frames. An SSE connection or a long poll must
+ *    be reopened instead.
+ * 3. If a transport fails to open without any response from a node, the next transport is tried at the same server. If
+ *    the failure was a timeout, the client first backs off, as before a retry.
  */
 export class Feed {
   readonly #entries = new Map<FeedSubscriber, FeedEntry>()
   readonly #failover: Failover
   readonly #transport: TransportChoice
   #connection: FeedConnection | undefined
-  /** The server to reconnect to: that of the previous connection. Undefined if that connection failed. */
+  /** The server of the previous connection, to which the client reconnects. Undefined if that connection failed. */
   #server: string | undefined
-  /** When the connections since the last failure will have worked for `steadyMs`. */
+  /**
+   * The time at which the back-off may be reset: `steadyMs` after the first successful connection since the last
+   * failure.
+   */
   #steadyFromMs = Number.POSITIVE_INFINITY
   /** When bytes last arrived on the connection, for any subscription. */
   #heardMs = Number.NEGATIVE_INFINITY
@@ -55,12 +58,15 @@ export class Feed {
   #token: string | undefined
   #settledCall = 0
   /**
-   * The maximum number of new (never accepted) subscriptions to request at once. When a node refuses a whole request,
+   * The maximum number of new (never accepted) subscriptions to request together. When a node refuses a whole request,
    * this limit is halved repeatedly to find the subscription that is at fault.
    */
   #unprovenMax = Number.POSITIVE_INFINITY
   #hasReported = false
-  /** True if the last working stream received no ping. A node omits pings if the client has no other server to use. */
+  /**
+   * True if the client seems to be behind a proxy, because its last working streaming connection received no ping. A
+   * node omits pings if the client has no other server to fail over to.
+   */
   #isBehindProxy = false
   #page: PageState = 'active'
 
@@ -81,8 +87,9 @@ export class Feed {
   }
 
   /**
-   * True if no stream will bring the list of nodes: the client polls, or every node that it knows has failed. Behind a
-   * proxy there is no list, and asking for it would double the new connections just when all clients reconnect.
+   * True if the client must request the list of nodes, because no streaming connection will supply it: the client uses
+   * long polling, or all known nodes have failed. Always false behind a proxy, where nodes reveal no list, and the
+   * requests would double the number of new connections just when all clients reconnect.
    */
   get lacksList(): boolean {
     if (this.#isBehindProxy) return false
@@ -101,7 +108,10 @@ export class Feed {
     this.review()
   }
 
-  /** Makes the next step recompute which subscriptions to request. Call it when a full backlog has capacity again. */
+  /**
+   * Makes the next step recompute which subscriptions to request. Called, for example, when a full backlog has free
+   * space again.
+   */
   review(): void {
     this.#reviewMs = 0
   }
@@ -113,7 +123,8 @@ export class Feed {
    */
   setPage(state: PageState): void {
     const holdsMember = this.#connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
-    // WebKit fails every request while a navigation is pending, which says nothing about nodes or transports.
+    // When the user returns to the page, discard the back-off and any transport fallback. WebKit fails every request
+    // while a navigation is pending, so those failures say nothing about nodes or transports.
     if (this.#page === 'left') {
       this.network.pageReturns++
       this.#transport.restore()
@@ -129,8 +140,8 @@ export class Feed {
    */
   leave(server: string, failure?: Failure): void {
     if (this.#connection?.server !== server) return
-    // Stay connected if another request timed out while messages are still arriving here: on a slow link, that request
-    // was merely queued behind the messages.
+    // Stay connected if another request timed out while messages are still arriving on this connection: on a slow link,
+    // that request was merely queued behind the messages.
     if (failure?.isTimeout && this.#heardMs > this.network.now.ms - feedLimits.steadyMs) return
     if (failure) this.#failOver(this.#connection, failure)
     else this.#move(server)
@@ -157,7 +168,8 @@ export class Feed {
     }
     if (this.#transport.upgrade()) {
       this.#disconnect(this.#server)
-      // Each subscription gets a new `connected` status, which names the resulting transport.
+      // Make each subscription report a new `connected` status, so that the application learns which transport is used
+      // after the upgrade attempt.
       for (const entry of this.#entries.values()) entry.server = undefined
     }
     const token = this.tokens.get()
@@ -184,7 +196,10 @@ export class Feed {
     if (this.isEmpty) this.#disconnect(undefined)
   }
 
-  /** Returns the subscriptions that want events, and ends those that have not connected in time. */
+  /**
+   * Returns the subscriptions that are ready to receive events, and ends the subscriptions whose connect timeout has
+   * expired.
+   */
   #wanted(): ReadonlySet<FeedEntry> {
     const nowMs = this.network.now.ms
     const wanted = new Set<FeedEntry>()
@@ -233,9 +248,10 @@ export class Feed {
     }
     this.#receive(connection, extractElements(reply.text, 'frames'))
     if (this.#connection !== connection) return
-    // Reorder the subscriptions for the next poll. Those that this response served move to the back, so that those that
-    // did not fit into it come first next time. Those that were not part of this poll go last: if a poll has too many
-    // subscriptions, the node refuses the last ones, and a new subscription must not displace an established one.
+    // Reorder the subscriptions for the next poll. Served subscriptions move to the back, so that the subscriptions
+    // that did not fit into this response come first next time. Subscriptions that were not part of this poll go last:
+    // if a poll has too many subscriptions, the node refuses the last ones, and a new subscription must not displace an
+    // established subscription.
     const served = (frames as readonly Frame[]).map(({ subscription = -1 }) => connection.entries.get(subscription))
     for (const entry of [...served, ...[...this.#entries.values()].filter(({ state }) => state === 'off')])
       if (entry && this.#entries.delete(entry.subscriber)) this.#entries.set(entry.subscriber, entry)
@@ -281,8 +297,8 @@ export class Feed {
     const cursor = frame.message?.message_id ?? frame.cursor
     if (cursor === undefined) return false
     if (backlog.isOverfull) {
-      // Drop this frame and all later frames of the subscription, because accepting a later one would skip this
-      // message. The subscription is requested again when its backlog has capacity.
+      // Drop this frame and all later frames of the subscription, because accepting a later frame would skip this
+      // message. The subscription is requested again when its backlog has free space.
       if (transport === 'ws') network.send(exchange, { type: 'unsubscribe', subscription: entry.number })
       connection.drop(entry)
       return false
@@ -304,14 +320,17 @@ export class Feed {
     connection.isLive = true
     this.#failover.worked(connection.server)
     // Restore the back-off count that `worked` has just cleared. The count is kept until the connection has lasted a
-    // while; otherwise a node that accepts connections and then fails at once would be retried without a pause.
+    // while; otherwise a node that accepts connections and then fails immediately would be retried without a pause.
     this.#failover.rounds = rounds
     this.#steadyFromMs = Math.min(this.#steadyFromMs, this.network.now.ms + feedLimits.steadyMs)
     this.#hasReported = false
     this.#transport.worked()
   }
 
-  /** Handles a node's refusal of one subscription: retries it later, retries it with newer credentials, or ends it. */
+  /**
+   * Handles a node's refusal of one subscription. The subscription is retried later, with newer credentials or at
+   * another node, or else ends with an error.
+   */
   #refused(connection: FeedConnection, entry: FeedEntry, failure: Failure): void {
     const { network, tokens } = this
     const { reason, code = '', hintMs = 0 } = failure
@@ -329,8 +348,8 @@ export class Feed {
       entry.awaitedCall = tokens.askForNewer(entry.callsBefore)
       if (hasOldCookies) this.#disconnect(server)
     } else if (code === 'forbidden' && !entry.hasAppealed && (entry.wasServed || !servesOthers)) {
-      // Ask a second node, where an API key may have other rights. The whole connection must move for that, so a new
-      // subscription may not disturb those that this node serves.
+      // Retry at a second node, where the API key may have different permissions. That moves the whole connection, so a
+      // new subscription gets this retry only if the current node serves no other subscription of this client.
       for (const each of [entry, ...connection.entries.values()]) each.hasAppealed = true
       network.pool.denied(server, network.now.ms)
       this.#disconnect(undefined)
@@ -350,7 +369,7 @@ export class Feed {
     if (failure.code === 'moved') this.#move(connection.server)
     else if (isAboutToken) {
       // Discard the token if it was rejected, and reconnect without reporting an error. The new request may carry a
-      // newer token or cookie, and its answer shows whether the client may continue.
+      // newer token or cookie, and its response shows whether the client may continue.
       if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
       this.#disconnect(connection.server)
     } else if (!failure.isRefusal && connection.endsRoutinely && this.network.now.ms >= this.#steadyFromMs) {
@@ -363,7 +382,8 @@ export class Feed {
   #failed(connection: FeedConnection, failure: Failure): void {
     if (!connection.isLive && this.#transport.fallBack(failure)) {
       this.#disconnect(connection.server)
-      // The cause of a timeout may be an overloaded node, and not a proxy that blocks the transport.
+      // Back off before trying the next transport after a timeout, because the cause may be an overloaded node rather
+      // than a proxy that blocks the transport.
       if (failure.isTimeout)
         this.#failover.retryMs = this.network.reserveRetry() + this.network.backoffMs(this.#failover.rounds++)
     } else this.#failOver(connection, failure)
@@ -386,7 +406,8 @@ export class Feed {
       if (!failover.retriesWithNewerToken(refusal, [...this.#entries.values()])) this.#endRefused(carried, refusal)
       return
     }
-    // Tell the subscriptions nothing while a refusal is being checked with another node or a newer token.
+    // Report no status to the subscriptions while a refused request is being retried at another node or with a newer
+    // token.
     if (!refusal && failure.isRefusal && failure.isFromNode) return
     if (refusal) {
       // Report the refused token only once, and keep retrying: the token may be signed with a new key that the nodes do

@@ -17,7 +17,8 @@ import { Tokens } from './tokens.js'
 type UserInput =
   | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: FeedSubscriber }
   /**
-   * Tells the state machine that a subscription's full backlog has capacity again, so that the subscription can resume.
+   * Tells the state machine that a subscription's full backlog has free space again, so that the subscription can
+   * resume.
    */
   | { readonly type: 'resume' }
   | { readonly type: 'page'; readonly state: PageState }
@@ -45,8 +46,8 @@ export class ClientMachine {
   readonly #feed: Feed
   readonly #outbox: Outbox
   /**
-   * A separate publish queue for presence requests (state updates and leaves). Nodes do not accept them in a batch with
-   * ordinary messages, and they must not wait behind such messages.
+   * A separate publish queue for presence requests (state updates and leaves). Nodes do not accept presence requests in
+   * a batch with ordinary messages, and presence requests must not wait behind ordinary messages.
    */
   readonly #presenceOutbox: Outbox
   readonly #discovery: Discovery

@@ -15,7 +15,7 @@ export type ClientEffect =
       readonly method: string
       readonly headers: { readonly [name: string]: string }
       readonly body: string | undefined
-      /** If true, a successful response is an event stream, and arrives as `frames`. */
+      /** If true, a successful response is an SSE stream, whose events are reported as `frames` inputs. */
       readonly isStream: boolean
     }
   | { readonly type: 'connect'; readonly io: number; readonly url: string; readonly token: string }
@@ -38,9 +38,11 @@ export type ClientEffect =
 export type NetworkInput = { readonly io: number } & (
   | { readonly type: 'response'; readonly reply: HttpReply }
   | { readonly type: 'opened' }
-  /** A further part of a successful response has arrived. */
+  /** Another chunk of a successful response's body has arrived. */
   | { readonly type: 'progress' }
-  /** JSON frames have arrived on a socket or event stream. An empty list only shows that the connection is alive. */
+  /**
+   * JSON frames have arrived on a WebSocket or SSE connection. An empty list only shows that the connection is alive.
+   */
   | { readonly type: 'frames'; readonly texts: readonly string[] }
   | { readonly type: 'failed'; readonly failure: Failure }
 )
@@ -48,7 +50,10 @@ export type NetworkInput = { readonly io: number } & (
 export interface ClientTime {
   /** Monotonic time in milliseconds. */
   readonly ms: number
-  /** Wall-clock time in milliseconds. It is used only to compute when a token expires. */
+  /**
+   * Wall-clock time in milliseconds. It is used to compute when a token expires, and to detect that the process may
+   * have been restored from a snapshot.
+   */
   readonly wall: number
 }
 
@@ -58,7 +63,7 @@ interface FetchRequest {
   readonly body?: string
 }
 
-/** The server and the token of one attempt. An empty string means that no token is sent. */
+/** The server and the token for one attempt at a request. If `token` is empty, no token is sent. */
 export interface Attempt {
   readonly server: string
   readonly token: string
@@ -73,15 +78,15 @@ export interface ExchangeListener {
   failed(failure: Failure): void
 }
 
-/** A request or socket that is open. */
+/** An open HTTP request or WebSocket. */
 export interface Exchange {
   readonly io: number
   readonly path: string
   readonly listener: ExchangeListener
-  /** The exchange times out if nothing arrives within `limitMs` after `sinceMs`. */
+  /** The request or socket times out if nothing arrives within `limitMs` after `sinceMs`. */
   sinceMs: number
   limitMs: number
-  /** Characters in the body of the request. */
+  /** The size of the request's body, in characters. */
   readonly size: number
 }
 
@@ -92,13 +97,15 @@ export interface Exchange {
 export const assumedUploadRate = 50
 
 /**
- * Requests grow until they take this share of `attemptTimeoutMs`. It is less than half, because two may share the link.
+ * Publish batches may grow until a request takes this fraction of `attemptTimeoutMs`. The fraction is below one half,
+ * because two pipelined requests may share the link.
  */
 const growthShare = 0.4
 
 /**
  * The retry budget of a client, as in gRPC and Finagle: a token bucket for the retries that follow overload or a
- * timeout. It holds `burst` retries, gains one in `refillMs` on average, and `perSuccess` with each success.
+ * timeout. The bucket holds up to `burst` retries. It gains one retry every `refillMs` on average, and `perSuccess`
+ * retries with each successful request.
  */
 export const retryBudget = { burst: 3, refillMs: 2000, perSuccess: 0.1 }
 
@@ -113,17 +120,23 @@ export class Network {
   wakeAt = Number.POSITIVE_INFINITY
   /** The estimated upload speed, in characters per millisecond. */
   uploadRate = assumedUploadRate
-  /** The size of a request, in characters, that recent responses have shown to be safe. See `measureUpload`. */
+  /**
+   * The request size, in characters, that can be uploaded without a timeout, judging by recent responses. See
+   * `measureUpload`.
+   */
   provenSize = 0
   /**
-   * The factor by which the client extends its time limits. The client sees nothing of a large frame until the frame
-   * is complete, so on a slow link a fixed timeout would expire on every retry. The factor doubles when a working
-   * socket times out, and halves with each heartbeat received.
+   * The factor by which the client extends its timeouts. The client sees nothing of a large frame until the frame is
+   * complete, so on a slow link a fixed timeout would expire on every retry. The factor doubles when a working
+   * WebSocket times out, and halves with each heartbeat received.
    */
   timeoutMultiplier = 1
-  /** How often the user has come back to the page. Each return ends all back-offs. */
+  /** How many times the user has navigated back to the browser page. Each return cancels all back-off delays. */
   pageReturns = 0
-  /** From when the retry budget holds a retry. The further this time is in the past, the more retries it holds. */
+  /**
+   * The state of the retry budget: the time at which its next retry becomes available. The further this time is in the
+   * past, the more retries are available.
+   */
   budgetMs = Number.NEGATIVE_INFINITY
   readonly pool: Pool
   /** The URL path of the bus in the client's tenant: `/{tenant}/bus`. */
@@ -157,11 +170,15 @@ export class Network {
     return this.random() * Math.min(maxMs, Math.max(hintMs, firstMs * 2 ** Math.min(failures, 30)))
   }
 
-  /** Takes one retry from the budget, and returns the time from which it may be made, at most `backoff.maxMs` ahead. */
+  /**
+   * Takes one retry from the retry budget, and returns the earliest time for that retry, which is at most
+   * `backoff.maxMs` from now.
+   */
   reserveRetry(): number {
     const { burst, refillMs } = retryBudget
     const waitMs = Math.min(this.options.backoff.maxMs, Math.max(this.budgetMs - this.now.ms, (1 - burst) * refillMs))
-    // The cost is random, so that clients which have used up their budgets together do not retry in waves.
+    // Randomize the refill time, so that clients that have exhausted their retry budgets together do not retry in
+    // waves.
     this.budgetMs = this.now.ms + waitMs + refillMs * (0.5 + this.random())
     return this.now.ms + Math.max(0, waitMs)
   }
@@ -176,7 +193,7 @@ export class Network {
     const method = body === undefined ? 'GET' : 'POST'
     const size = body?.length ?? 0
     // Extend the timeout for a large body. The normal timeout allows half of `attemptTimeoutMs` for the upload, so add
-    // whatever the estimated upload time exceeds that by.
+    // any estimated upload time beyond that half.
     const extraMs = Math.max(0, size / this.uploadRate - this.options.attemptTimeoutMs / 2)
     const exchange = this.#add(path, limitMs + Math.round(extraMs), listener, size)
     const headers = {
@@ -227,8 +244,8 @@ export class Network {
   }
 
   /**
-   * Updates the estimated upload speed from a request that was answered in `elapsedMs`. A small request says little
-   * about the speed, so it only moves the estimate back towards the default.
+   * Updates the estimated upload speed from a request whose response arrived after `elapsedMs`. A small request says
+   * little about the speed, so it only moves the estimate back towards the default.
    */
   measureUpload({ size }: Exchange, elapsedMs: number): void {
     this.uploadRate = Math.max(size / Math.max(1, elapsedMs), Math.min(2 * this.uploadRate, assumedUploadRate))

@@ -1,66 +1,76 @@
 // The options of `connect`, with their defaults and their validation.
 import type { CarillonError } from './errors.js'
 
-/** How messages arrive: by WebSocket, server-sent events or long polls. */
+/** The transport on which the client receives messages: WebSocket, server-sent events (SSE) or long polling. */
 export type TransportName = 'ws' | 'sse' | 'poll'
 
-/** An access token, or a function that fetches one. `isRefused` is true if a node has refused the previous token. */
+/**
+ * An access token, or a function that fetches a token. The function's argument `isRefused` is true if a node has
+ * refused the previous token.
+ */
 export type Token = string | ((isRefused: boolean) => string | PromiseLike<string>)
 
-/** Limits of the random delay after a failure. It doubles from `firstMs` up to `maxMs`. */
+/** Exponential back-off for retries. Each delay is random, and its upper bound doubles from `firstMs` up to `maxMs`. */
 export interface BackoffOptions {
   readonly firstMs: number
   readonly maxMs: number
 }
 
-/** Options of a client. Times are in milliseconds. */
+/** The options of `connect`. All durations are in milliseconds. */
 export interface ConnectOptions {
   /**
-   * URLs of nodes, or of a proxy in front of them. One reachable node is enough. In a browser, an entry may also be a
-   * path on the page's own host, such as `/push`.
+   * The URLs of nodes, or of a proxy in front of the nodes. One reachable node is enough. In a browser, an entry may
+   * also be a path on the page's own host, such as `/push`.
    */
   readonly servers: readonly string[]
-  /** The tenant whose channels are used. Default: `main`. */
+  /** The tenant in which the client publishes and subscribes. Each tenant has its own channels. Default: `main`. */
   readonly tenant?: string | undefined
   /**
-   * How messages are received. `auto` (the default) tries a WebSocket, then an event stream, then long polls. `ws` and
-   * `sse` fall back to long polls.
+   * The transport for receiving messages. `auto` tries WebSocket, then server-sent events (SSE), then long polling.
+   * `ws` and `sse` fall back to long polling. Default: `auto`.
    */
   readonly transport?: 'auto' | TransportName | undefined
   /**
-   * The token, or a function that fetches one. The function is called for the first token, shortly before a token
-   * expires, and after a refusal. If it fails or hangs, it is called again.
+   * The access token, or a function that fetches a token. The client calls the function to get the first token, shortly
+   * before a token expires, and after a node has refused a token. If the function fails or times out, the client calls
+   * it again.
    */
   readonly token?: Token | undefined
   /**
-   * Whether the client discovers the cluster's other nodes, for failover and balancing. Nodes behind a proxy reveal
-   * none. Default: true.
+   * Whether the client discovers the cluster's other nodes, for failover and load balancing. A client behind a proxy
+   * discovers no nodes. Default: true.
    */
   readonly discover?: boolean | undefined
   /**
-   * How long the client waits for a silent node before it tries another node. A large request gets additional time for
-   * its upload. The same limit applies to each call of the token function. Default: 5 s.
+   * How long the client waits for an unresponsive node before it tries another node. A large request gets additional
+   * time for its upload. The same timeout applies to each call of the token function. Default: 5 s.
    */
   readonly attemptTimeoutMs?: number | undefined
-  /** How long a publish is retried, over all nodes, before it is rejected. Default: 30 s. */
+  /** The total time for which a publish is retried, across all nodes, before it is rejected. Default: 30 s. */
   readonly publishTimeoutMs?: number | undefined
-  /** How long a poll waits for messages. Default: 25 s. */
+  /** How long a long poll waits for messages. Default: 25 s. */
   readonly pollTimeoutMs?: number | undefined
-  /** The client reconnects if a WebSocket or event stream is silent for this long. Default: 40 s. */
+  /** The client reconnects if it receives nothing on a WebSocket or SSE connection for this long. Default: 40 s. */
   readonly idleTimeoutMs?: number | undefined
   /**
-   * The interval at which a node pings the client's WebSocket or event stream. A client without such a stream refreshes
-   * its list of nodes about as often, while it polls or publishes. Default: 10 s.
+   * The interval at which a node pings the client's WebSocket or SSE connection. A client that has no such connection,
+   * but is polling or publishing, refreshes its list of nodes at about the same interval. Default: 10 s.
    */
   readonly pingIntervalMs?: number | undefined
-  /** The range of the random delay between retries. Default: from 250 ms up to 10 s. */
+  /**
+   * The exponential back-off between retries. Each delay is random, and its upper bound doubles from `firstMs` to
+   * `maxMs`. Default: from 250 ms to 10 s.
+   */
   readonly backoff?: BackoffOptions | undefined
   /**
    * Receives background errors, which cannot be thrown to any caller. A subscription's own `onError` takes precedence.
    * Default: the errors are logged to the console.
    */
   readonly onError?: ((error: CarillonError) => void) | undefined
-  /** Called once when all nodes have failed to accept a message, and the client will try again. */
+  /**
+   * Called when a publish has failed at every known node and the client keeps retrying. Called once per outage, not for
+   * each retry.
+   */
   readonly onPublishRetry?: ((reason: string) => void) | undefined
   /** The client is closed when this signal aborts. */
   readonly signal?: AbortSignal | undefined
@@ -116,7 +126,10 @@ export const checkOptions = (what: string, given: object, known: readonly string
 
 const connectOptions = ['servers', 'token', ...Object.keys(defaults), 'onError', 'onPublishRetry', 'signal']
 
-/** Fills in the defaults. An option that is `undefined` counts as missing. Throws TypeError for invalid ones. */
+/**
+ * Returns the options with the defaults filled in. An option that is `undefined` counts as missing. Throws TypeError
+ * for invalid options.
+ */
 export const withDefaults = (given: ConnectOptions): ClientOptions => {
   if (!Array.isArray(given?.servers))
     throw new TypeError("servers must be a list of URLs: connect({ servers: ['http://127.0.0.1:7400'] })")

@@ -1,6 +1,6 @@
-// The publishing side of the client's core. It batches messages, keeps their order, and retries them at other nodes
-// until they are confirmed or time out. Retries never duplicate a message, because the client numbers its messages like
-// Kafka's idempotent producer (KIP-98). `ClientMachine` calls it on each step.
+// The publishing side of the client's state machine. `Outbox` batches messages, keeps their order, and retries them at
+// other nodes until they are confirmed or time out. Retries never duplicate a message, because the client numbers its
+// messages like Kafka's idempotent producer (KIP-98). `ClientMachine` calls `Outbox` on each step.
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { Failover } from './failover.js'
 import { type BatchError, type Failure, type HttpReply, messageOf, parseErrorReply, parseJson } from './failure.js'
@@ -9,19 +9,23 @@ import type { Tokens } from './tokens.js'
 
 export interface PublishOptions {
   /**
-   * Idempotency key of 1 to 256 bytes. Within the retention time, a message is delivered once per key. The client's own
-   * retries need no key. Give one if your program may publish the same message again, for instance after a restart.
+   * An idempotency key of 1 to 256 bytes. Within the retention time, messages with the same key are delivered only
+   * once. The client's automatic retries need no key. Set a key if your application may publish the same message again,
+   * for example after a restart.
    */
   readonly key?: string | undefined
   /** A `traceparent` header (W3C Trace Context) that is passed on to subscribers. It is ignored if malformed. */
   readonly traceparent?: string | undefined
   /**
-   * When the publish is confirmed. `all` (default): once every active node of the cluster holds the message. `local`:
-   * once the receiving node holds it, so the message is lost if that node dies before replicating it.
+   * When the publish is acknowledged:
+   * - `all` (default): once every active node of the cluster has stored the message.
+   * - `local`: once the receiving node has stored the message. The message is lost if that node crashes before
+   *   replicating it.
    */
   readonly ack?: 'all' | 'local' | undefined
   /**
-   * The minimum number of nodes that must store the message. While the cluster has fewer, the message is not accepted.
+   * The minimum number of nodes that must store the message. While the cluster has fewer nodes, it does not accept the
+   * message.
    */
   readonly minReplicas?: number | undefined
   /**
@@ -29,19 +33,21 @@ export interface PublishOptions {
    * no gap is reported.
    */
   readonly ttlMs?: number | undefined
-  /** How long the publish is retried, in milliseconds from the call. Default: the client's `publishTimeoutMs`. */
+  /**
+   * How long the publish is retried before it is rejected, in milliseconds. Default: the client's `publishTimeoutMs`.
+   */
   readonly timeoutMs?: number | undefined
   /**
-   * Aborts the publish. It is then rejected with the signal's reason, or with `UnknownOutcomeError` if the message may
-   * have been stored.
+   * Aborts the publish. The promise then rejects with the signal's reason, or with `UnknownOutcomeError` if the message
+   * may have been stored.
    */
   readonly signal?: AbortSignal | undefined
 }
 
 export interface Published {
-  /** The id with which subscribers receive the message. It is also a cursor. */
+  /** The message's id, as subscribers receive it. The id is also a cursor for the position after this message. */
   readonly id: string
-  /** Number of nodes that hold the message. */
+  /** The number of nodes that have stored the message. */
   readonly replicas: number
   /**
    * True if the idempotency key was used before, so nothing new was stored. `id` is then the id of the original
@@ -50,7 +56,10 @@ export interface Published {
   readonly duplicate?: true
 }
 
-/** The result of any publish. A member's state or leave has a `version`, and its `id` is empty. */
+/**
+ * The result of publishing a message or a presence request. For a presence request (a state update or a leave),
+ * `version` is set and `id` is empty.
+ */
 export type Receipt = Published & { readonly version?: number | undefined }
 
 export interface PublishCall {
@@ -89,7 +98,8 @@ interface QueuedMessage {
    */
   readonly text: string
   /**
-   * The JSON properties that apply to a whole request, such as `ack`. Messages share a request only if these are equal.
+   * The serialized options that apply to a whole request, such as `ack`. Only messages with identical options can share
+   * a request.
    */
   readonly terms: string
   readonly endMs: number
@@ -97,7 +107,10 @@ interface QueuedMessage {
   inDoubt: boolean
   /** True if a node refused the message as `forbidden`, and the client is trying once more with a newer token. */
   hasRenewed: boolean
-  /** True if the message's first sequence number was taken, and the client is trying once more as a new producer. */
+  /**
+   * True if a copy of this process had already used the message's sequence number, and the client is retrying once
+   * under a new producer id.
+   */
   isRenumbered?: true
 }
 
@@ -110,30 +123,35 @@ export const outboxLimits = {
   /** The maximum size of one request, in characters. A larger message is sent in a request of its own. */
   batchSize: 2 ** 20,
   /**
-   * A request may hold what the client can upload in this many milliseconds, at its estimated upload speed, or
-   * `Network.provenSize` if that is more.
+   * Limits the size of a request to what the client can upload in this many milliseconds at its estimated upload speed.
+   * If `Network.provenSize` is larger, that size is the limit instead.
    */
   batchMs: 1000,
   /** The maximum number of messages that may wait to be sent. Further publishes are refused. */
   queueCount: 100_000,
-  /** The same limit for the total size of those messages, in characters. */
+  /** The maximum total size of the messages that may wait to be sent, in characters. */
   queueSize: 2 ** 27,
-  /** The search for expired messages visits at most this many per millisecond, on average. See `#expire`. */
+  /**
+   * The scan for timed-out publishes visits at most this many queued messages per millisecond, on average. See
+   * `#expire`.
+   */
   scanRate: 1000,
-  /** A client that has published nothing for this many milliseconds continues as a new producer. See `add`. */
+  /** A client that has published nothing for this many milliseconds switches to a new producer id. See `add`. */
   pauseMs: 1000,
 }
 
 interface PublishResponse {
   readonly message_ids?: readonly string[]
-  /** Replaces `message_ids` in the response to states and leaves. */
+  /**
+   * The version numbers that a node returns instead of `message_ids` for presence requests (state updates and leaves).
+   */
   readonly versions?: readonly number[]
   readonly replicas: number
-  /** Indexes of the duplicates in the batch. */
+  /** The indexes of the batch's messages that the node recognized as duplicates. */
   readonly duplicates?: readonly number[]
 }
 
-/** A request that has no response yet. */
+/** A publish request that is in flight. */
 interface PublishRequest {
   readonly attempt: Attempt
   readonly batch: readonly QueuedMessage[]
@@ -162,8 +180,8 @@ export class Outbox {
   /** This client's producer id, and its next sequence number. The id is empty until the first message is sent. */
   #producer = { id: '', next: 0 }
   /**
-   * Whether a second request may be sent before the first is answered. It is false after a failure, until a full-size
-   * batch has succeeded.
+   * Whether a second request may be pipelined behind a request in flight. After a failure, pipelining is off until a
+   * request succeeds and the batch size limit is back at its maximum.
    */
   #mayOverlap = true
   /** The messages of the latest batch that a server has refused. The set is cleared when no message is waiting. */
@@ -174,10 +192,13 @@ export class Outbox {
    * refused.
    */
   #batchCount = outboxLimits.batchCount
-  /** When to look for expired messages again, so that most steps need not scan them. */
+  /** When to scan the queue for timed-out publishes again. Steps before that time skip the scan. */
   #firstEndMs = Number.POSITIVE_INFINITY
   #hasReported = false
-  /** The wall-clock time of the latest publish. The monotonic clock may stand still while a process is a snapshot. */
+  /**
+   * The wall-clock time of the latest publish. The monotonic clock is unsuitable, because it may not advance between a
+   * snapshot of the process and its restore.
+   */
   #addedWallMs = 0
 
   constructor(
@@ -203,11 +224,11 @@ export class Outbox {
       )
       return
     }
-    // After a pause, this process may be one of many copies of a snapshot (Lambda SnapStart, CRIU). If the copies
-    // shared a producer id, the cluster would drop the messages of one copy as duplicates of another's. The client
-    // could not detect that, because a request that a proxy has repeated is also reported as a duplicate. Web pages
-    // keep their id: they are never copied, and are so numerous that new ids would fill the nodes' memory for
-    // producers.
+    // Switch to a new producer id after a pause, because this process may now be one of many copies restored from a
+    // snapshot (Lambda SnapStart, CRIU). If the copies shared a producer id, the cluster would drop one copy's messages
+    // as duplicates of another copy's. The client could not detect that, because a request that a proxy has retried is
+    // also reported as a duplicate. Browser clients keep their id: they are never copied, and are so numerous that new
+    // ids would fill the nodes' memory for producers.
     const hasPaused = Math.abs(network.now.wall - this.#addedWallMs) > outboxLimits.pauseMs
     if (hasPaused && !network.options.isInPage) this.#retireProducer()
     this.#addedWallMs = network.now.wall
@@ -225,7 +246,7 @@ export class Outbox {
     this.#firstEndMs = Math.min(this.#firstEndMs, endMs)
   }
 
-  /** Takes a message out of the queue. Returns false if it has been resolved or rejected before. */
+  /** Removes a message from the queue. Returns false if the message has already been resolved or rejected. */
   #remove({ publish, text }: QueuedMessage): boolean {
     if (!this.#items.delete(publish)) return false
     this.#size -= text.length + publish.json.length
@@ -233,8 +254,8 @@ export class Outbox {
   }
 
   /**
-   * Rejects one publish, or all of them, with this error. A message that may have been stored gets UnknownOutcomeError
-   * instead.
+   * Rejects the given publish, or all pending publishes, with `error`. A message that may have been stored is rejected
+   * with UnknownOutcomeError instead.
    */
   cancel(error: unknown, publish?: PublishCall): void {
     for (const item of publish ? [this.#items.get(publish)] : this.#items.values()) if (item) this.#reject(item, error)
@@ -261,7 +282,7 @@ export class Outbox {
     if (this.#isFull(batch, first) && batch[0]?.key === undefined) this.#send(first.attempt, batch, first)
   }
 
-  /** True if no further message could join this batch, so that it gains nothing by waiting. */
+  /** True if no further message could be added to this batch, so that there is no reason to delay sending it. */
   #isFull(batch: readonly QueuedMessage[], previous: PublishRequest): boolean {
     return (
       batch.length >= this.#batchCount || (batch.length > 0 && previous.open.size + batch.length < this.#items.size)
@@ -280,7 +301,8 @@ export class Outbox {
       parts.push(start, item.text, item.publish.json, '}')
     }
     const [sequence, ackedBelow] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
-    // The id includes both clocks, because copies of a snapshot may also share the state of their random generator.
+    // Include both clocks in the producer id, because processes restored from the same snapshot may also share the
+    // state of their random generator.
     const { wall, ms } = network.now
     if (sequence !== undefined) producer.id ||= `${this.createId()}-${Math.floor(wall)}-${Math.floor((ms % 1) * 1e6)}`
     const numbering =
@@ -296,7 +318,7 @@ export class Outbox {
     const answered = (reply: HttpReply): void => {
       const response = parseJson(reply.text) as PublishResponse | undefined
       network.measureUpload(exchange, network.now.ms - sentMs)
-      // Check the response's shape, because a proxy may answer 200 with a page of its own.
+      // Check the response's shape, because a proxy may respond with status 200 and a page of its own.
       const last = (response?.versions ?? response?.message_ids)?.[batch.length - 1]
       if (response && typeof last === (response.versions ? 'number' : 'string')) this.#resolve(request, response)
       else failed(parseErrorReply(path, reply))
@@ -312,7 +334,8 @@ export class Outbox {
       if (item.endMs <= this.network.now.ms) this.#reject(item)
       else this.#firstEndMs = Math.min(this.#firstEndMs, item.endMs)
     }
-    // In a long queue some message expires at every step, so scan it less often. A full queue waits 100 ms.
+    // In a long queue, some publish times out at almost every step, so scan a long queue less often. A full queue is
+    // scanned every 100 ms.
     const pauseMs = Math.floor(this.#items.size / outboxLimits.scanRate)
     this.#firstEndMs = Math.max(this.#firstEndMs, this.network.now.ms + pauseMs)
   }
@@ -320,9 +343,10 @@ export class Outbox {
   /**
    * Returns the next batch of messages to send, after the first `skip` messages, which are already in flight.
    *
-   * Under overload the oldest messages are always about to expire, so sending them would confirm nothing, and leave
-   * every outcome unknown. So a client that is behind rejects the messages that have neither the time for a whole
-   * attempt nor half of their own time left. A message that may be stored already has nothing to lose, and is sent.
+   * Under overload, the oldest messages are always about to time out, so sending them would only produce unknown
+   * outcomes. A client that is falling behind therefore rejects a message early if the message's remaining time is less
+   * than both `attemptTimeoutMs` and half of its total timeout. A message that may already be stored is sent anyway,
+   * because its outcome is already unknown.
    */
   #nextBatch(skip: number): readonly QueuedMessage[] {
     const batch: QueuedMessage[] = []
@@ -339,7 +363,8 @@ export class Outbox {
         (item.publish.options.timeoutMs ?? options.publishTimeoutMs) / 2,
       )
       if (isBehind && !item.inDoubt && item.endMs - now.ms < neededMs) {
-        // Rejecting a numbered message changes the producer, which must not happen behind a request in flight.
+        // Rejecting a message that has a sequence number changes the producer id, which must not happen while an
+        // earlier request is in flight.
         if (skip > 0 && item.number !== undefined) return []
         this.#reject(item)
         continue
@@ -347,7 +372,8 @@ export class Outbox {
       const [first] = batch
       size += item.text.length + item.publish.json.length + itemOverhead
       if (first && (batch.length >= this.#batchCount || item.terms !== first.terms || size > sizeMax)) break
-      // A refused batch takes no new messages. Each of them might get it refused again, so that it would never pass.
+      // Add no new messages to a batch that was refused. Each new message could get the batch refused again, so the
+      // batch might never succeed.
       if (first && this.#refusedBatch.has(first) && !this.#refusedBatch.has(item)) break
       // End the batch at a jump in sequence numbers, which must be consecutive in a request. Jumps occur when a later
       // request was confirmed before an earlier one.
@@ -364,7 +390,7 @@ export class Outbox {
   #end(request: PublishRequest, inDoubt: boolean): void {
     this.#mayOverlap = false
     this.#requests = this.#requests.filter((each) => each !== request)
-    // The request may have been too large to be answered in time.
+    // Reset the proven request size, because the request may have timed out for being too large.
     if (inDoubt) this.network.provenSize = 0
     this.network.abort(request.exchange)
     if (inDoubt) for (const item of request.batch) item.inDoubt = true
@@ -374,8 +400,8 @@ export class Outbox {
     const { attempt, batch } = request
     const failover = this.#failover
     this.#end(request, failure.inDoubt === true)
-    // Ignore the failure unless this request carries the oldest pending message. A later request may have failed only
-    // because an earlier one did, and its messages are sent again afterwards.
+    // Ignore the failure unless this request carries the oldest pending message. A pipelined request may have failed
+    // only because the request before it failed, and its messages are sent again afterwards.
     const [oldest] = this.#items.values()
     if (!oldest || !request.open.has(oldest)) return
     if (failure.isRefusal) this.#refusedBatch = request.open
@@ -390,11 +416,12 @@ export class Outbox {
   }
 
   /**
-   * Handles a refused batch by removing the messages that the node has listed as errors. If the node has listed none,
-   * halves the batch size until the bad message is sent alone.
+   * Handles a refused batch by rejecting the messages that the node has listed as errors. If the node has listed no
+   * messages, halves the batch size until the invalid message is sent alone.
    */
   #refused(batch: readonly QueuedMessage[], refusal: RefusedError, { errors = [] }: Failure): void {
-    // A missing permission is final only if it was the reason for the refusal, and so was checked with a newer token.
+    // Reject a message as `forbidden` only if the whole batch was refused with that code, because only then has the
+    // client already retried with a newer token.
     const named = errors.filter(({ index, code }) => batch[index] && (code !== 'forbidden' || code === refusal.code))
     this.#refuseNamed(batch, named, refusal.server)
     if (named.length > 0) return
@@ -409,7 +436,8 @@ export class Outbox {
 
   #refuseOne(item: QueuedMessage, refusal: RefusedError): void {
     this.#failover.reset()
-    // A conflict without a key of the application proves that a copy of this process has used the sequence number.
+    // If the application gave no idempotency key, `key_conflict` proves that a copy of this process has used the same
+    // producer id and sequence number.
     const isTaken = refusal.code === 'key_conflict' && item.publish.options.key === undefined
     if (isTaken && !item.inDoubt && !item.isRenumbered) {
       if (item.number !== undefined) this.#retireProducer()
@@ -417,7 +445,10 @@ export class Outbox {
     } else this.#reject(item, refusal)
   }
 
-  /** Resolves the messages of a request, except for `errors`, which the node has not stored. */
+  /**
+   * Resolves the publishes of a request. The messages listed in `errors` are treated as refused, because the node has
+   * not stored them.
+   */
   #resolve(request: PublishRequest, response: PublishResponse, errors: readonly BatchError[] = []): void {
     const { attempt, batch } = request
     const { message_ids: ids, versions, replicas, duplicates } = response
@@ -425,13 +456,14 @@ export class Outbox {
     this.#requests = this.#requests.filter((each) => each !== request)
     this.#failover.worked(attempt.server)
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
-    // More bad messages may follow a refusal, and a request behind a refused one waits at the node for a second in
-    // vain.
+    // Do not pipeline requests after a refusal. More invalid messages may follow, and a request that is pipelined
+    // behind a refused request waits at the node for a second in vain.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
     const open = batch.map((item, i) => !errors.some(({ index }) => index === i) && this.#remove(item))
-    // In V8, each table that a Map has outgrown points to its successor. Once one of them is in the old generation, all
-    // later messages survive until a full collection, which costs a quarter of a busy publisher's time. A new Map ends
-    // that chain. A long queue is not copied, so that the work for each message stays constant.
+    // Replace the Map with a copy, to reduce garbage collection. In V8, each hash table that a Map has outgrown points
+    // to its successor. Once such a table is in the old generation, all later messages survive until a full collection,
+    // which costs a quarter of a busy publisher's time. A new Map breaks that chain. A long queue is not copied, so
+    // that the work per message stays constant.
     if (this.#items.size <= 4 * batch.length) this.#items = new Map(this.#items)
     this.#refuseNamed(batch, errors, attempt.server)
     this.network.notify(() =>
@@ -447,8 +479,8 @@ export class Outbox {
   }
 
   /**
-   * Rejects a message with `reason`, or with a timeout if there is none. A message that may have been stored gets
-   * UnknownOutcomeError instead.
+   * Rejects a publish with `reason`, or with a timeout error if no reason is given. A message that may have been stored
+   * is rejected with UnknownOutcomeError instead.
    */
   #reject(item: QueuedMessage, reason?: unknown): void {
     if (item.number !== undefined) this.#retireProducer()
@@ -463,15 +495,17 @@ export class Outbox {
   }
 
   /**
-   * Switches to a new producer id, because a copy of this process may share the old one, or after giving up on a
-   * message that was sent with a sequence number and may have been stored. The application may retry that message much
-   * later, so the cluster must remember its number for deduplication. Further requests under the old id would let the
-   * cluster forget that number. The other pending messages get idempotency keys that encode their old producer id and
-   * number.
+   * Switches to a new producer id. Pending messages that have a sequence number get idempotency keys that encode their
+   * old producer id and that number. The switch is needed in two cases:
+   * 1. A copy of this process may share the old id.
+   * 2. The client has given up on a numbered message that may have been stored. The application may retry that message
+   *    much later, so the cluster must remember its sequence number for deduplication. Further requests under the old
+   *    id would let the cluster forget that number.
    */
   #retireProducer(): void {
     for (const item of this.#items.values()) {
-      // Messages are sent in order, so none has a number behind the first that was never sent.
+      // Stop at the first message that was never sent. Messages are sent in order, so no later message has a sequence
+      // number.
       if ((item.number ?? item.key ?? item.isRenumbered) === undefined) break
       if (item.number !== undefined) item.key = `carillon:${this.#producer.id}:${item.number}`
       item.number = undefined

@@ -8,8 +8,8 @@ export interface ReportedMember {
   readonly ready?: boolean
   readonly subscribers?: number
   /**
-   * The node's capacity for clients. A node's load is its subscribers divided by this weight. A node with weight 0
-   * wants no more clients, because it is full or its access settings differ.
+   * The node's relative capacity for clients. A node's load is its number of subscribers divided by this weight. A node
+   * with weight 0 is out of rotation, because it is full or has an auth configuration mismatch.
    */
   readonly weight?: number
   /**
@@ -19,7 +19,10 @@ export interface ReportedMember {
   readonly observes?: boolean
 }
 
-/** The response of `/cluster`, or a `nodes` frame. It may also be anything that a proxy has answered. */
+/**
+ * The response of `/cluster`, or a `nodes` frame. The fields are untyped, because the response may come from a proxy
+ * instead of a node.
+ */
 interface NodeList {
   readonly ready?: unknown
   readonly cluster?: unknown
@@ -34,7 +37,7 @@ const isAvailable = ({ ready, state = '' }: ReportedMember): boolean =>
   ready !== false && !/^(down|left|suspect)$/.test(state)
 
 export const poolSettings = {
-  /** How long a failed node is avoided if others are available. */
+  /** How long the client avoids a failed node while other nodes are available. The time doubles with each failure. */
   avoid: { firstMs: 1000, maxMs: 30_000 },
   nodesMax: 256,
 }
@@ -44,14 +47,14 @@ interface PoolNode {
   /** True if the application listed this node in `servers`. Such a node is never removed from the pool. */
   readonly given: boolean
   /**
-   * True if the client may use this node: the application listed it, or it has answered this client. A node that is
-   * known only from discovery may be unreachable from here.
+   * True if the client may use this node: the application listed the node, or the node has responded to this client. A
+   * node that is known only from discovery may be unreachable from this client.
    */
   proven: boolean
   load: number | undefined
   /** True if the cluster considers this node ready. */
   available: boolean
-  /** False if the node has weight 0. It is then chosen only if no other node is healthy. */
+  /** False if the node is out of rotation (weight 0). Such a node is chosen only if no other node is healthy. */
   wantsClients: boolean
   observes: boolean
   failures: number
@@ -70,7 +73,7 @@ export const normal = (url: string): string | undefined => {
   }
 }
 
-/** Returns the nodes that pass the test, or all nodes if none does. */
+/** Returns the nodes that pass the test, or all nodes if no node passes. */
 const narrow = (nodes: readonly PoolNode[], test: (node: PoolNode) => boolean): readonly PoolNode[] =>
   nodes.some(test) ? nodes.filter(test) : nodes
 
@@ -92,7 +95,7 @@ export class Pool {
   readonly #nodes = new Map<string, PoolNode>()
   readonly #random: () => number
   #home: string | undefined
-  /** The id of the cluster that has listed the discovered nodes. */
+  /** The id of the cluster to which the discovered nodes belong. */
   #cluster: string | undefined
   /** The discovered nodes that `Discovery` should probe now. */
   readonly toProbe = new Set<string>()
@@ -121,22 +124,22 @@ export class Pool {
     return this.#home
   }
 
-  /** The number of known nodes, including those that have not answered this client yet. */
+  /** The number of known nodes, including discovered nodes that have not responded to this client yet. */
   get size(): number {
     return this.#nodes.size
   }
 
   /**
-   * Adds the cluster's id to the path of a request for a discovered node. If another cluster has taken over the
-   * address, its node then refuses the request. A URL that the application listed means whichever cluster answers
-   * there.
+   * Adds the cluster's id to the query string of a request to a discovered node. If a node of another cluster has taken
+   * over that address, it then refuses the request. URLs that the application listed get no cluster id, so they work
+   * with any cluster.
    */
   qualify(url: string, path: string): string {
     if (this.#cluster === undefined || this.#nodes.get(url)?.given) return path
     return `${path}${path.includes('?') ? '&' : '?'}cluster=${this.#cluster}`
   }
 
-  /** Returns the node to use now. Avoids those in `besides` if there are others. */
+  /** Returns the URL of the node to use now. The nodes in `besides` are chosen only if there is no other node. */
   pick(nowMs: number, besides: ReadonlySet<string> = new Set()): string {
     if (this.#home === undefined || besides.has(this.#home)) this.#home = this.#choose(nowMs, besides)
     return this.#home
@@ -159,7 +162,7 @@ export class Pool {
     return nodes.reduce((a, b) => (b.avoidUntilMs < a.avoidUntilMs ? b : a)).url
   }
 
-  /** True if some node that is not in `besides` is ready and has not failed lately. */
+  /** True if at least one node outside `besides` is ready and has not failed recently. */
   hasHealthy(nowMs: number, besides: ReadonlySet<string>): boolean {
     return [...this.#nodes.values()].some((node) => isHealthy(node, nowMs) && !besides.has(node.url))
   }
@@ -181,7 +184,7 @@ export class Pool {
     if (this.#home === url) this.#home = undefined
     const node = this.#nodes.get(url)
     if (!node) return
-    // The failed node may have been the only source of lists, so give every other known address a new chance.
+    // Probe all unconfirmed nodes again, because the failed node may have been the client's only source of node lists.
     for (const other of this.#nodes.values()) if (!other.proven) this.toProbe.add(other.url)
     const { firstMs, maxMs } = poolSettings.avoid
     const windowMs = Math.min(maxMs, firstMs * 2 ** node.failures++)
@@ -189,36 +192,43 @@ export class Pool {
   }
 
   /**
-   * Records that a node has denied access. An observer counts for all observers, so that a member gives the second
-   * opinion: observers compare their access settings only with each other, and may all be out of date together.
+   * Records that a node has denied access. If the node is an observer, all observers are avoided, so that the retry
+   * goes to a cluster member. Observers compare their auth configuration only with each other, so they may all be out
+   * of date together.
    */
   denied(url: string, nowMs: number): void {
     this.failed(url, nowMs)
     const denier = this.#nodes.get(url)
     if (!denier?.observes) return
-    // Avoid the others a little less, so that one of them is next if the client can reach no member.
+    // Avoid the other observers for slightly less time, so that the client tries another observer next if it cannot
+    // reach any cluster member.
     for (const node of this.#nodes.values())
       if (node.observes) node.avoidUntilMs = Math.max(node.avoidUntilMs, denier.avoidUntilMs - 1)
   }
 
-  /** Updates the pool from a list of nodes. Returns true if a ready node has sent an empty list, as behind a proxy. */
+  /**
+   * Updates the pool from a node list that a node has sent. Returns true if a ready node has sent an empty list, as it
+   * does for clients behind a proxy.
+   */
   takeList({ ready, cluster, members, observers }: NodeList): boolean {
     const listed = [...nodesIn(members), ...nodesIn(observers).map((each) => ({ ...each, observes: true }))]
     if (typeof cluster === 'string' && (ready !== false || !this.#cluster)) this.#cluster = cluster
-    // A node that is still joining knows only part of its cluster, and one behind a proxy reveals none of it.
+    // Treat the list as complete only if it is non-empty and comes from a ready node. A node that is still joining
+    // knows only part of its cluster, and a node behind a proxy lists no nodes.
     for (const url of this.learn(listed, ready !== false && listed.length > 0)) this.toProbe.add(url)
     return ready !== false && listed.length === 0
   }
 
   /**
-   * Updates the known nodes, and forgets the others if the list is complete. Returns the URLs of the nodes that must be
-   * probed before they can be used.
+   * Adds or updates the listed nodes. If the list is complete, also forgets the discovered nodes that are not listed.
+   * Returns the URLs of the nodes that must be probed before they can be used.
    */
   learn(members: readonly ReportedMember[], isComplete = true): readonly string[] {
     const reported = new Set<string>()
     for (const member of members) {
       const url = normal(member.url)
-      // A crashed node stays listed beside its successor at the same URL, and must not hide it.
+      // Skip an unavailable node whose URL was already listed. A crashed node stays in the list next to its replacement
+      // at the same URL, and must not make the replacement look unavailable.
       if (url === undefined || (reported.has(url) && !isAvailable(member))) continue
       reported.add(url)
       const node = this.#nodes.get(url) ?? (this.#isAllowed(url) ? this.#add(url, false) : undefined)
@@ -245,8 +255,8 @@ export class Pool {
    */
   hasObserverFor(url: string, nowMs: number): boolean {
     const nodes = [...this.#nodes.values()].filter((node) => isHealthy(node, nowMs))
-    // Require a reported load. A URL without one belongs to a proxy rather than a node, and the client must not bypass
-    // its proxy.
+    // Require that the cluster has reported a load for this URL. A URL without a load belongs to a proxy rather than a
+    // node, and the client must not bypass its proxy.
     return (
       nodes.some((node) => node.url === url && node.load !== undefined && !node.observes) && nodes.some(isOpenObserver)
     )

@@ -1,11 +1,15 @@
-// One call of `revoke` or `liftBan`. It is repeated at other nodes until one answers, which is safe for both.
+// One call of `revoke` or `liftBan`. The request is retried at other nodes until a node responds, which is safe because
+// both operations can be repeated.
 import { type CarillonError, ClosedError } from './errors.js'
 import { Failover } from './failover.js'
 import { type Failure, parseErrorReply, parseJson } from './failure.js'
 import type { Exchange, Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
-/** The nodes and workers that have confirmed a revocation, and the missing ones, which receive it on their return. */
+/**
+ * The result of `revoke` or `liftBan`. `answered` names the nodes and workers that have confirmed the change. `missing`
+ * names the nodes and workers that have not, which receive the change when they are reachable again.
+ */
 export interface Revoked {
   readonly answered: readonly string[]
   readonly missing: readonly string[]
@@ -18,7 +22,7 @@ export interface RevokeRequest {
   reject(error: CarillonError): void
 }
 
-/** How long a node may wait for the confirmations of the others before it answers. */
+/** How long a node may wait for the other nodes to confirm a revocation before it responds to the client. */
 const confirmationMs = 8000
 
 export class RevokeCall {
@@ -60,7 +64,7 @@ export class RevokeCall {
     })
   }
 
-  /** Rejects the call with this error, or with UnknownOutcomeError if a node may have carried it out. */
+  /** Rejects the call with `error`, or with UnknownOutcomeError if a node may have executed the request. */
   cancel(error: CarillonError = new ClosedError()): void {
     const reason = this.#inDoubt || this.#exchange ? this.#failover.timedOut(true) : error
     this.#end(() => this.request.reject(reason))

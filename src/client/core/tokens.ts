@@ -35,7 +35,10 @@ const computeLifetimeMs = (token: string, wallMs: number): number => {
   return Math.min(...times)
 }
 
-/** Keeps one token for all requests, and gets the next one from the user's function. */
+/**
+ * Holds the token that all of the client's requests use, and fetches its replacement from the application's token
+ * function.
+ */
 export class Tokens {
   /** Why no token is available, if the application's token function has failed. */
   reason = ''
@@ -47,7 +50,7 @@ export class Tokens {
    * True if the application gave a token function rather than a fixed token, so that a refused token can be replaced.
    */
   readonly canRenew: boolean
-  /** True from when a node serves this client until the cluster finally refuses its token. */
+  /** True once a node has accepted this client's token. Reset when the nodes refuse the token and no retry is left. */
   wasAccepted = false
   #token: string | undefined
   #refreshMs = Number.POSITIVE_INFINITY
@@ -63,7 +66,7 @@ export class Tokens {
    * has finished.
    */
   #promised = 0
-  /** The deadline of the call of the token function that is in progress, if there is one. */
+  /** The deadline of the running call of the token function. Undefined if no call is running. */
   #returnByMs: number | undefined
   #failures = 0
   #retryMs = 0
@@ -78,8 +81,8 @@ export class Tokens {
   }
 
   /**
-   * Returns the token to use now, or undefined while there is none. Also starts fetching the next token when that is
-   * due.
+   * Returns the token to use now, or undefined while no token is available. Also starts fetching the next token when a
+   * renewal is due.
    */
   get(): string | undefined {
     const { network } = this
@@ -88,7 +91,7 @@ export class Tokens {
     return network.isDue(this.#expiresMs) ? undefined : this.#token
   }
 
-  /** True if this token is the current one and has not expired. */
+  /** True if the given token is the client's current token and has not expired. */
   isLive(token: string): boolean {
     return token === this.#token && this.network.now.ms < this.#expiresMs
   }
@@ -116,8 +119,8 @@ export class Tokens {
   }
 
   /**
-   * True while a call of the token function is in progress. A call that has exceeded its time limit is first recorded
-   * as failed.
+   * True while a call of the token function is in progress. A call that has timed out is recorded as failed, and does
+   * not count.
    */
   #isCalling(): boolean {
     const { network } = this

@@ -1,21 +1,25 @@
-// Chooses the transport of the client's next connection: the best one that gets through, with a later return to better
-// ones.
+// Chooses the transport for the client's next connection. The client falls back from WebSocket to SSE to long polling
+// until a transport works, and later tries the preferred transport again.
 import { type Failure, tooFast } from './failure.js'
 import type { Network } from './network.js'
 import { type TransportName, transportsFor } from './options.js'
 
 /**
- * How many times a transport that has worked, or that the user chose, may fail to open before the client falls back.
+ * How many times a transport may fail to open before the client falls back, if that transport has worked before or the
+ * application chose it.
  */
 const fullTrust = 2
 
-/** How long the client stays on a fallback before it tries the best transport again. The time doubles with each try. */
+/**
+ * How long the client stays on a fallback transport before it tries the preferred transport again. The delay doubles
+ * with each try.
+ */
 export const upgradeDelay = { firstMs: 30_000, maxMs: 600_000 }
 
 export class TransportChoice {
-  /** The position of the current transport among those that the options allow. The best is 0. */
+  /** The index of the current transport in the list of allowed transports. Index 0 is the preferred transport. */
   #level = 0
-  /** The position of the transport that worked last. */
+  /** The index of the most recent transport that worked, in the list of allowed transports. */
   #workingLevel = 0
   #trust: number
   #upgrades = 0
@@ -38,8 +42,8 @@ export class TransportChoice {
   }
 
   /**
-   * Handles a connection that failed to open. If a proxy may be blocking the transport, changes to the next one and
-   * returns true.
+   * Handles a connection that failed to open. If a proxy may be blocking the transport, switches to the next transport
+   * and returns true.
    */
   fallBack({ isFromNode, status, code, inDoubt }: Failure): boolean {
     const isExplained = isFromNode || status === 401 || code === tooFast
@@ -50,13 +54,14 @@ export class TransportChoice {
   }
 
   /**
-   * Returns to the transport that worked last, because the failures since then have turned out to have another cause.
+   * Undoes any fallback since the last working connection, because the failures turned out not to be caused by the
+   * transport.
    */
   restore(): void {
     this.#level = this.#workingLevel
   }
 
-  /** Changes to the best transport and returns true, if it is time to try that again. */
+  /** Switches back to the preferred transport if another try is due, and returns true if it has switched. */
   upgrade(): boolean {
     if (!this.network.isDue(this.#upgradeMs)) return false
     this.#upgrades++

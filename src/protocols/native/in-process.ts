@@ -42,8 +42,8 @@ const noInput: ConnectionHandler = {
 }
 
 /**
- * Returns a connection whose socket delivers every write immediately. It needs no back-pressure, because the client
- * pauses slow subscriptions itself.
+ * Returns an in-process connection whose socket delivers every write immediately. The connection needs no backpressure,
+ * because the client library pauses slow subscriptions itself.
  */
 const connectionTo = ({ connections }: HttpServer, received: (bytes: Buffer) => void): Connection => {
   const socket = new Writable({

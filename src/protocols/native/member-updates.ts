@@ -1,5 +1,6 @@
-// A room member's new state, and its notice that it leaves the room. Both arrive as publishes, and so share the rights,
-// quotas and retries of messages. They are stored in the hidden tenant that records who is present.
+// Handles the two presence requests of a room member: updating its state, and leaving the room. Both arrive as
+// publishes, so the same permissions, quotas and retries apply as for messages. They are stored in the hidden tenant
+// that records who is present.
 import { isPresenceName, joinPresenceName, leaseTenantOf } from '../../core/channels/names.js'
 import { parseCursor } from '../../core/log/cursor.js'
 import type { NewMessage } from '../../core/log/record.js'
@@ -11,7 +12,7 @@ import type { JsonReader } from '../../json/reader.js'
 import { type DedupKeySource, type Defaults, type PublishItem, toNewMessage } from '../publishing.js'
 import { checkMember, interestReaders, readObjectText } from '../subscribing.js'
 
-/** The parsers for the fields that a member sends instead of `message`. */
+/** The parsers for the fields that a presence request (a state update or a leave) has instead of `message`. */
 export const memberReaders = {
   member: interestReaders.member,
   presence_session: interestReaders.presence_session,
@@ -28,7 +29,10 @@ export type MemberFields = {
   [Name in keyof typeof memberReaders]?: ReturnType<(typeof memberReaders)[Name]> | undefined
 }
 
-/** Converts an item with `state` or `leave` to a message for the hidden tenant. Throws BusError if it is invalid. */
+/**
+ * Converts a presence request (an item with `state` or `leave`) to a message for the hidden presence tenant. Throws
+ * BusError if the request is invalid.
+ */
 export const toMemberUpdate = (
   item: PublishItem & MemberFields,
   source: DedupKeySource,

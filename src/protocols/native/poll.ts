@@ -19,7 +19,7 @@ export const pollFields = new Fields({
   ...interestReaders,
 })
 
-/** Returns the seconds in `Prefer: wait=…` (RFC 7240). An invalid value is ignored. */
+/** Returns the number of seconds in the header `Prefer: wait=…` (RFC 7240). An invalid value is ignored. */
 const preferredWait = (prefer: string | string[] | undefined): number | undefined => {
   if (prefer === undefined) return undefined
   const digits = /(?:^|[,;])\s*wait\s*=\s*"?(\d{1,9})"?\s*(?:[,;]|$)/i.exec(String(prefer))?.[1]

@@ -1,5 +1,5 @@
-// Parses a publish request of the native API, which holds one message or a batch. A room member may send a state or a
-// leave in place of a message: see member-updates.ts.
+// Parses a publish request of the native API, which holds one message or a batch. A member of a presence room may send
+// a state update or a leave instead of a message: see member-updates.ts.
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, namesIn } from '../../core/channels/names.js'
 import { BusError, type MessageError } from '../../core/errors.js'
@@ -54,7 +54,10 @@ const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchIt
   return items.length > 0 ? items : refuse('messages must hold at least one message')
 }
 
-/** Checks each message of a refused batch alone, so that the client can send all good ones in its next request. */
+/**
+ * Validates each message of a refused batch separately, and returns the errors, so that the client can resend all valid
+ * messages in its next request.
+ */
 const findErrors = (items: readonly BatchItem[], source: DedupKeySource, { identity }: BusRequest): MessageError[] =>
   items.flatMap((item, index) => {
     try {
@@ -159,7 +162,8 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
       refuse(`at most ${messagesPerRequest} messages at a time, counting a message once for each of its channels`)
     send(parsed, messages, publishedMany)
   } catch (error) {
-    // A batch with too many channels must be split anyway, and could make the node check half a million permissions.
+    // Count the batch's channels first. A batch with too many channels must be split by the client anyway, and
+    // validating each of its messages could make the node check half a million permissions.
     const names = items.reduce((sum, each) => sum + (('channels' in each && each.channels?.length) || 1), 0)
     if (error instanceof BusError && !error.limit && names <= messagesPerRequest)
       error.errors = findErrors(items, source, request)

@@ -1,4 +1,4 @@
-// Parses the query string of an event stream or a WebSocket, which names the channels and the position to start from.
+// Parses the query string of an SSE or WebSocket request, which names the channels and the position to start from.
 import type { From } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { checkChannel } from '../../http/names.js'
@@ -7,7 +7,7 @@ import { parseFrom } from '../../http/stream.js'
 import { refuse } from '../../json/fields.js'
 import type { Interest } from '../subscribing.js'
 
-/** The channels, patterns, membership and start position in the query string of an event stream or WebSocket. */
+/** The channels, patterns, room membership and start position in the query string of an SSE or WebSocket request. */
 export interface StreamQuery extends Interest {
   readonly from: From | undefined
 }
@@ -16,8 +16,9 @@ export interface StreamQuery extends Interest {
 const decodeQueryValue = (part: string): string => decoded(part.replaceAll('+', '%20'))
 
 /**
- * Clients that cannot set the header `Last-Event-ID` put the id into the query. `lastEventId` is the name that most of
- * them use; others write `lastEventID`, `last_event_id`, `Last-Event-ID` or `evs_last_event_id`.
+ * True if a query parameter carries the last event id, for clients that cannot set the header `Last-Event-ID`. Most
+ * such clients name the parameter `lastEventId`; others use `lastEventID`, `last_event_id`, `Last-Event-ID` or
+ * `evs_last_event_id`.
  */
 const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
 

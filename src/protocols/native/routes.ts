@@ -22,7 +22,7 @@ const issueTicket = async (request: HttpRequest): Promise<void> => {
 
 const methods = ['POST']
 
-/** Returns the routes of Carillon's own protocol: publish, long poll, event stream and WebSocket. */
+/** Returns the routes of Carillon's native protocol: publish, long polling, SSE and WebSocket. */
 export const nativeRoutes = (streams: Streams, directory: Directory): readonly Route[] => [
   { path: '/{tenant}/bus/publish', methods, permission: 'publish', bodyLimit: 'maxBatchBytes', handle: publish },
   { path: '/{tenant}/bus/poll', methods, permission: 'subscribe', bodyLimit: 'maxMessageBytes', handle: poll },

@@ -16,7 +16,7 @@ import { Frames, promisesToResume, readSubscriptions, Subscriptions } from './su
 const newline = /\r\n|\r|\n/g
 
 /**
- * Prefixes each further line of a message with `data: `, as event streams require. Published JSON may contain line
+ * Inserts `data: ` after each line break in a message, as the SSE format requires. Published JSON may contain line
  * breaks.
  */
 const encodeData = (text: string): string => text.replace(newline, '\ndata: ')
@@ -59,7 +59,7 @@ const encodeEvents = ({ messages, cursor, gap }: Delivery): Output => {
 const encodeHeartbeat = (cursor: string, moved: boolean): Output =>
   moved ? event('heartbeat', cursor, { cursor }) : ':\n'
 
-/** The response headers of an event stream. They tell proxies not to buffer or compress it. */
+/** The headers of an SSE response. They tell proxies not to buffer or compress the response. */
 const eventHeaders = headerList({
   'Content-Type': 'text/event-stream; charset=utf-8',
   'Cache-Control': 'no-cache, no-transform',
@@ -67,15 +67,18 @@ const eventHeaders = headerList({
 })
 
 interface EventFormat extends ResponseFormat {
-  /** The encoder for a stream that carries several subscriptions. Each JSON frame is sent as the data of one event. */
+  /**
+   * The encoder for an SSE connection that carries several subscriptions. Each JSON frame is sent as the data of one
+   * event.
+   */
   readonly frames: Frames
 }
 
 const events = new LastResult(encodeEvents)
 
 /**
- * Creates an event stream format. `framing` holds the headers that say how the body is delimited, and `wrap` delimits a
- * group of events accordingly, for example as an HTTP chunk.
+ * Creates a format for SSE responses. `framing` holds the headers that say how the body is delimited, and `wrap`
+ * delimits a group of events accordingly, for example as an HTTP chunk.
  */
 const formatWith = (framing: readonly string[], wrap: (events: Output) => Output): EventFormat => {
   const wrapped = new LastResult((delivery: Delivery) => wrap(events.of(delivery)))
@@ -98,13 +101,13 @@ const formatWith = (framing: readonly string[], wrap: (events: Output) => Output
   }
 }
 
-/** The format without chunked encoding, in which the response ends when the connection closes. */
+/** The SSE format without chunked encoding, in which the response ends when the connection closes. */
 const plainEvents = formatWith(['Connection', 'close'], (body) => body)
 
 /**
- * The format with chunked encoding. The terminating chunk is never sent, so that the response always looks interrupted.
- * Some clients do not reconnect after a response that looks complete. The format without chunks has that problem with
- * `fetch` in Node.js 20.
+ * The SSE format with chunked encoding. The terminating chunk is never sent, so that the response always looks
+ * interrupted, because some clients do not reconnect after a response that looks complete. Without chunked encoding, a
+ * closed response looks complete to `fetch` in Node.js 20.
  */
 const chunkedEvents = formatWith(['Transfer-Encoding', 'chunked'], (body) =>
   framed(`${body.length.toString(16)}\r\n`, body, '\r\n'),
@@ -124,9 +127,11 @@ const isEventSource = ({ head, headers }: HttpRequest): boolean =>
   head.method === 'GET' && /\btext\/event-stream\b/i.test(headers.accept ?? '')
 
 /**
- * Sends a temporary error (429 or 503) to an EventSource as a stream with a single event, instead of as an error
- * status. An EventSource gives up after an error status, but reconnects after an interrupted stream. A proxy adds
- * `resumes=1` to get a 503 as a status, so that it can try the next node, but that must not happen during overload.
+ * Sends a temporary error (429 or 503) to an EventSource as an SSE response with a single event, instead of as an error
+ * status. An EventSource gives up after an error status, but reconnects after an interrupted response.
+ *
+ * A proxy can add `resumes=1` to the query to receive the status 503, so that it can try the next node. A request that
+ * is shed under overload never gets that status, because the proxy's retries would add load.
  */
 const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   const triesNextNode = promisesToResume(request) && refusal.limit !== 'queue_delay'
@@ -139,8 +144,8 @@ const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
 export const eventsFields = new Fields({ subscriptions: readSubscriptions })
 
 /**
- * Returns the route for event streams. A GET names its channels in the query, because `EventSource` cannot send a body.
- * A POST lists subscriptions in its body.
+ * Returns the SSE route. A GET request names its channels in the query string, because `EventSource` cannot send a
+ * body. A POST request lists subscriptions in its body.
  */
 export const eventsRoute = (streams: Streams, directory: Directory): Route => {
   const counts = streams.countsOf('sse')

@@ -1,5 +1,5 @@
-// Numbered subscriptions, which let one connection carry many subscriptions with separate cursors. WebSockets, event
-// streams and long polls all use this file to read them and to write their frames. An error in one subscription ends
+// Numbered subscriptions, which let one connection carry many subscriptions with separate cursors. WebSocket, SSE and
+// long polling all use this file to parse subscriptions and to encode their frames. An error in one subscription ends
 // only that subscription.
 import { BusError } from '../../core/errors.js'
 import type { Delivery, From } from '../../core/step.js'
@@ -59,14 +59,14 @@ export interface Framing {
 }
 
 /**
- * The frames for a batch of messages contain the subscription's number, so they are cached for each number. This is the
- * most numbers that are cached. Most clients use the same few numbers.
+ * The maximum number of subscription numbers for which the encoded frames of a delivery are cached. Frames contain the
+ * subscription's number, so each number needs its own cache entry. Most clients use the same few numbers.
  */
 const cachedMax = 64
 
 /**
- * Encodes batches of messages as the frames of one transport. The frames of the latest batch are cached, because the
- * same batch often goes to many subscribers.
+ * Encodes deliveries (batches of messages) as the frames of one transport. The frames of the latest delivery are
+ * cached, because the same delivery often goes to many subscribers.
  */
 export class Frames {
   #delivery: Delivery | undefined
@@ -89,7 +89,8 @@ export class Frames {
   }
 
   #encodeDelivery(subscription: number | undefined, delivery: Delivery, at: string): Output {
-    // `clear` would not do: V8 links a cleared table to its successor, so all frames would survive until a full collection.
+    // Create a new Map instead of calling `clear`. V8 links a cleared hash table to its successor, so all cached frames
+    // would survive until a full garbage collection.
     if (this.#delivery !== delivery) this.#cached = new Map()
     this.#delivery = delivery
     const cached = this.#cached.get(subscription)
@@ -103,8 +104,8 @@ export class Frames {
 }
 
 /**
- * The subscriptions of one WebSocket or event stream, by the numbers that the client has given them. Each is a `Stream`
- * that writes to the socket of `parent`.
+ * The subscriptions of one WebSocket or SSE connection, by the numbers that the client has given them. Each
+ * subscription is a `Stream` that writes to the socket of `parent`.
  */
 export class Subscriptions {
   readonly #all = new Map<number, Stream>()
@@ -118,7 +119,10 @@ export class Subscriptions {
     this.#allowance = new Allowance(parent.request)
   }
 
-  /** Starts a subscription, replacing any earlier one with the same number. A refusal is sent as an error frame. */
+  /**
+   * Starts a subscription, replacing any earlier subscription with the same number. A refusal is sent as an error
+   * frame.
+   */
   add(wanted: Wanted): void {
     const { streams, parent } = this
     const { subscription } = wanted
@@ -144,8 +148,8 @@ export class Subscriptions {
   }
 
   /**
-   * Ends the subscriptions that the connection's new token does not permit. It yields to other work, because there may
-   * be 10,000 channels to check.
+   * Ends the subscriptions that the connection's new token does not permit. The check yields to other work, because
+   * there may be 10,000 channels to check.
    */
   async authorize(): Promise<void> {
     const { request } = this.parent
@@ -186,7 +190,7 @@ export class Subscriptions {
  */
 const responseBytes = 2 ** 20
 
-/** A poll for many subscriptions. Its response is a list of frames. */
+/** A long poll that carries several numbered subscriptions. Its response is a list of frames. */
 export class PollOfMany extends LongPoll<Wanted> implements Framing {
   readonly #allowance = new Allowance(this.request)
   readonly #body = new RopeBuilder()
@@ -225,8 +229,8 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
 }
 
 /**
- * True if the query has `resumes=1`. With it, a client promises to reconnect whenever its stream ends, so the node may
- * end the stream for load balancing.
+ * True if the query string has `resumes=1`. With that parameter, a client promises to reconnect whenever its streaming
+ * connection ends, so the node may close the connection for load balancing.
  */
 export const promisesToResume = ({ query }: HttpRequest): boolean => query.split('&').includes('resumes=1')
 
@@ -235,7 +239,10 @@ const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Pa
     ? refuse('each item of subscriptions needs a number in the field subscription')
     : { subscription, channels, from, ...interest }
 
-/** Reads one subscription. Throws BusError only if the text is not JSON or lacks the subscription's number. */
+/**
+ * Parses one subscription of a request. Throws BusError only if the text is not JSON or lacks the subscription's
+ * number.
+ */
 export const readWanted = (reader: JsonReader): Wanted =>
   reader.attempt(
     () => toWanted(wantedFields.read(reader, 'a subscription', undefined)),
@@ -248,7 +255,7 @@ const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: cha
     `a connection allows at most ${count} subscriptions with ${channels} channels in total: use a second client`,
   )
 
-/** Reads the list `subscriptions` in the body of a poll or an event stream. */
+/** Parses the list `subscriptions` in the body of a long poll or an SSE request. */
 export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
   const all = readList(reader, 'subscriptions', () => readWanted(reader))
   // Refuse the whole request only if it has more than twice the allowed number of subscriptions. Otherwise only the
@@ -265,8 +272,8 @@ class Allowance {
   constructor(private readonly request: HttpRequest) {}
 
   /**
-   * Counts a subscription against the limits, and returns what the client may read. Throws BusError if the client lacks
-   * a right or exceeds a limit.
+   * Counts a subscription against the connection's limits, and returns the channels that the client may read. Throws
+   * BusError if the client lacks a permission or exceeds a limit.
    */
   take(wanted: Wanted): Authorized {
     const { channels: names, patterns = [] } = wanted
@@ -296,7 +303,7 @@ class Allowance {
 const frameStart = (type: string, subscription: number | undefined): string =>
   subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
 
-/** Appends a frame that begins with `start` and continues with the members of the JSON object `object`. */
+/** Appends a frame that begins with `start` and continues with the properties of the JSON object `object`. */
 const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
   framing.add(builder, object === '{}' ? start.slice(0, -1) : start, '', object.slice(1))
 

@@ -1,7 +1,9 @@
-// WebSocket framing (RFC 6455). Outgoing frames are built here, so that one encoding serves all subscribers. Incoming
-// frames are parsed by `ws`, but fed to it one at a time, so that a connection can be paused between frames and its
-// incomplete messages count towards the client's memory budget. Most clients send only short, whole frames. Those are
-// read here, so that a socket needs no `ws` object until another frame arrives, or until it closes.
+// WebSocket framing (RFC 6455). This file builds outgoing frames itself, so that one encoding serves all subscribers.
+// The `ws` library parses incoming frames, but receives them one at a time, so that a connection can be paused between
+// frames and its incomplete messages count towards the client's memory quota.
+//
+// Most clients send only short, unfragmented frames. This file parses such frames directly, so a socket needs no `ws`
+// object until a different kind of frame arrives, or until the socket closes.
 
 import { isUtf8 } from 'node:buffer'
 import type { IncomingMessage } from 'node:http'
@@ -15,12 +17,15 @@ import type { Stream } from '../../http/stream.js'
 import { toByteString } from '../../json/latin1.js'
 import { Frames } from './subscriptions.js'
 
-/** The first byte of a text frame and of a pong, if they are final and use no extension. */
+/** The first header byte of a text frame and of a pong frame, with the FIN bit set and no extension bits. */
 const [wholeText, wholePong] = [0x81, 0x8a]
 const shortMax = 125
 const mediumMax = 0xffff
 
-/** Returns the head of a text frame of this length. Servers send no mask (RFC 6455, section 5.2). */
+/**
+ * Returns the header of a text frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section
+ * 5.2).
+ */
 const encodeFrameHead = (bytes: number): string => {
   if (bytes <= shortMax) return String.fromCharCode(0x81, bytes)
   if (bytes <= mediumMax) return String.fromCharCode(0x81, 126, bytes >> 8, bytes & 0xff)
@@ -51,9 +56,12 @@ const bufferBytes = 256
  */
 const freeBuffers = 4
 
-/** The parts of a `WebSocketProtocol` that its `FrameReader` informs. */
+/** The callbacks through which a `FrameReader` reports to its `WebSocketProtocol`. */
 export interface FrameListener {
-  /** `isLate` is true if the message has waited so long that it should be shed. */
+  /**
+   * Receives a complete WebSocket message. `isLate` is true if the message has waited in the work queue for so long
+   * that it should be shed.
+   */
   received(data: Buffer, isBinary: boolean, isLate?: boolean): void
   ponged(): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
@@ -62,12 +70,15 @@ export interface FrameListener {
 }
 
 /**
- * A fake socket that the `ws` library is given in place of the real one. It feeds `ws` one frame at a time, so that the
- * node can pause between frames and measure the memory of an incomplete message. Whatever `ws` writes goes straight to
- * the real socket, in order with the node's own frames.
+ * A fake socket that the `ws` library is given instead of the real socket. It feeds `ws` one frame at a time, so that
+ * the node can pause between frames and measure the memory of an incomplete message. Whatever `ws` writes goes straight
+ * to the real socket, in order with the node's own frames.
  */
 class WebSocketLink extends Duplex {
-  /** Undefined until `ws` has written its response to the upgrade, which is dropped because the client already has one. */
+  /**
+   * The WebSocket object of the `ws` library. Undefined until `ws` has written its upgrade response, which is discarded
+   * because the node has already sent its own response.
+   */
   ws: WebSocket | undefined
   readonly #request: HttpRequest
 
@@ -79,8 +90,8 @@ class WebSocketLink extends Duplex {
   override _read(): void {}
 
   /**
-   * Forwards output of the `ws` library to the real socket, and pauses input until it has been sent. Otherwise a flood
-   * of pings could pile up thousands of pongs in memory.
+   * Forwards output of the `ws` library to the real socket, and pauses input until that output has been sent. Otherwise
+   * a flood of pings could pile up thousands of pongs in memory.
    */
   override _write(chunk: Buffer, _encoding: BufferEncoding, done: () => void): void {
     const { connection } = this.#request
@@ -103,15 +114,15 @@ class WebSocketLink extends Duplex {
   }
 }
 
-/** The request with which `ws` is made to take over a socket that is already open. */
+/** A fake upgrade request, which makes the `ws` library take over a WebSocket whose handshake is already complete. */
 const upgrade = {
   method: 'GET',
   headers: { upgrade: 'websocket', 'sec-websocket-version': '13', 'sec-websocket-key': `${'A'.repeat(22)}==` },
 } as unknown as IncomingMessage
 
 /**
- * Splits a WebSocket's input into frames, and passes each complete message on when the work queue gives its client a
- * turn.
+ * Splits a WebSocket's input into frames, and passes each complete message to the listener through the work queue,
+ * which schedules clients fairly.
  */
 export class FrameReader implements ConnectionHandler {
   readonly isBusy = false
@@ -129,7 +140,7 @@ export class FrameReader implements ConnectionHandler {
   /** The number of buffers in which the `ws` library holds the incomplete message. */
   #keptParts = 0
   #hold: ((bytes: number) => void) | undefined
-  /** The size of the complete message that is waiting in the work queue, or 0 if there is none. */
+  /** The size in bytes of the complete message that is waiting in the work queue, or 0 if no message is waiting. */
   #waitingBytes = 0
   #link: WebSocketLink | undefined
 
@@ -162,7 +173,10 @@ export class FrameReader implements ConnectionHandler {
     return link
   }
 
-  /** Handles a whole, valid text or pong below 64 KiB, and returns its end. Returns undefined for any other input. */
+  /**
+   * The fast path for incoming frames. Handles a complete, valid, unfragmented text or pong frame below 64 KiB, and
+   * returns the frame's length in bytes. Returns undefined for any other input.
+   */
   #readPlain(input: Buffer): number | undefined {
     const [first, second = 0] = input
     const isMedium = first === wholeText && second === 0xfe
@@ -186,7 +200,10 @@ export class FrameReader implements ConnectionHandler {
     return end
   }
 
-  /** Passes the input to `ws` up to the end of the current frame, and returns that index. */
+  /**
+   * Passes the input to the `ws` library up to the end of the current frame, and returns the index of the first
+   * unconsumed byte.
+   */
   #feed(bytes: Buffer, at: number, size: number): number {
     let end = at
     while (this.#missing === undefined && end < size) {
@@ -231,7 +248,8 @@ export class FrameReader implements ConnectionHandler {
       this.#count()
       connection.resume()
     }
-    // A client may close its socket without waiting for the response to its last publish.
+    // Process the queued message even if the socket has closed meanwhile, because a client may close its socket without
+    // waiting for the response to its last publish.
     context.workQueue.defer(pass, request.principal, { isAbandoned: false, shed: () => pass(true) })
   }
 
@@ -286,7 +304,7 @@ export class FrameReader implements ConnectionHandler {
 /** Wraps latin1 text, with one character for each byte, in a WebSocket text frame. */
 export const encodeFrame = (text: string): string => encodeFrameHead(text.length) + text
 
-/** Returns a frame with this object as JSON. */
+/** Returns a WebSocket text frame that contains the object as JSON. */
 export const jsonFrame = (members: object): string => encodeFrame(toByteString(JSON.stringify(members)))
 
 /**

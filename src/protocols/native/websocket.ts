@@ -24,8 +24,8 @@ import { encodeFrame, type FrameListener, FrameReader, frames, jsonFrame } from 
 export const subprotocol = 'carillon.v1'
 
 /**
- * The close codes that a node sends. After 4400 to 4403, reconnecting with the same request is pointless; after the
- * others, the client should reconnect.
+ * The WebSocket close codes that a node sends. After codes 4400 to 4403, reconnecting with the same request is
+ * pointless. After any other code, the client should reconnect.
  */
 export const closeCodes = {
   goingAway: 1001,
@@ -109,7 +109,7 @@ const formatCloseReason = (body: ErrorResponse['body']): string =>
 /** A ping without a payload (RFC 6455, section 5.5.2). */
 const pingFrame = '\x89\x00'
 
-/** One publish on a WebSocket. */
+/** A publish request that arrived as a frame on a WebSocket. */
 class WebSocketPublish extends BusRequest {
   constructor(
     private readonly protocol: WebSocketProtocol,
@@ -155,7 +155,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   readonly stream: Stream
   readonly reader: FrameReader
   #subscriptions: Subscriptions | undefined
-  /** The number of publishes on this socket that have not been answered yet. */
+  /** The number of publishes on this socket to which the node has not responded yet. */
   #publishing = 0
   /** False if nothing has arrived since the last ping. */
   #isResponsive = true
@@ -268,9 +268,9 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
       return
     }
     const { identity, connection } = this.request
-    // If the client's rights come from a login session, check that session again before each subscribe or publish, as
-    // over HTTP. Unlike the rights in a token, they can change at any time. One check covers all frames that had
-    // arrived when it began.
+    // If the client's permissions come from a login session, check that session again before each subscribe or publish,
+    // as over HTTP. Unlike the permissions in a token, a session's permissions can change at any time. One check covers
+    // all frames that had arrived when the check began.
     const isCurrent = identity.sessionText === undefined || connection.socket.bytesRead <= this.#checkedBytes
     if (isCurrent || (fields.type !== 'subscribe' && fields.type !== 'publish')) this.#handle(fields, data)
     else void this.#handleWithCurrentSession(fields, data)
@@ -328,7 +328,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   }
 
   /**
-   * Replaces the connection's token. Later frames wait for the result. If the new token is refused, the old one stays
+   * Replaces the connection's token. Later frames wait for the result. If the new token is refused, the old token stays
    * in effect.
    */
   async #authenticate(id: RequestId, data: Buffer): Promise<void> {
@@ -392,8 +392,8 @@ const asksForWebSocket = ({ headers }: HttpRequest): boolean => {
 }
 
 /**
- * Refuses pages of origins that are not allowed. The node must check this itself, because browsers do not apply CORS to
- * WebSockets.
+ * Refuses a WebSocket from a web page whose origin is not allowed. The node must check the origin itself, because
+ * browsers do not apply CORS to WebSockets.
  */
 const checkOrigin = ({ headers, context, connection }: HttpRequest): void => {
   const { origin } = headers
@@ -403,7 +403,10 @@ const checkOrigin = ({ headers, context, connection }: HttpRequest): void => {
   throw new BusError('forbidden', `pages of this origin may not connect here: ${advice}`)
 }
 
-/** The frames with which a WebSocket is shed: the error, and the close code 1013 (RFC 6455, section 5.5.1). */
+/**
+ * The frames that an overloaded node sends to shed a new WebSocket: an error frame, and a close frame with the code
+ * 1013 (RFC 6455, section 5.5.1).
+ */
 const shedFrames =
   withHead('"type":"error"', shedding.body) +
   String.fromCharCode(0x88, 2, closeCodes.tryLater >> 8, closeCodes.tryLater & 0xff)
@@ -419,13 +422,14 @@ const formatUpgrade = ({ headers }: HttpRequest): string => {
 }
 
 /**
- * Sheds a WebSocket by completing its handshake and closing it. A browser hides the status of a failed upgrade, so its
- * client could not tell overload from a proxy that blocks WebSockets.
+ * Sheds a WebSocket under overload by completing the handshake and then closing the socket. Browsers hide the HTTP
+ * status of a failed upgrade, so a browser client could otherwise not distinguish overload from a proxy that blocks
+ * WebSockets.
  */
 const formatRefusal: Route['formatRefusal'] = (request, { limit }) =>
   limit === 'queue_delay' && asksForWebSocket(request) ? formatUpgrade(request) + shedFrames : undefined
 
-/** How long the node waits for a client to answer a close frame, before it destroys the socket. */
+/** How long the node waits for a client to respond to a close frame, before it destroys the socket. */
 const closeMs = 2000
 
 /**

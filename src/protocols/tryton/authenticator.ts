@@ -1,6 +1,6 @@
-// Access control for `--auth trytond=URL`: admits a client if trytond accepts its session. The HTTP layer calls it for
-// each request. Verdicts are cached and checks are rate-limited, so that clients cannot overload trytond through the
-// nodes.
+// Access control for `--auth trytond=URL`: admits a client if trytond accepts the client's session. The HTTP layer
+// calls the authenticator for each request. Results are cached and checks are rate-limited, so that clients cannot
+// overload trytond through the nodes.
 import { createHash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
@@ -22,16 +22,19 @@ export interface TrytondOptions {
   readonly maxSessionChecks: number
 }
 
-/** How long a refused session is remembered. */
+/** How long the node caches the result that a session is invalid. */
 const invalidMs = 5000
 const entriesMax = 10_000
 const reportedProxiesMax = 16
-/** The maximum number of session checks that are running or queued. One database or one client may use at most half. */
+/**
+ * The maximum number of session checks that are running or queued. One database or one client may use at most half of
+ * this limit.
+ */
 const checksMax = 16_384
 
 /**
- * An outage of trytond normally ends when the database that failed works again. After this long without any failure, a
- * successful check for any other database ends it too.
+ * An outage of trytond normally counts as over when a session check succeeds for the database that failed. After this
+ * long without any failure, a successful check for any other database also ends the outage.
  */
 const quietMs = 60_000
 
@@ -92,7 +95,8 @@ export class TrytondAuthenticator implements Authenticator {
 
   /**
    * Queues a session check. The queue limits each database and each client address to a share of the connections to
-   * trytond, so that a slow one cannot block the others. Verdicts are cached, but failures to reach trytond are not.
+   * trytond, so that one slow database or client cannot block all checks. Results are cached, but failures to reach
+   * trytond are not.
    */
   #check(key: string, question: SessionQuestion): Promise<SessionVerdict> {
     const groups = [`database ${question.database}`, `address ${question.address}`]
@@ -148,7 +152,7 @@ export class TrytondAuthenticator implements Authenticator {
 /** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
 export const parseTrytondUrl = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
 
-/** Returns a short cache key that contains no secret. */
+/** Returns a short key under which the result of a session check is cached. The key contains no secret. */
 const createCacheKey = ({ database, credentials, address }: SessionQuestion): string => {
   const { login, user, key, carrier } = credentials
   return createHash('sha256')
@@ -166,7 +170,7 @@ const createIdentity = (database: string, user: number): Identity => {
   return { reads, publisher: String(user), principal: `${database}\0${user}` }
 }
 
-/** Reports the start and the end of an outage of trytond once each, however many clients are affected. */
+/** Logs one event when an outage of trytond starts and one when it ends, however many clients are affected. */
 class OutageReporter {
   failures = 0
   /** During an outage, the database whose check failed first, and the time of the latest failure. */
@@ -181,8 +185,8 @@ class OutageReporter {
   }
 
   /**
-   * Records that trytond has answered a session check, so that a reported outage of trytond counts as over. If the
-   * outage concerned another database, it is over only once no check has failed for a while.
+   * Records that trytond has responded to a session check, which ends a reported outage. If the outage concerned
+   * another database, it ends only once no check has failed for `quietMs`.
    */
   answered(database: string): void {
     if (!this.#since) return

@@ -1,17 +1,18 @@
-"""trytond's bus on a cluster of Carillon nodes.
+"""A bus class for trytond that uses a cluster of Carillon nodes.
 
-In trytond.conf, with this file, the package `carillon` and urllib3 on
-PYTHONPATH:
+Put this file, the package `carillon` and urllib3 on PYTHONPATH, and add to
+trytond.conf:
 
     [bus]
     class = carillon_bus.CarillonBus
     carillon_servers = http://127.0.0.1:7400,http://127.0.0.1:7401
     carillon_token_file = /etc/tryton/carillon-token
 
-What a transaction publishes is kept until it is committed, and then handed
-to one thread of the process, which publishes it in that order to any of the
-servers. A rollback drops it. No transaction ever waits for the bus or fails
-because of it: what can not be delivered within a while is logged and dropped.
+The messages that a transaction publishes are buffered until the transaction
+commits, and are discarded if it rolls back. One background thread per process
+then publishes the messages in order, through any node. A transaction never
+waits for the bus or fails because of it: messages that cannot be published
+within two minutes are dropped, and an error is logged.
 """
 import atexit
 import collections
@@ -30,18 +31,22 @@ from trytond.transaction import Transaction
 
 logger = logging.getLogger(__name__)
 
-# Of one request; the servers take more by default.
+# The maximum number of messages and characters in one request. The nodes'
+# default limits are higher.
 BATCH_COUNT = 500
 BATCH_SIZE = 4 * 1024 * 1024
-# Characters of messages that wait while no server can be reached.
+# The maximum total size, in characters, of the messages that are queued while
+# no node is reachable.
 WAITING_SIZE = 64 * 1024 * 1024
-# The servers forget keys after five minutes: a later try could come twice.
+# How many seconds a publish is retried. Nodes forget idempotency keys after
+# five minutes, so a later retry could create a duplicate.
 GIVE_UP = 120
-# Between tries with a token that the servers refuse.
+# The delay in seconds before a retry, after the nodes have refused the token.
 PAUSE = 2
-# How long the end of a process waits for what it has not delivered yet.
+# How many seconds an exiting process waits for its queued messages.
 FAREWELL = 5
-# Longer than the servers let a client wait.
+# How many seconds to wait for the response to a long poll. This is longer than
+# the nodes hold a poll open.
 POLL = 325
 
 
@@ -63,10 +68,11 @@ Message = collections.namedtuple('Message', 'database channel content size')
 
 
 class _Sender:
-    """Publishes in the background, in the order in which it was told.
+    """Publishes messages in a background thread, in the order of arrival.
 
-    Messages have their id as key, so a try whose outcome is not known is
-    repeated, at another server if need be, and the message comes once.
+    Each message's id is its idempotency key. A publish with an unknown outcome
+    can therefore be retried, at another node if necessary, and the message is
+    still delivered once.
     """
 
     def __init__(self):
@@ -90,7 +96,7 @@ class _Sender:
             self._condition.notify_all()
 
     def flush(self, timeout):
-        "Wait until all is delivered, or the time is up"
+        "Wait until all queued messages are sent, or until the timeout"
         with self._condition:
             return self._condition.wait_for(
                 lambda: not self._waiting and not self._busy, timeout)
@@ -133,26 +139,29 @@ class _Sender:
                 return
             except carillon.CarillonError as exception:
                 error = exception
-            # An unknown outcome has a status if a refusal ended the attempts.
+            # Check the status rather than the error's class: an error with an
+            # unknown outcome also has a status if the last attempt was
+            # refused.
             if error.status in {400, 409, 413}:
                 break
             if time.monotonic() + PAUSE > end:
                 logger.error(
                     "bus: %s messages are lost: %s", len(batch), error)
                 return
-            # The token may be in the middle of a rotation.
+            # Retry, because the token may be in the middle of a rotation.
             logger.warning("bus: trying again: %s", error)
             time.sleep(PAUSE)
         if len(batch) == 1:
             logger.error("bus: a message is refused: %s", error)
             return
-        # One of them is at fault, and all or none are taken.
+        # One invalid message gets the whole batch refused, so publish the
+        # messages one at a time.
         for message in batch:
             self._deliver([message])
 
 
 class _Outbox:
-    "What one transaction publishes, until its end is known."
+    "Buffers a transaction's messages until it commits or rolls back."
 
     def __init__(self):
         self.messages = []
@@ -184,7 +193,8 @@ _sender = _Sender()
 
 
 def _renew():
-    # A fork has no threads, and what waits is delivered by its parent.
+    # Create a new sender after a fork. The child does not inherit the sender's
+    # thread, and the parent publishes the messages that were queued.
     global _sender
     _sender = _Sender()
 
@@ -194,7 +204,7 @@ os.register_at_fork(after_in_child=_renew)
 
 @atexit.register
 def flush(timeout=FAREWELL):
-    "Wait for what this process has not delivered yet"
+    "Wait until this process's queued messages are sent, or until the timeout"
     return _sender.flush(timeout)
 
 
@@ -204,7 +214,8 @@ class CarillonBus:
     def publish(cls, channel, message):
         transaction = Transaction()
         message['message_id'] = str(uuid.uuid4())
-        # NaN is not JSON. In the background it would cost its whole batch.
+        # Check the message now, because NaN is not valid JSON. In the
+        # background thread, one such message would make its whole batch fail.
         try:
             text = json.dumps(message, cls=JSONEncoder, allow_nan=False)
         except ValueError as exception:
@@ -222,7 +233,8 @@ class CarillonBus:
             return _client(database).request(
                 '', body, ['channel', 'message'], timeout=0, wait=POLL)
         except carillon.CarillonError as exception:
-            # 503 has the clients come back; 501 would end them.
+            # Respond with 503, after which Tryton's clients retry. After a
+            # 501, they would stop polling.
             from werkzeug.exceptions import ServiceUnavailable
             logger.warning("bus: %s", exception)
             raise ServiceUnavailable("The bus is unavailable")

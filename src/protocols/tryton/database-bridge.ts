@@ -13,9 +13,9 @@ import { PublishQueue, type PublishQueueDependencies, publishQueueDefaults } fro
 
 export const databaseBridgeDefaults = {
   connectMs: 10_000,
-  /** Interval between queries that check the connection. */
+  /** The interval between the queries that check whether the PostgreSQL connection is alive. */
   checkMs: 10_000,
-  /** How long the database may take to answer the query that checks the connection. */
+  /** How long PostgreSQL may take to respond to the query that checks the connection. */
   answerMs: 10_000,
   /**
    * If the last successful connection check is older than this, for example after the process was suspended, the
@@ -53,7 +53,7 @@ export const loadPg = async (
 /** The PostgreSQL channel on which trytond sends its bus messages with NOTIFY. */
 const channel = 'bus'
 
-/** Returns the database name from the URL. Clients use the same name in their path. */
+/** Returns the database name from a PostgreSQL URL. Clients use the same name as the tenant in their request paths. */
 const parseDatabase = (url: string): string => decodeURIComponent(new URL(url).pathname.slice(1))
 
 /** Parses a notification's JSON payload, which has the form of a publish with one channel and one message. */
@@ -73,9 +73,12 @@ export class DatabaseBridge {
   readonly #url: string
   readonly #dependencies: DatabaseBridgeDependencies
   readonly #queue: PublishQueue
-  /** The socket of the current connection. Each connection has its own, and its events count until it is hung up. */
+  /**
+   * The socket of the current PostgreSQL connection. Each connection has a new socket, and events from earlier sockets
+   * are ignored.
+   */
   #socket: Socket | undefined
-  /** When the database last answered a query, or the connection began. */
+  /** When PostgreSQL last responded to a query, or when the connection was opened if there has been no response yet. */
   #aliveMs = 0
   #state: FeedStatus['state'] = 'connecting'
   #failures = 0
@@ -83,7 +86,7 @@ export class DatabaseBridge {
   #received = 0
   #refused = 0
   #lastLoss: string | undefined
-  /** The timer of the connection's checks, or of the next attempt to connect. */
+  /** The timer for the periodic connection checks or, while disconnected, for the next attempt to connect. */
   #timer: NodeJS.Timeout | undefined
 
   constructor(url: string, dependencies: DatabaseBridgeDependencies) {
@@ -177,8 +180,8 @@ export class DatabaseBridge {
   }
 
   /**
-   * Gives up the connection with this socket, and reconnects after a random delay. All nodes lose their database
-   * connection at the same moment, and should not all retry together.
+   * Abandons the PostgreSQL connection on this socket, and reconnects after a random delay. All nodes lose their
+   * database connection at the same moment, and should not all retry together.
    */
   #reconnect(socket: Socket, why: string): void {
     if (socket !== this.#socket) return
@@ -195,13 +198,13 @@ export class DatabaseBridge {
   }
 }
 
-/** Creates a bridge for each database. `retentionMs` says how long idempotency keys are kept. */
+/** Creates a bridge for each Tryton database. `retentionMs` is how long the cluster retains idempotency keys. */
 export const createBridges = (
   urls: readonly string[],
   retentionMs: number,
   dependencies: Omit<DatabaseBridgeDependencies, 'options'>,
 ): readonly DatabaseBridge[] => {
-  // Drop notifications that are older than half the time for which idempotency keys are kept. Once a key has expired, a
+  // Drop notifications that are older than half the retention time of idempotency keys. Once a key has expired, a
   // notification that another node has published would be published twice. The other half is a safety margin.
   const staleMs = retentionMs / 2
   const { checkMs, queue } = databaseBridgeDefaults

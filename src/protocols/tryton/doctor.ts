@@ -3,21 +3,21 @@ import { parseJson } from '../../client/core/failure.js'
 import { Trytond } from './trytond-client.js'
 
 /**
- * One result of the doctor. `missing` and `wrong` need a correction; `check` asks the operator to verify something that
- * is not visible from outside.
+ * One finding of `carillon doctor --tryton`. `missing` and `wrong` need a correction; `check` asks the operator to
+ * verify something that is not visible from outside.
  */
 export interface DoctorFinding {
   readonly state: 'ok' | 'missing' | 'wrong' | 'check'
   readonly text: string
 }
 
-/** Thrown when nothing answers at the URL of the Tryton site. */
+/** Thrown when no server responds at the URL of the Tryton site. */
 export class NoAnswerError extends Error {
   override readonly name = 'NoAnswerError'
 }
 
 export interface TrytonFlags {
-  /** URL that Tryton clients use. */
+  /** The public URL of the Tryton site, as Tryton's clients use it. */
   readonly tryton: string
   readonly database: string
   /** The timeout of each request, in seconds. */
@@ -27,11 +27,11 @@ export interface TrytonFlags {
 interface ProbeAnswer {
   readonly status: number
   readonly location: string | null
-  /** Undefined if the body is not JSON. */
+  /** The parsed body of the response, or undefined if the body is not JSON. */
   readonly json: { readonly result?: unknown; readonly error?: { readonly code?: unknown } } | undefined
 }
 
-/** Sends a POST request with this body, or a GET request if there is none. */
+/** Sends a POST request with `body` to the Tryton site, or a GET request if `body` is undefined. */
 type SendProbe = (path: string, body?: string, headers?: Readonly<Record<string, string>>) => Promise<ProbeAnswer>
 
 /** Returns a function that sends requests to the site. None of the requests needs a session or changes anything. */
@@ -67,8 +67,8 @@ const findServer = async (ask: SendProbe): Promise<ProbedServer | undefined> => 
 }
 
 /**
- * True for Tryton 7.8 and later, whose login response names the bus URL, and whose sessions are bound to the client's
- * address.
+ * True for Tryton 7.8 and later, whose login response includes the bus URL, and whose sessions are bound to the
+ * client's address.
  */
 const namesBus = ({ version }: ProbedServer): boolean => {
   const [major = 0, minor = 0] = version.split('.').map(Number)

@@ -8,7 +8,10 @@ import { BusError } from '../../core/errors.js'
  */
 class Slots {
   #free: number
-  /** Counts the slots of each group. It sets no limit itself, because one slot may count for several groups. */
+  /**
+   * Counts the slots that each group holds. This counter enforces no limit itself, because one slot may count for
+   * several groups.
+   */
   readonly #taken = new SharedLimit(Number.POSITIVE_INFINITY, 1)
 
   constructor(count: number) {
@@ -16,8 +19,8 @@ class Slots {
   }
 
   /**
-   * Takes one slot for a task that belongs to all of these groups. Returns false if any of the groups has used up its
-   * share.
+   * Takes one slot for a task that belongs to all of the given groups. Returns false if any of the groups has used up
+   * its share of the slots.
    */
   take(groups: readonly string[]): boolean {
     if (this.#free === 0 || groups.some((group) => this.#taken.usedBy(group) >= this.#free)) return false
@@ -62,7 +65,8 @@ export class FairQueue {
    */
   async run<T>(groups: readonly string[], signal: AbortSignal, task: () => Promise<T>): Promise<T> {
     if (!this.#all.take(groups)) {
-      // Answer 429, not 503: a proxy would consider the node broken and stop using it for all clients.
+      // Respond with 429, not 503: after a 503, a proxy would consider the node broken and stop using it for all
+      // clients.
       const words = 'too many sessions of this client or database are waiting to be checked'
       throw new BusError('too_many_requests', words, { limit: 'auth_connections' })
     }

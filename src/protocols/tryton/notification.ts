@@ -1,4 +1,4 @@
-// Builds the messages with which Tryton's clients show a notification.
+// Builds the bus messages that make Tryton's clients show a notification.
 
 /** A Tryton notification, addressed to a user or to one of the user's client programs. */
 export interface Notification {

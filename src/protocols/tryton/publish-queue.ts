@@ -5,10 +5,11 @@ import type { Effect, Outcome } from '../../core/step.js'
 import type { NodeHandle, ResultHandler } from '../../http/bus.js'
 
 export const publishQueueDefaults = {
-  /** Maximum messages in one publish. */
+  /** The maximum number of messages in one publish. */
   batch: 500,
   /**
-   * The maximum number of messages that wait while the cluster accepts no publishes. Beyond it, the oldest are dropped.
+   * The maximum number of messages that are queued while the cluster accepts no publishes. Beyond this limit, the
+   * oldest messages are dropped.
    */
   waitingMax: 100_000,
   /**
@@ -77,7 +78,7 @@ export class PublishQueue implements ResultHandler {
     if (effect.outcome.ok) this.#remove(count, effect.outcome.duplicates)
     else if (!isFinal(effect.outcome)) this.#retry()
     else if (count === 1) this.#drop(0, 1, effect.outcome.code)
-    // One message of the batch is invalid. Publish one at a time to find it.
+    // One message of the batch is invalid. Publish the messages one at a time to find the invalid message.
     else this.#batch = 1
     this.#publish()
   }

@@ -12,7 +12,7 @@ import { headText, readChannels, waitWithin } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
 export const trytonFields = new Fields({
-  // Like trytond, accept a single channel name in place of a list.
+  // Like trytond, accept a single channel name instead of a list.
   channels: (reader: JsonReader, options: HttpOptions) =>
     reader.kind === 'string' ? [checkChannel(reader.string(), options)] : readChannels(reader, options),
   last_message: readStringOrNone,

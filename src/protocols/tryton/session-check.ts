@@ -1,4 +1,4 @@
-// Asks trytond whether a session is valid, and interprets the responses of its different versions.
+// Asks trytond whether a session is valid, and interprets the responses of the different trytond versions.
 import { parseJson } from '../../client/core/failure.js'
 import type { CallPath, SessionQuestion, Trytond, TrytondAnswer } from './trytond-client.js'
 
@@ -25,7 +25,10 @@ const entities = new Map([
   ['&amp;', '&'],
 ])
 
-/** Returns the text of an error. trytond sends JSON until version 7.4, and HTML since. */
+/**
+ * Extracts the error message from a response of trytond. trytond sends errors as JSON up to version 7.4, and as HTML in
+ * later versions.
+ */
 const errorIn = (body: string): string => {
   try {
     return String(JSON.parse(body).error)
@@ -40,7 +43,7 @@ const errorIn = (body: string): string => {
  */
 const nameBytes = 63
 
-/** True if PostgreSQL reports that the database is missing, accepts no connections, or has no tables of Tryton. */
+/** True if PostgreSQL reports that the database is missing, accepts no connections, or has no Tryton tables. */
 const lacksDatabase = ({ body }: TrytondAnswer, database: string): boolean => {
   const error = errorIn(body)
   const [, named = ''] = /database "(.*?)" (?:does not exist|is not currently accepting)/i.exec(error) ?? []
@@ -49,7 +52,7 @@ const lacksDatabase = ({ body }: TrytondAnswer, database: string): boolean => {
 }
 
 /**
- * True if trytond's list of databases does not include this database. An empty list proves nothing, and returns false.
+ * True if trytond's list of databases does not include this database. False for an empty list, which proves nothing.
  */
 const listsOthers = ({ status, body }: TrytondAnswer, database: string): boolean => {
   const { result } = (parseJson(body) ?? {}) as { readonly result?: unknown }
@@ -61,16 +64,16 @@ const isWrongPath = ({ status }: TrytondAnswer): boolean => status === 404 || st
 /**
  * Asks trytond whether a session is valid. trytond has no API for that, so the check calls an RPC method that does not
  * exist.
- * 1. The session is valid if trytond refuses the method, but answers 401 to the same call with a made-up session. The
- *    second call rules out a proxy that refuses everything.
- * 2. The session is invalid if trytond answers 401, or if the database does not exist. A missing database shows in
- *    trytond's list of databases or, if that list is disabled, in the error message.
+ * 1. The session is valid if trytond refuses the method, but responds with 401 to the same call with a fake session.
+ *    The second call rules out a proxy that refuses everything.
+ * 2. The session is invalid if trytond responds with 401, or if the database does not exist. A missing database is
+ *    detected from trytond's list of databases or, if that list is disabled, from the error message.
  * 3. Any other response proves nothing, and the promise rejects.
  */
 export class SessionCheck {
   /** The path prefix for RPC calls that last worked with this trytond. It depends on trytond's version. */
   #path: CallPath = ''
-  /** The databases in which a valid session has been found, most recent last. They are known to exist. */
+  /** The databases that are known to exist, because a session check has succeeded for them. The most recent is last. */
   readonly #databases = new Set<string>()
 
   constructor(private readonly trytond: Trytond) {}
@@ -78,7 +81,7 @@ export class SessionCheck {
   async check(question: SessionQuestion, signal: AbortSignal): Promise<SessionVerdict> {
     const { database, host } = question
     // Make sure that the database exists before checking a session, because trytond 8 spends 30 s trying to open a
-    // missing one.
+    // missing database.
     if (!this.#databases.has(database)) {
       const listed = await this.#ask((path) => this.trytond.askDatabases(host, path, signal))
       if (listsOthers(listed, database)) return 'invalid'

@@ -6,12 +6,15 @@ import { Agent as AgentTls, request as requestHttps } from 'node:https'
 import { isIP } from 'node:net'
 import { missing } from '../../core/log/missing.js'
 
-/** A session of trytond as sent by a client, not yet checked. */
+/** The Tryton session credentials that a client has sent. They have not been verified yet. */
 export interface Credentials {
   readonly login: string
   readonly user: number
   readonly key: string
-  /** Whether the client sent the session in a header or a cookie. It must be passed to trytond in the same way. */
+  /**
+   * Whether the client sent the session in a header or a cookie. The node must pass the session to trytond in the same
+   * way.
+   */
   readonly carrier: 'header' | 'cookie'
 }
 
@@ -29,7 +32,7 @@ export interface SessionQuestion {
   readonly credentials: Credentials
   /** The client's IP address. From Tryton 7.8, a session is valid only from the address that created it. */
   readonly address: string
-  /** The `Host` header of the client. trytond may offer some databases for one host only. */
+  /** The `Host` header of the client's request. trytond may restrict a database to one host name. */
   readonly host?: string | undefined
 }
 
@@ -38,7 +41,7 @@ export type CallPath = '' | 'rpc/'
 
 /**
  * The request body for checking a session: a call to an RPC method that does not exist, and so changes nothing. trytond
- * reports the bad method only if the session is valid, and otherwise answers 401.
+ * reports the unknown method only if the session is valid, and otherwise responds with 401.
  */
 const checkBody = JSON.stringify({ id: 1, method: 'model.res.user.session_check', params: [{}] })
 
@@ -51,33 +54,33 @@ const listBody = JSON.stringify({ id: 1, method: 'common.db.list', params: [] })
 const forwardedEntries = 16
 
 /**
- * A made-up session, for testing that trytond refuses invalid ones. The base64 padding is removed so that trytond
- * refuses it without logging a failed login, which could get the node's address banned.
+ * A fake session, for testing that trytond refuses invalid sessions. The base64 padding is removed so that trytond
+ * refuses the session without logging a failed login, which could get the node's address banned.
  */
 const inventedSession = `Session ${Buffer.from(`nobody:1:${'0'.repeat(64)}`)
   .toString('base64')
   .replace(/=+$/, '')}`
 
-/** The number of bytes that are read of a response from trytond. The rest is ignored. */
+/** The maximum number of bytes that the node reads from a response of trytond. The rest is ignored. */
 const answerMax = 64 * 1024
 
 interface TrytondRequest {
   readonly path: string
   readonly headers?: { readonly [name: string]: string }
-  /** Body of a POST request. Without it, the request is a GET. */
+  /** The body of a POST request. If there is no body, the request is a GET. */
   readonly body?: string
 }
 
 const json = { 'Content-Type': 'application/json' }
 
-/** Returns the request that tests the session in these headers. */
+/** Builds the request to trytond that checks the session given in `headers`. */
 const createCheck = (database: string, path: CallPath, headers: TrytondRequest['headers']): TrytondRequest => ({
   path: `${encodeURIComponent(database)}/${path}`,
   headers: { ...headers, ...json },
   body: checkBody,
 })
 
-/** Sends requests to trytond. Each method rejects if the signal aborts before the response. */
+/** Sends requests to trytond. Each method rejects if the signal aborts before the response arrives. */
 export class Trytond {
   readonly #base: string
   readonly #agent: Agent
@@ -104,14 +107,14 @@ export class Trytond {
   }
 
   /**
-   * Sends the RPC call that tests a session, but with a made-up session, to learn how this trytond answers an invalid
-   * one.
+   * Sends the RPC call that tests a session, but with a fake session, to learn how this trytond responds to an invalid
+   * session.
    */
   askMadeUp(database: string, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
     return this.#send(createCheck(database, path, { Authorization: inventedSession }), signal)
   }
 
-  /** Requests the databases that a login page at this host offers. Needs no session. */
+  /** Requests the list of databases that Tryton's login page offers for this host. The request needs no session. */
   askDatabases(host: string | undefined, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
     return this.#send({ path, headers: { ...(host !== undefined && { Host: host }), ...json }, body: listBody }, signal)
   }

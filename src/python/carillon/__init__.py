@@ -1,6 +1,7 @@
-"""The client of Carillon: publish, subscribe, follow presence and sign tokens.
+"""The Python client for Carillon: publish, subscribe, track presence and sign tokens.
 
-`Client` blocks, and `carillon.aio.AsyncClient` is for asyncio. All times are in seconds. See docs/guides/python.md.
+`Client` is the blocking client, and `carillon.aio.AsyncClient` is the asyncio client. All durations are in seconds. See
+docs/guides/python.md.
 """
 from ._blocking import Client, Presence, Subscription
 from ._tokens import sign_token

@@ -1,4 +1,4 @@
-"""What the blocking and the asyncio client have in common: their options, and the building of their requests."""
+"""The code that the blocking client and the asyncio client share: their options, and the building of requests."""
 from __future__ import annotations
 
 import functools
@@ -21,7 +21,7 @@ BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
 
 # The maximum number of messages per subscription in the response to one poll.
 PAGE_MESSAGES = 500
-# How long a node may wait for the other nodes to confirm a revocation before it answers.
+# How long a node may wait for the other nodes to confirm a revocation before it responds.
 CONFIRMATION_SECONDS = 8
 
 _RENAMED = {'database': 'tenant', 'poll_wait': 'poll_timeout', 'min_copies': 'min_replicas', 'subject': 'user'}
@@ -29,7 +29,7 @@ _Method = TypeVar('_Method', bound=Callable[..., Any])
 
 
 def refuse_renamed(method: _Method) -> _Method:
-    """Make a method raise a TypeError with the new name if it gets an argument under a former name."""
+    """Decorate a method so that passing an argument under its former name raises a TypeError that gives the new name."""
     def call(*args: Any, **named: Any) -> Any:
         for old in named.keys() & _RENAMED.keys():
             raise TypeError(f'{old} was renamed to {_RENAMED[old]}')
@@ -45,20 +45,20 @@ class BaseClient:
     def __init__(self, servers: Names, tenant: str = 'main',
                  token: str | Callable[[], str | Awaitable[str]] | None = None, *, attempt_timeout: float = 5,
                  poll_timeout: float = 10, ssl_context: ssl.SSLContext | None = None, dumps: Dumps = default_dumps) -> None:
-        """Create a client.
+        """Create a client. No connection is opened until the first call.
 
-        `servers` are URLs of nodes or proxies. `token` is a token, an API key, or a function that returns one. The client
-        tries another server if one is silent for `attempt_timeout`. A long poll waits up to `poll_timeout` for a message.
-        `dumps` turns a message into JSON, as str or bytes. Raises ValueError for an invalid URL. No connection is opened
-        until the first call.
+        `servers` are the URLs of nodes or proxies. `token` is an access token, an API key, or a function that returns
+        either. The client fails over to another server if a server does not respond within `attempt_timeout` seconds. A
+        long poll waits up to `poll_timeout` seconds for a message. `dumps` serializes a message to JSON, as str or bytes.
+        Raises ValueError for an invalid URL.
         """
         self._servers, self._tokens = Servers(servers, attempt_timeout), Tokens(token)
         self._path = f'/{quote(tenant, safe="")}/bus'
         self._poll_timeout, self._ssl_context, self._dumps = poll_timeout, ssl_context, dumps
-        # The producer ids that no publish is using now, each with its next sequence number. They are kept per process,
-        # because parent and child would otherwise send the same numbers after a fork.
+        # The idle producer ids, each with its next sequence number. They are stored per process, because a parent and its
+        # child would otherwise send the same sequence numbers after a fork.
         self._producers: dict[object, list[Producer]] = {}
-        # The connection pools and locks. The blocking and the asyncio client each create theirs on first use.
+        # The connection pools and locks, which the blocking client and the asyncio client create on first use.
         self._resources: dict[Any, Any] = {}
 
     def _call(self, path: str, body: bytes, expect: Sequence[str], timeout: float, **terms: Any) -> Call:
@@ -66,10 +66,10 @@ class BaseClient:
 
     def _prepare_publish(self, messages: Iterable[BatchItem], timeout: float, min_replicas: int, ttl: float | None,
                          traceparent: str | None, field: bytes = b'message', **member: object) -> PublishCall | None:
-        """Return the call that publishes `messages`, or None if there are none.
+        """Return the call that publishes `messages`, or None if there are no messages.
 
-        For a presence request, `field` is `state` or `leave`, and `member` identifies the room member. Such requests use
-        separate producer ids, because nodes count their sequence numbers separately from those of messages.
+        For a presence request, `field` is `state` or `leave`, and `member` identifies the room member. Presence requests
+        use separate producer ids, because nodes track their sequence numbers separately from those of messages.
         """
         given: list[tuple[Any, ...]] = [(*each, None)[:3] for each in messages]
         items = []
@@ -122,7 +122,9 @@ def describe_channels(channels: Names, patterns: Names) -> JsonObject:
 
 
 def identify_process() -> object:
-    """Return a value that changes at every fork. The process id alone may repeat that of an ancestor that has exited."""
+    """Return a value that changes at every fork. The process id is not enough, because an exited ancestor's id may be
+    reused.
+    """
     return os.getpid(), len(_forks)
 
 

@@ -24,21 +24,22 @@ class Client(BaseClient):
     @refuse_renamed
     def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30, min_replicas: int = 1,
                 *, ttl: float | None = None, traceparent: str | None = None) -> Published:
-        """Publish a message, and return once at least `min_replicas` nodes hold it.
+        """Publish a message to one or more channels, and return once at least `min_replicas` nodes have stored it.
 
-        The message is delivered once, even if it is published again with the same idempotency `key`. A message on several
-        channels reaches each subscription once. It expires after `ttl` seconds. Raises RefusedError, UnreachableError or
-        UnknownOutcomeError. Raises TypeError or ValueError if the message cannot be encoded as a JSON object.
+        The message is delivered once, even if it is published again with the same idempotency `key`. A message published to
+        several channels reaches each subscription once. If `ttl` is given, the message expires after that many seconds.
+        Raises RefusedError, UnreachableError or UnknownOutcomeError. Raises TypeError or ValueError if the message cannot
+        be encoded as a JSON object.
         """
         return self.publish_batch([(channel, message, key)], timeout, min_replicas, ttl=ttl, traceparent=traceparent)[0]
 
     @refuse_renamed
     def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_replicas: int = 1, *,
                       ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
-        """Publish up to 1,000 messages in one request. If it is refused, none of them is stored.
+        """Publish up to 1,000 messages in one request. If the request is refused, none of the messages is stored.
 
         Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish(), or
-        PartialBatchError if a concurrent request takes one of the keys for another message.
+        PartialBatchError if a concurrent request uses one of the idempotency keys for a different message.
         """
         call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
         return call.read_results(self._run(call)) if call else []
@@ -47,15 +48,22 @@ class Client(BaseClient):
                   on_caught_up: Callable[[], object] | None = None) -> Subscription:
         """Subscribe to channels, and return once a node has confirmed the subscription.
 
-        `start` is `now`, `earliest`, `last`, `last:N` or a cursor. In `patterns`, `*` matches any characters. While you
-        iterate, `on_caught_up` is called once, between the replayed events and the live ones. Raises RefusedError, or
-        UnreachableError if no node confirms within `timeout`. Once subscribed, the client retries without a time limit.
+        `start` is `now` (only new messages), `earliest` (the oldest retained message), `last` (the newest message of each
+        channel), `last:N` (the newest N messages of each channel) or a cursor. In `patterns`, `*` matches any sequence of
+        characters. While you iterate, `on_caught_up` is called once, after the replayed events and before the first live
+        event.
+
+        Raises RefusedError, or UnreachableError if no node confirms the subscription within `timeout` seconds. Once
+        subscribed, the client reconnects without a time limit.
         """
         return Subscription(describe_channels(channels, patterns), start, on_caught_up)._open(self, timeout)
 
     def history(self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *,
                 patterns: Names = ()) -> History:
-        """Return the retained messages up to now. Raises like subscribe(). `timeout` applies to each page of results."""
+        """Return the retained messages of the given channels, from `start` up to the newest message.
+
+        `timeout` applies to each page of results. Raises the same errors as subscribe().
+        """
         interest = describe_channels(channels, patterns)
         pages = [self._run(self._prepare_poll(interest, start, timeout))]
         while pages[-1].get('more'):
@@ -71,17 +79,18 @@ class Client(BaseClient):
 
     @refuse_renamed
     def revoke(self, user: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
-        """End a user's connections to this tenant at all nodes, and refuse the tokens that were issued so far.
+        """Revoke all tokens issued to a user so far, and close the user's connections to this tenant on all nodes.
 
-        `ban` is a datetime or 'forever', and refuses new tokens too. The client needs the right `admin`. Raises
-        RefusedError or UnreachableError. After the latter the revocation may have been stored, and it is safe to repeat.
+        `user` is the `sub` claim of the user's tokens. If `ban` is a datetime or 'forever', nodes also refuse newly issued
+        tokens until then. Requires the `admin` permission. Raises RefusedError or UnreachableError. After UnreachableError,
+        the revocation may or may not have been stored, and it is safe to retry.
         """
         response = self._run(self._prepare_revoke(user, ban, timeout))
         return Revoked(response['answered'], response['missing'])
 
     @refuse_renamed
     def lift_ban(self, user: str, timeout: float = 30) -> Revoked:
-        """End the ban of a user in this tenant. Tokens that were revoked stay revoked."""
+        """Lift a user's ban in the client's tenant. Tokens that were revoked stay revoked."""
         return self.revoke(user, timeout, ban='lift')
 
     def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0) -> JsonObject:
@@ -93,7 +102,7 @@ class Client(BaseClient):
         return self._run(self._call(path, encode(body), expect, timeout, wait=wait))
 
     def close(self) -> None:
-        """Close the idle connections. A later call opens new ones."""
+        """Close the idle connections. The client remains usable: a later call opens new connections."""
         self._resources.clear()
 
     def _run(self, call: Call) -> JsonObject:
@@ -146,7 +155,10 @@ class _Iterator(Reader[Item]):
         return self
 
     def get(self, timeout: float | None = None) -> Item | None:
-        """Return the next item, or None after close(). Raises TimeoutError after `timeout`; no item is lost by that."""
+        """Return the next item, or None after close().
+
+        Raises TimeoutError if no item arrives within `timeout` seconds. No item is lost on a timeout.
+        """
         # Refuse concurrent calls instead of waiting for the lock. A waiting thread may be one that the application has
         # abandoned after a timeout, and messages returned to that thread would be lost.
         if not self._in_use.acquire(blocking=False):
@@ -207,28 +219,29 @@ class _Iterator(Reader[Item]):
 
 
 class Subscription(EventReader, _Iterator[Event]):
-    """An iterator of Message and Gap, for use by one thread.
+    """An iterator of Message and Gap events, for use by one thread.
 
-    It ends only when close() is called, and raises RefusedError if the client loses access.
+    The iteration ends only when close() is called, and raises RefusedError if the client loses access.
     """
 
 
 class Presence(RoomReader, _Iterator[Change]):
-    """An iterator of the changes to a room's member list, for use by one thread. It ends and raises like a Subscription.
+    """An iterator of the changes to a room's member list, for use by one thread.
 
-    The first Change describes the initial list. This client stays in the room only while the application keeps iterating: it
-    drops out if processing one change takes longer than 40 seconds.
+    The first Change describes the initial list. This client stays in the room only while the application keeps iterating:
+    it drops out if processing one change takes longer than 40 seconds. The iteration ends only when close() is called, and
+    raises RefusedError if the client loses access.
     """
 
     def update(self, state: object, timeout: float = 30) -> None:
-        """Set this member's state, which others in the room see: a dict of at most 512 bytes as JSON.
+        """Replace this member's state, which everyone watching the room can see.
 
-        Raises like publish().
+        `state` is a dict whose JSON has at most 512 bytes. Raises the same errors as publish().
         """
         self._state = self._send(b'state', state, timeout), self._client._to_plain(state)
 
     def close(self) -> None:
-        """End the iteration, and leave the room. Returns when a node has confirmed that, or after 3 seconds."""
+        """End the iteration, and leave the room. Returns when a node has confirmed the leave, or after 3 seconds."""
         was_closed, self._closed = self._closed, True
         if 'member' in self._interest and not was_closed:
             self._send_quietly(b'leave', True)

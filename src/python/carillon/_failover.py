@@ -25,21 +25,25 @@ logger = logging.getLogger('carillon')
 # Error codes that are final, because every other node would refuse the request in the same way.
 _REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'not_found', 'key_conflict', 'too_large',
              'headers_too_large')
-# Error codes that depend on a node's access settings, which differ between nodes during a rollout. Each has the number of
-# such denials after which a call fails. Behind a proxy, only repeating the request can lead to another node.
+# Error codes that depend on a node's auth configuration, which can differ between nodes during a rolling update. Each code
+# maps to the number of denials after which a call fails. Behind a proxy, the client can reach another node only by
+# retrying.
 _DENIALS = {'unauthorized': 4, 'forbidden': 2, 'wrong_host': 2}
-# If a client that was being served is told that its token is invalid, the node is probably at fault. So the call takes more
-# denials, and pauses before it asks a server again, which gives a proxy's health check time to take the node out.
+# If a node refuses a token as invalid although nodes have been serving this client, that node is probably misconfigured.
+# The call therefore tolerates more denials, and pauses before it retries a server, which gives a proxy's health check time
+# to take the node out of rotation.
 _SERVED_DENIALS, _DENIAL_PAUSE_SECONDS = 12, 0.1
 # Error codes with which a node says that it is temporarily unable to serve, and has stored nothing.
 _UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_replicas', 'auth_unavailable')
-# Statuses with which a proxy rejects or permanently redirects a request. They are final if every server gives one.
+# HTTP statuses with which a proxy rejects or permanently redirects a request. The call fails if every server returns such a
+# status.
 _REJECTIONS = (301, 308, 400, 413, 431)
 # A server that has failed is tried last for this long, because trying a hung server wastes a whole timeout each time.
 _AVOID_SECONDS = 60
-# The retry budget of a client, as in gRPC and Finagle: a token bucket for the retries that follow overload or a timeout. It
-# holds enough retries for the threads that a hung node holds up, and gains one per second and a tenth per success. A publish
-# fails instead of waiting longer than `_BUDGET_WAIT_SECONDS` for it, so that the excess of an overload does not pile up.
+# The retry budget of a client, as in gRPC and Finagle: a token bucket for the retries that follow overload or a timeout.
+# The bucket is large enough for all threads that a hung node may block. It gains one retry per second, and a tenth of a
+# retry per success. A publish fails if it would wait longer than `_BUDGET_WAIT_SECONDS` for a retry, so that publishes do
+# not pile up under overload.
 _BUDGET_BURST, _BUDGET_PER_SUCCESS, _BUDGET_WAIT_SECONDS = 100, 0.1, 2
 # The slowest transfer rates, in bytes per second, that are not mistaken for a dead server. A download's timeout is extended
 # as bytes arrive. An upload's progress is hidden by socket buffers, so its extra time is granted in advance.
@@ -50,7 +54,7 @@ class Call:
     """One request with all its attempts. This class only decides; the client performs the I/O.
 
     While `plan()` returns a delay, the client sleeps that long, gets a token, calls `start()`, connects, and then calls
-    `sending()`, `received()` for each piece of the response, and `finish()`. If a step raises or `time_left()` reaches 0,
+    `sending()`, `received()` for each chunk of the response, and `finish()`. If a step raises or `time_left()` reaches 0,
     the client calls `fail()`. When `plan()` returns None, the client raises `error()`.
     """
 
@@ -63,11 +67,13 @@ class Call:
         # Start no retry in the last 0.25 s: if the deadline interrupted it, the client would not know whether it was
         # executed. A timeout of 0 allows no retry at all.
         self._last_retry = self._end - 0.25 if timeout else -math.inf
-        # Under overload a response takes longer, so an attempt needs its whole timeout, or half of the call's.
+        # Under overload, responses are slow, so no attempt should start after this time. An attempt then needs a full
+        # `attempt_timeout`, or half of the call's timeout if that is shorter.
         self._late_at = self._end - min(servers.attempt_timeout, timeout / 2)
         self._retry_at = dict.fromkeys(servers.urls, -math.inf)
         self._failures: dict[str, _Failure] = {}
-        # The servers that have denied access, once for each denial, and the latest refusal of any kind with its server.
+        # `_denied_by` has the server's URL for each denial of access. `_refusal` is the latest refusal of any kind, with
+        # the URL of the server that sent it.
         self._denied_by: list[str] = []
         self._refusal: tuple[str, _Failure] | None = None
         self._in_doubt = self._has_renewed = self._is_refused = False
@@ -78,7 +84,7 @@ class Call:
         return 0 if self.is_closed() else max(0, min(self._limit, self._end) - time.monotonic())
 
     def plan(self) -> float | None:
-        """Return the seconds to wait before the next attempt, or None if there is no further attempt."""
+        """Return the seconds to wait before the next attempt, or None if no further attempt will be made."""
         self._limit, self.is_sent, self.url = self._end, False, ''
         retry_at = max(min(self._retry_at.values()), self._budget_at)
         if self._is_refused or not self.time_left() or retry_at > self._last_retry:
@@ -86,9 +92,9 @@ class Call:
         return max(0, retry_at - time.monotonic())
 
     def drop_if_late(self) -> bool:
-        """End a call that has waited so long for its turn that it may expire in flight, and return whether it has."""
-        # Under overload the oldest calls are always about to expire. Sending them would confirm nothing, and leave every
-        # outcome unknown. But a call that may be stored already has nothing to lose.
+        """Fail the call if it has been queued for so long that it may time out in flight. Return True if it was failed."""
+        # Under overload, the oldest calls are always about to time out, so sending them would only produce unknown
+        # outcomes. A call that may already be stored is sent anyway, because its outcome is already unknown.
         self._is_refused = not self._in_doubt and time.monotonic() > self._late_at
         return self._is_refused
 
@@ -107,8 +113,8 @@ class Call:
         """Note that the connection is open. From here on, a failure leaves the outcome of a publish unknown."""
         if not self.time_left():
             raise TimeoutError
-        # Grant extra time for the upload, but at most half of what remains, so that a hung server leaves time to try
-        # another.
+        # Grant extra time for the upload, but at most half of the remaining time, so that another server can still be tried
+        # if this server hangs.
         upload = min(len(self.body) / _SLOWEST_UPLOAD, self.time_left() / 2)
         self.is_sent, self._limit = True, time.monotonic() + self._servers.attempt_timeout + self.wait + upload
 
@@ -126,7 +132,7 @@ class Call:
             if frame.get('error', {}).get('code') in ('not_ready', 'draining'):
                 status, body = 503, frame
         if status == 200 and all(name in body for name in self._expect):
-            # Only this success shows that the servers which denied access were at fault, and not the request.
+            # This success proves that the request was valid, so the servers that denied access are misconfigured.
             for url in set(self._denied_by):
                 logger.warning('a node at %s has denied access that another node grants: run `carillon doctor`', url)
                 self._servers.avoid_until[url] = time.monotonic() + _AVOID_SECONDS
@@ -147,7 +153,7 @@ class Call:
         return None
 
     def fail(self, error: Exception) -> None:
-        """Count an attempt that got no response, or that did not start because there was no token."""
+        """Record an attempt that got no response, or that did not start because no token was available."""
         self._in_doubt |= self.is_sent
         if self.is_closed():
             return
@@ -158,18 +164,19 @@ class Call:
         else:  # Remove credentials from the error's text, which may quote a proxy's URL with its password.
             reason = re.sub(r'//[^/\s]*@', '//', str(error) or repr(error)) if self.time_left() else 'no response in time'
             self._record(_Failure(reason))
-            # Leaving a hung server for a healthy one needs no budget, however many calls that server has held up.
+            # Use the retry budget only if all servers have failed recently. Failing over from a hung server to a healthy
+            # server is free, however many calls the hung server has blocked.
             if not self.time_left() and min(self._servers.avoid_until.values()) > time.monotonic():
                 self._reserve_retry()
 
     def _reserve_retry(self) -> None:
-        """Delay the next attempt until the client's retry budget allows it. End a publish that cannot wait that long."""
+        """Delay the next attempt until the client's retry budget allows it. Fail a publish that cannot wait that long."""
         now = time.monotonic()
         if self._keys:
             self._last_retry = min(self._last_retry, math.inf if self._in_doubt else self._late_at)
             self._is_refused = self._servers.budget_at > now + _BUDGET_WAIT_SECONDS
         self._budget_at = self._servers.budget_at if self._servers.budget_at > now else -math.inf
-        # The cost is random, so that clients which have used up their budgets together do not retry in waves.
+        # Randomize the refill time, so that clients that have exhausted their retry budgets together do not retry in waves.
         if self.plan() is not None:
             self._servers.budget_at = max(self._servers.budget_at, now - _BUDGET_BURST) + random.uniform(0.5, 1.5)
 
@@ -192,7 +199,8 @@ class Call:
             self._is_refused, self._refusal = True, (self.url, failure)
             return
         logger.warning('an attempt at %s failed: %s', self.url, failure.reason)
-        # Spread out the clients of a busy node, but do not slow down a restart.
+        # Add jitter to spread out the retries of a busy node's clients. Add no jitter if the node is starting or stopping,
+        # so that clients recover quickly from a restart.
         jitter = 0 if failure.code in ('not_ready', 'draining') else random.uniform(0, min(retry_after, 10))
         resume_at = time.monotonic() + retry_after + jitter + self._backoff * random.uniform(0.5, 1)
         self._backoff = min(self._backoff * 1.5, 3)
@@ -203,7 +211,11 @@ class Call:
             self._servers.avoid_until[self.url] = time.monotonic() + _AVOID_SECONDS
 
     def _record_denial(self, failure: _Failure) -> None:
-        """Ask another node, unless the limit is reached, or two servers agree and no healthy one is left to ask."""
+        """Record a denial of access, and decide whether to retry at another node.
+
+        The denial is final if the limit on denials is reached, or if two servers have denied access and no healthy server
+        is left to try.
+        """
         now, is_invalid = time.monotonic(), failure.code == 'unauthorized'
         was_served = is_invalid and self._tokens.was_accepted and time.time() < read_expiry(self._token)
         self._denied_by.append(self.url)
@@ -251,13 +263,14 @@ class Servers:
             raise ValueError('servers must be URLs like http://127.0.0.1:7400')
         self.proxies = {url: _find_proxy(part) for url, part in zip(self.urls, parts)}
         self.attempt_timeout, self.avoid_until = attempt_timeout, dict.fromkeys(self.urls, -math.inf)
-        # The time from which the retry budget holds a retry. For each second that this is in the past, it holds one more.
-        # Threads share it without a lock, which a fork could inherit in a locked state: a lost update miscounts one request.
+        # The time at which the retry budget's next retry becomes available. For each second that this time is in the past,
+        # one more retry is available. Threads share the value without a lock, because a forked child could inherit a held
+        # lock, whereas a lost update miscounts only one request.
         self.budget_at = -math.inf
         random.shuffle(self.urls)
 
     def rank(self) -> list[str]:
-        """Return the URLs, with those that have failed lately at the end."""
+        """Return the server URLs in order of preference, with the recently failed servers last."""
         now = time.monotonic()
         self.urls = sorted(self.urls, key=lambda url: max(now, self.avoid_until[url]))
         return self.urls

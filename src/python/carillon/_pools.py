@@ -50,7 +50,8 @@ class Pools:
             response = manager.urlopen('POST', call.url + call.path, body=call.body, headers=headers, retries=False,
                                        redirect=False, timeout=call.connect_timeout)
         except (urllib3.exceptions.HTTPError, http.client.HTTPException, OSError) as error:
-            # urllib3 wraps every OSError in errors of its own, some with the same traceback, so look at the innermost first.
+            # Check the innermost exception first, because urllib3 wraps every OSError in its own exceptions, some of which
+            # share the traceback.
             chain: list[BaseException] = [error]
             while (cause := chain[-1].__context__) and cause is not already_handled:
                 chain.append(cause)

@@ -1,4 +1,4 @@
-"""Numbers the messages of a publish, so that the cluster stores each once however often the request is repeated."""
+"""Numbers the messages of a publish, so that the cluster stores each message once, however often the request is retried."""
 from __future__ import annotations
 
 import time
@@ -14,7 +14,7 @@ _PAUSE_SECONDS = 1
 
 
 class PublishCall(Call):
-    """A call that publishes `items`, each the JSON of a message with the application's idempotency key or None."""
+    """A call that publishes a batch. Each of the `items` is a message's JSON, paired with its idempotency key or None."""
 
     def __init__(self, items: list[tuple[bytes, str | None]], fields: JsonObject, idle: list[Producer], *terms: Any) -> None:
         super().__init__(*terms)
@@ -38,7 +38,8 @@ class PublishCall(Call):
     def finish(self, status: int, headers: Mapping[str, str], data: bytes) -> JsonObject | None:
         if status == 409 and decode(data).get('outcome') == 'partial':
             status = 200  # Another attempt would change nothing. `read_results` raises the error.
-        # A conflict may mean that an unnoticed copy of this process has taken the numbers, so try once with new ones.
+        # A conflict may mean that an undetected copy of this process has used the same sequence numbers, so retry once with
+        # a new producer id.
         if status == 409 and self._is_reused and not self._in_doubt:
             self._is_reused = False
             self._number(Producer())
@@ -56,21 +57,22 @@ class PublishCall(Call):
             refused = {each['index'] for each in error['errors']}
             ids = [None if i in refused else each for i, each in enumerate(response['message_ids'])]
             raise PartialBatchError(error['message'], error['code'], 409, self._keys, error['errors'], ids)
-        # Report a duplicate only if the application gave an idempotency key. Any other comes from a retry.
+        # Report a duplicate only if the application gave an idempotency key. Any other duplicate comes from the client's
+        # own retry.
         duplicates = {i for i in response.get('duplicates', ()) if self._items[i][1] is not None}
         return [Published(each, response['replicas'], i in duplicates) for i, each in enumerate(response['message_ids'])]
 
 
 class Producer:
-    """A producer id with its next sequence number, and the readings of two clocks at its last success."""
+    """A producer id with its next sequence number, and the wall-clock time and CPU time of its last successful publish."""
 
     def __init__(self) -> None:
         self.id, self.sequence = uuid.uuid4().hex, 0
         self.wall_time = self.cpu_time = 0.0
 
     def is_reusable(self) -> bool:
-        # If the copies of a snapshot (Lambda SnapStart, CRIU) shared an id, the cluster would drop the messages of one
-        # copy as duplicates of another's. A response cannot reveal that, because a request that a proxy has repeated is
-        # also reported as a duplicate. But a restored machine sees a pause on the wall clock, and a copied process
-        # counts its CPU time from zero.
+        # Do not reuse the id if this process may have been restored from a snapshot (Lambda SnapStart, CRIU). If restored
+        # copies shared a producer id, the cluster would drop one copy's messages as duplicates of another copy's. A
+        # response cannot reveal that, because a request that a proxy has retried is also reported as a duplicate. But a
+        # restored machine sees a jump in the wall clock, and a restored process counts its CPU time from zero.
         return abs(time.time() - self.wall_time) < _PAUSE_SECONDS and time.process_time() >= self.cpu_time

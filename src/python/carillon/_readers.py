@@ -15,7 +15,7 @@ Event = Union[Message, Gap]
 Item = TypeVar('Item')
 
 # The interval at which a room's newest member list is fetched without a cursor. Polling only from a cursor could keep
-# showing a list that was lost when its node died.
+# showing a list that was lost when its node crashed.
 REREAD_SECONDS = 25
 # How long close() tries to tell a node that the member leaves. If that fails, the cluster removes the member later, as it
 # does after a lost connection.
@@ -41,7 +41,8 @@ class Reader(Generic[Item]):
 class EventReader(Reader[Event]):
     """Buffers the events of a subscription.
 
-    `cursor` is the position after the last processed event. An event counts as processed when you ask for the next one.
+    `cursor` is the position after the last processed event. An event counts as processed when the application requests the
+    next event.
     """
 
     def __init__(self, interest: JsonObject, start: str, on_caught_up: Callable[[], object] | None) -> None:
@@ -101,14 +102,14 @@ class RoomReader(Reader[Change]):
         # count). `_newest` is the latest list received, which the application may not have seen yet.
         self._known: dict[str, object] = {}
         self._newest: JsonObject | None = None
-        # The Change for the first member list. That list is applied at once, and the Change waits here until iteration
-        # begins.
+        # The Change for the first member list. That list is applied immediately, and the Change is stored here until
+        # iteration begins.
         self._first: Change | None = None
 
     def _receive(self, page: JsonObject) -> None:
         is_first, is_fresh = self._newest is None, self._position == 'last'
-        # Fetch the newest member list again after a gap, and also periodically. The list that was lost in a gap may have
-        # been the final one, which said that the room is empty.
+        # Fetch the newest member list again after a gap, and also periodically. The gap may have contained the room's final
+        # list, which said that the room is empty.
         self._is_behind = not is_fresh and (bool(page.get('gap')) or time.monotonic() > self._reread_at)
         if is_fresh:
             self._reread_at = time.monotonic() + REREAD_SECONDS

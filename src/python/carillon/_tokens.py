@@ -1,4 +1,4 @@
-"""Signs tokens, and decides when a client must ask its token function for a new one."""
+"""Signs tokens, and decides when a client must call its token function for a new token."""
 from __future__ import annotations
 
 import base64
@@ -18,7 +18,10 @@ _SPACES = ' \t\n\v\f\r\xa0\u1680\u2028\u2029\u202f\u205f\u3000\ufeff' + ''.join(
 
 
 def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float = 3600) -> str:
-    """Return a JSON Web Token (HS256) with `iat` and `exp`. `secret` is the text of the nodes' secret file."""
+    """Sign `claims` as a JSON Web Token (HS256) that expires after `expires_in` seconds.
+
+    The claims `iat` and `exp` are added. `secret` is the content of the nodes' secret file.
+    """
     text = secret if isinstance(secret, str) else secret.decode(errors='replace')
     key = text.strip(_SPACES).split('\n')[0].strip(_SPACES)
     if not key:
@@ -39,7 +42,8 @@ class Tokens:
         self.current, self.can_renew = '', callable(source)
         self.fetch = source if callable(source) else lambda: source
         self._renew_at, self._valid_until = 0 if source else math.inf, 0.0
-        # True from a successful request until the nodes finally refuse a token as invalid.
+        # True once a node has accepted this client's token. Reset when the nodes refuse the token as invalid and no retry
+        # is left.
         self.was_accepted = False
 
     def is_due(self) -> bool:
@@ -72,7 +76,7 @@ class Tokens:
 
 
 def read_expiry(token: str) -> float:
-    """Return the claim `exp`, or infinity for a token without one, such as an API key."""
+    """Return a token's `exp` claim, or infinity if the token has no expiry, like an API key."""
     try:
         return float(decode(base64.urlsafe_b64decode(token.split('.')[1] + '=='))['exp'])
     except (LookupError, TypeError, ValueError):

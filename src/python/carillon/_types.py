@@ -1,4 +1,4 @@
-"""The results, events and errors that both clients give to a program."""
+"""The results, events and errors of the blocking client and the asyncio client."""
 from __future__ import annotations
 
 from dataclasses import dataclass, field
@@ -7,7 +7,11 @@ from typing import Any, Sequence
 
 @dataclass(frozen=True)
 class Published:
-    """The result of a publish. `replicas` nodes hold the message. `duplicate` is true if your `key` was used before."""
+    """The result of a publish.
+
+    `id` is the message's id, and `replicas` is the number of nodes that have stored the message. `duplicate` is true if the
+    idempotency `key` was used before, so nothing new was stored.
+    """
     id: str
     replicas: int
     duplicate: bool
@@ -17,9 +21,10 @@ class Published:
 class Message:
     """A received message. `id` is also the cursor from which to resume after this message.
 
-    `late` is true if the message arrives out of order, because it was published on the other side of a network split. If the
-    subscription includes several of the message's channels, `channels` lists them and `channel` is the first; otherwise
-    `channels` is empty. `sender` is the verified user of the publisher's token, if that token has the claim `sender`.
+    `late` is true if the message arrives out of order, because it was published on the other side of a network partition.
+    If the subscription includes several of the message's channels, `channels` lists them and `channel` is the first;
+    otherwise `channels` is empty. `sender` is the verified `sub` of the publisher's token, if that token has the claim
+    `sender`.
     """
     channel: str
     message: dict[str, Any]
@@ -32,27 +37,31 @@ class Message:
 
 @dataclass(frozen=True)
 class Gap:
-    """An event that says that messages are missing at this point of a subscription.
+    """An event that tells the subscriber that messages are missing at this point of the subscription.
 
-    `reason` is `evicted` (they are no longer retained), `unknown_cursor` (the cursor refers to nodes that this cluster does
-    not know), `log_replaced` (the cursor comes from another cluster or stream) or `data_lost` (the cluster has lost its
-    quorum, and acknowledged messages may be gone).
+    `reason` is `evicted` (the messages are no longer retained), `unknown_cursor` (the cursor refers to nodes that this
+    cluster does not know), `log_replaced` (the cursor comes from another cluster or another JetStream stream) or
+    `data_lost` (the cluster lost its quorum, and acknowledged messages may be gone).
     """
     reason: str
 
 
 @dataclass(frozen=True)
 class Revoked:
-    """The nodes and workers that have confirmed a revocation, and the missing ones, which receive it later."""
+    """The result of revoke() or lift_ban().
+
+    `answered` names the nodes and workers that have confirmed the change. `missing` names the nodes and workers that have
+    not, which receive the change when they are reachable again.
+    """
     answered: list[str]
     missing: list[str]
 
 
 @dataclass(frozen=True)
 class History:
-    """The retained messages of some channels.
+    """The result of history(): the retained messages of the requested channels.
 
-    A subscription from `cursor` receives exactly the later messages. `gap` is set if the history is incomplete.
+    Subscribe from `cursor` to receive all later messages, without duplicates. `gap` is set if the history is incomplete.
     """
     messages: list[Message]
     cursor: str
@@ -71,7 +80,7 @@ class CarillonError(Exception):
     """Base class of the client's errors. `code` is a stable identifier that programs can rely on.
 
     `status` is the HTTP status if a server refused the request. `keys` are the idempotency keys of a failed publish.
-    `errors` lists the bad messages of a batch, each as a dict with `index` (from 0), `code`, `message` and `status`.
+    `errors` lists the refused messages of a batch, each as a dict with `index` (from 0), `code`, `message` and `status`.
     """
 
     def __init__(self, text: str, code: str = '', status: int = 0, keys: Sequence[str] = (),
@@ -91,14 +100,15 @@ class RefusedError(CarillonError):
 
 
 class PartialBatchError(CarillonError):
-    """A batch is stored except for its `errors`, whose keys a concurrent request has taken for other messages.
+    """A batch was stored only in part, because a concurrent request used some of its idempotency keys for other messages.
 
-    `ids` has the id of each stored message, and None for the others. Do not publish the stored ones again.
+    `errors` lists the refused messages. `ids` has the id of each stored message, and None for each refused message. Do not
+    publish the stored messages again.
     """
 
 
 class UnreachableError(CarillonError):
-    """No node took the request in time, and nothing was stored. `code` is `unreachable` or `too_few_replicas`."""
+    """No node accepted the request in time, and nothing was stored. `code` is `unreachable` or `too_few_replicas`."""
 
 
 class UnknownOutcomeError(CarillonError):

@@ -1,4 +1,4 @@
-"""The client for asyncio. It needs aiohttp, which the extra `asyncio` of this package installs."""
+"""The asyncio client. It requires aiohttp, which is installed with this package's `asyncio` extra."""
 from __future__ import annotations
 
 import asyncio
@@ -20,8 +20,8 @@ __all__ = ['AsyncClient', 'AsyncPresence', 'AsyncSubscription']
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
-# The maximum number of concurrent publishes, so that a burst of tasks does not open a connection for each. Reads and
-# presence requests have the same number to themselves, so that they never wait behind publishes.
+# The maximum number of concurrent publishes, so that a burst of tasks does not open one connection per task. Reads and
+# presence requests have a separate limit of the same size, so that they never wait behind publishes.
 _CONCURRENT_REQUESTS = 16
 # Subscriptions share one poll up to this many channels and patterns, which is within a node's limits. Further subscriptions
 # start another poll.
@@ -52,7 +52,10 @@ class AsyncClient(BaseClient):
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> AsyncSubscription:
-        """Subscribe to channels. Use the result with `async with` or `await`, which wait until a node has confirmed."""
+        """Subscribe to channels, like Client.subscribe().
+
+        Use the result with `async with` or `await`. Both wait until a node has confirmed the subscription.
+        """
         return AsyncSubscription(describe_channels(channels, patterns), start, on_caught_up)._bind(self, timeout)
 
     async def history(self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *,
@@ -64,7 +67,10 @@ class AsyncClient(BaseClient):
         return read_history(pages)
 
     def presence(self, room: str, member: str | None = None, info: object = None, timeout: float = 30) -> AsyncPresence:
-        """Watch or join a room. Use the result with `async with` or `await`, which wait for the first member list."""
+        """Watch or join a presence room, like Client.presence().
+
+        Use the result with `async with` or `await`. Both wait for the first member list.
+        """
         return AsyncPresence(self._describe_room(room, member, info))._bind(self, timeout)
 
     @refuse_renamed
@@ -78,10 +84,10 @@ class AsyncClient(BaseClient):
         return await self.revoke(user, timeout, ban='lift')
 
     async def close(self) -> None:
-        """End the subscriptions of this event loop, leave its rooms, and close its connections.
+        """Close the client's subscriptions and connections in the running event loop, and leave its presence rooms.
 
-        Unfinished calls raise UnreachableError, or UnknownOutcomeError for a publish that was sent. A later call opens new
-        connections.
+        Unfinished calls raise UnreachableError, or UnknownOutcomeError for a publish that was already sent. The client
+        remains usable: a later call opens new connections.
         """
         if loop_state := self._resources.get(asyncio.get_running_loop()):
             for reader in list(loop_state.readers):
@@ -101,7 +107,8 @@ class AsyncClient(BaseClient):
         """
         loop = asyncio.get_running_loop()
         if loop not in self._resources:
-            # Clean up after loops that were closed without a shutdown. Other threads may be doing the same.
+            # Clean up after event loops that were closed without a proper shutdown. Other threads may be running this
+            # cleanup concurrently.
             for each in list(self._resources):
                 if each.is_closed() and (abandoned := self._resources.pop(each, None)):
                     await abandoned.lifetime.aclose()
@@ -129,10 +136,11 @@ class _Iterator(Reader[Item]):
         return self
 
     async def get(self, timeout: float | None = None) -> Item | None:
-        """Return the next item, or None after close(). Neither TimeoutError nor a cancellation loses an item.
+        """Return the next item, or None after close().
 
-        `timeout` is in seconds. If the subscription was not opened by `await` or `async with`, this call opens it first,
-        which may take as long as the `timeout` of subscribe() or presence().
+        Raises TimeoutError if no item arrives within `timeout` seconds. No item is lost on a timeout or a cancellation. If
+        the subscription was not opened by `await` or `async with`, this call opens it first, which may take as long as the
+        `timeout` of subscribe() or presence().
         """
         await self._open()
         end = math.inf if timeout is None else asyncio.get_running_loop().time() + timeout
@@ -141,9 +149,10 @@ class _Iterator(Reader[Item]):
         return item
 
     def close(self) -> Awaitable[None]:
-        """End the iteration immediately, and leave a room in the background. AsyncClient.close() waits for that leave.
+        """End the iteration immediately. For a room member, also leave the room in the background.
 
-        Call this in the thread of the event loop; awaiting the result is optional.
+        Call this method in the event loop's thread; awaiting the result is optional. AsyncClient.close() waits until the
+        room has been left.
         """
         self._closed = True
         self._detach()
@@ -158,7 +167,7 @@ class _Iterator(Reader[Item]):
             raise
 
     async def _wait(self, end: float) -> None:
-        """Make sure that a poll runs for this reader, and wait for news from it, at most until the loop's time `end`."""
+        """Make sure that a poll is running for this reader, and wait for its result, at most until the loop time `end`."""
         loop = asyncio.get_running_loop()
         if not self._loop_state:
             self._loop_state, self._arrived = await self._client._get_loop_state(), asyncio.Event()
@@ -180,7 +189,7 @@ class _Iterator(Reader[Item]):
             timer.cancel()
 
     def _detach(self) -> None:
-        """Stop polling for this reader, and take its member out of the room."""
+        """Stop polling for this reader. If the reader has joined a presence room, leave the room."""
         loop_state, source = self._loop_state, self._source
         self._loop_state, self._source, self._is_open = None, None, False
         if not loop_state or loop_state.loop.is_closed():
@@ -194,7 +203,7 @@ class _Iterator(Reader[Item]):
         if 'member' in self._interest:
             loop_state.leaving[self._interest['presence_session']] = self._interest
             loop_state.spawn(loop_state.leave(self._interest))
-            # A leave is final for its presence session id, so joining again needs another one.
+            # Leaving ends a presence session for good, so joining again needs a new presence session id.
             self._interest = {**self._interest, 'presence_session': uuid.uuid4().hex}
 
     def _deliver(self, page: JsonObject) -> None:
@@ -203,7 +212,7 @@ class _Iterator(Reader[Item]):
         self._arrived.set()
 
     def _lose_source(self, source: object) -> None:
-        """Note that `source` has ended, perhaps by a cancellation, and wake get() so that it starts another."""
+        """Record that the poll `source` has ended or was cancelled, and wake get() so that it starts a new poll."""
         if self._source is source:
             self._source = None
             self._arrived.set()
@@ -242,19 +251,22 @@ class _Iterator(Reader[Item]):
 
 
 class AsyncSubscription(EventReader, _Iterator[Event]):
-    """An asynchronous iterator of Message and Gap.
+    """An asynchronous iterator of Message and Gap events.
 
-    It ends only when close() is called, and raises RefusedError if the client loses access.
+    The iteration ends only when close() is called, and raises RefusedError if the client loses access.
     """
 
 
 class AsyncPresence(RoomReader, _Iterator[Change]):
-    """An asynchronous iterator of Change. This client stays in the room until close(), even if nobody iterates."""
+    """An asynchronous iterator of the changes to a room's member list.
+
+    This client stays in the room until close() is called, even if the application does not iterate.
+    """
 
     async def update(self, state: object, timeout: float = 30) -> None:
-        """Set this member's state, which others in the room see: a dict of at most 512 bytes as JSON.
+        """Replace this member's state, which everyone watching the room can see.
 
-        Raises like publish().
+        `state` is a dict whose JSON has at most 512 bytes. Raises the same errors as publish().
         """
         call = self._client._prepare_presence(self._interest, b'state', state, timeout, None)
         response = await (await self._client._get_loop_state()).run(call)
@@ -273,10 +285,10 @@ class _Done:
 
 
 class _Body:
-    """The body of a request. aiohttp asks for it when the connection is open, which the call needs to know.
+    """A request body that tells the call when the connection is open, which is when aiohttp first reads the body.
 
-    This is not an asynchronous generator, because a loop that shuts down closes all such generators while the last
-    leaves are still being sent.
+    This class is not an asynchronous generator, because an event loop that shuts down closes all such generators while the
+    last requests to leave rooms are still being sent.
     """
 
     def __init__(self, call: Call) -> None:
@@ -304,14 +316,14 @@ class _LoopState:
         self.client, self.loop, self._token_lock = client, asyncio.get_running_loop(), asyncio.Lock()
         self.publish_turns, self._turns = asyncio.Semaphore(_CONCURRENT_REQUESTS), asyncio.Semaphore(_CONCURRENT_REQUESTS)
         self.lifetime, self._is_closed = self._live(), False
-        # The rooms that a member still has to leave, by the member's presence session id.
+        # The presence rooms that this client still has to leave, by presence session id.
         self.leaving: dict[str, JsonObject] = {}
         self.readers: set[_Iterator[Any]] = set()
         self.feeds: list[_Feed] = []
         self.tasks: set[asyncio.Task[Any]] = set()
 
     async def _live(self) -> AsyncGenerator[None, None]:
-        """Release all that this object owns when this generator is closed.
+        """Release everything that this object owns when this generator is closed.
 
         asyncio has no hook for the end of a loop, but asyncio.run() closes all asynchronous generators and waits for them.
         """
@@ -329,16 +341,16 @@ class _LoopState:
                     await asyncio.gather(*self.tasks, *map(self.leave, self.leaving.values()), return_exceptions=True)
 
     async def leave(self, room: JsonObject) -> None:
-        """Take a member out of its room. If this is cancelled, it is repeated when the client or its loop closes."""
+        """Leave a presence room. If this task is cancelled, the request is repeated when the client or its loop closes."""
         with contextlib.suppress(CarillonError):
             call = self.client._prepare_presence(room, b'leave', True, LEAVE_SECONDS, None)
             call.read_results(await self._retry(call, self._turns))
         del self.leaving[room['presence_session']]
 
     async def run(self, call: Call, turns: asyncio.Semaphore | None = None) -> JsonObject:
-        """Return the response to a call, or fail on closing. Each attempt waits for one of the `turns`."""
+        """Return the response to a call, or raise if the client closes. Each attempt first acquires `turns`."""
         call.is_closed = lambda: self._is_closed
-        # A long poll would hold its turn for too long, so it gets a semaphore of its own.
+        # Give a long poll its own semaphore, because it would hold a slot of the shared semaphore for too long.
         return await self._retry(call, turns or (asyncio.Semaphore() if call.wait else self._turns))
 
     async def _retry(self, call: Call, turns: asyncio.Semaphore) -> JsonObject:
@@ -382,7 +394,10 @@ class _LoopState:
         return call.finish(response.status, response.headers, b''.join(pieces))
 
     def join(self, reader: _Iterator[Any]) -> None:
-        """Start polling for a reader. Once open, it joins the first shared poll with room for its channels, or a new one."""
+        """Start polling for a reader.
+
+        An open reader joins the first shared poll that has capacity for its channels, or starts a new shared poll.
+        """
         if not reader._is_open:
             reader._poll_alone(self)
             return
@@ -392,7 +407,7 @@ class _LoopState:
         feed.add(reader, size)
 
     def spawn(self, work: Any) -> asyncio.Task[Any]:
-        """Start a task that ends with the client or its loop. asyncio does not log its error if nobody reads it."""
+        """Start a task that is cancelled when the client or its loop closes. An unretrieved exception is not logged."""
         task = self.loop.create_task(work)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
@@ -448,7 +463,9 @@ class _Feed:
                 self._distribute(readers, self._poll.result())
 
     def _end(self, task: asyncio.Task[None]) -> None:
-        """Release the remaining readers. Unlike `finally`, this also runs if the task is cancelled before it has begun."""
+        """Release the remaining readers. Unlike `finally`, this callback also runs if the task is cancelled before it
+        starts.
+        """
         self._loop_state.feeds.remove(self)
         for reader in self.sizes:
             if task.cancelled():  # The loop may be shutting down, so start nothing until the application asks.
