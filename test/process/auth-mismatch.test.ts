@@ -148,7 +148,7 @@ for (const [name, options] of Object.entries({
     t.equal(ownInfo(server.node)?.weight, 1)
     for (let i = 0; i < 30; i++) server.events('channel=a')
     await until('it is full', () => ownInfo(server.node)?.weight === 0)
-    t.match(server.node.status().warnings?.join(), `full at its limit of ${name},`)
+    t.match(server.node.status().warnings?.join(), `reached its limit of ${name},`)
   })
 
 test('workers add up their capacity, and share the standing of their node', async (t) => {

@@ -61,7 +61,7 @@ test('an invalid setting is refused with its place and a suggestion', (t) => {
     ['a.toml', 'tryton-listen = "mysql://u:p@h/x"', /tryton-listen must be a list of URLs such as [^,]*$/],
     ['a.toml', 'name = "a', /a\.toml: line 1: Invalid TOML/],
     ['a.json', '{"jetstream":nats://u:p@h}', /a\.json: invalid JSON$/],
-    ['a.json', '[1]', /options/],
+    ['a.json', '[1]', /option names/],
     ['a.yaml', '', /\.toml/],
   ]
   for (const [name, text, message] of rows) {

@@ -58,7 +58,7 @@ test('the command needs exactly one secret or key', async (t) => {
     }
   }
   t.match(refused({ auth: 'jwt' }), /--jwt-secret-file/)
-  t.match(refused({ auth: 'jwt', jwtSecret: secret, jwksUrl: 'http://x/' }), /exclude/)
+  t.match(refused({ auth: 'jwt', jwtSecret: secret, jwksUrl: 'http://x/' }), /mutually exclusive/)
   t.match(refused({ jwtSecretFile: 'x' }), /--auth/)
   t.match(refused({ auth: 'jwt', jwtSecret: 'short' }), /32/)
   t.equal(refused({ auth: 'jwt', jwtSecret: secret, listen: '0.0.0.0:7400' }), 'taken')
