@@ -15,7 +15,7 @@ const namespaces = ['--net', '--pid', '--fork', '--kill-child']
 
 /** Readers end a server with Ctrl-C, and use a second terminal while the next one runs. So its variables end with it. */
 const commandOf = ({ code, line }: CodeBlock): string =>
-  /^(npm start|carillon start)/.test(code)
+  /^carillon (cluster|start)/.test(code)
     ? `echo "== line ${line}"
 [ -z "\${server:-}" ] || { kill "$server"; wait "$server" || true; }
 ${code.trimEnd()} &
@@ -26,11 +26,7 @@ until curl -sf http://127.0.0.1:7400/readyz || curl -skf https://127.0.0.1:7400/
 
 test('the commands for tokens, other origins and TLS work as they stand', (t) => {
   const folder = t.testdir({})
-  const program = (name: string, text: string): void =>
-    writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
-  const carillon = `exec "${process.execPath}" "${built}"`
-  program('carillon', `${carillon} "$@"`)
-  program('npm', `shift 2\n${carillon} cluster --nodes 3 "$@"`)
+  writeFileSync(join(folder, 'carillon'), `#!/bin/sh\nexec "${process.execPath}" "${built}" "$@"\n`, { mode: 0o755 })
   const blocks = codeBlocks(read('docs/operations/security.md')).filter(({ language }) => language === 'sh')
   writeFileSync(join(folder, 'guide.sh'), `ip link set lo up\n${blocks.map(commandOf).join('')}`)
   // Not the variables of the test: they would also load its modules.
