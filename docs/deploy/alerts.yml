@@ -24,7 +24,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is running but accepts no requests"
           description: Its /readyz and its log say why. `carillon doctor` names the remedy.
-      - alert: CarillonSplit
+      - alert: CarillonNetworkPartition
         expr: carillon_has_quorum{job="carillon"} == 0
         for: 30s
         labels: { severity: critical }
