@@ -46,7 +46,7 @@ const names = (prefix: string, count: number) => (i: number) => ({
 const inboxes = (batch: number) => ({
   messages: range(50).map((i) => ({ channel: `user:${batch}:${i}`, message: {} })),
 })
-const gaveWay = { error: { code: 'too_many_requests', limit: 'user_quota', message: /holds most/ } }
+const gaveWay = { error: { code: 'too_many_requests', limit: 'user_quota', message: /heaviest user/ } }
 
 for (const sub of ['app:backend', undefined])
   test(`a reader who has filled the memory gives way to a publisher with the sub ${sub}`, async (t) => {

@@ -54,7 +54,7 @@ for (const aheadMs of [2 * hour, -2 * hour, 400 * 24 * hour, 10 * minute, -10 * 
     net.pass(5000)
     t.equal(c.status.clock_ahead_seconds, aheadMs / 1000, 'it says that its clock is wrong')
     t.match(
-      c.reports.filter(({ event }) => event === 'clock_differs'),
+      c.reports.filter(({ event }) => event === 'clock_skew'),
       [{ detail: { ahead_seconds: aheadMs / 1000 } }],
       'once in its log',
     )
