@@ -1,6 +1,6 @@
 # docker build -t carillon --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) .
-# compose.yaml runs three nodes. A node in a container listens for other machines, so it needs --auth and a secret for its
-# peers. It refuses to start without them.
+# compose.yaml runs three nodes. A node in a container accepts connections from other machines, so it refuses to start
+# without --auth and a cluster secret.
 
 FROM node:24-bookworm-slim AS build
 WORKDIR /build
@@ -12,12 +12,12 @@ COPY bin bin
 COPY bench bench
 ARG SOURCE_COMMIT
 RUN npm run build
-# The optional packages stay, for --jetstream and --tryton-listen.
+# Remove the development packages, but keep the optional ones that --jetstream and --tryton-listen need.
 RUN npm pkg delete devDependencies peerDependenciesMeta \
   'peerDependencies[socket.io]' 'peerDependencies[@types/node]' && npm prune --ignore-scripts
 
 FROM node:24-bookworm-slim
-# The heap option limits the memory that short-lived garbage takes.
+# --max-semi-space-size limits the memory that V8 uses for short-lived objects.
 ENV NODE_ENV=production NODE_OPTIONS=--max-semi-space-size=16
 WORKDIR /opt/carillon
 COPY LICENSE package.json ./
@@ -26,11 +26,11 @@ COPY --from=build /build/node_modules node_modules
 COPY --from=build /build/dist dist
 RUN ln -s /opt/carillon/dist/bin/carillon.js /usr/local/bin/carillon
 
-# The user `node` by number: Kubernetes checks runAsNonRoot only with numbers.
+# The numeric id of the user `node`, because Kubernetes can verify runAsNonRoot only with a numeric id.
 USER 1000:1000
 EXPOSE 7400 7500
 STOPSIGNAL SIGTERM
-# It finds the port and TLS in the node's flags, variables and file.
+# `carillon health` reads the port and TLS settings from the node's flags, environment variables and config file.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 CMD ["carillon", "health"]
 ENTRYPOINT ["carillon"]
 CMD ["start"]

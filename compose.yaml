@@ -1,6 +1,6 @@
 # Three nodes on one machine. Before the first start:
 #
-#   openssl rand -base64 32 > peer-secret     # secret between the nodes
+#   openssl rand -base64 32 > peer-secret     # secret with which the nodes authenticate each other
 #   openssl rand -base64 48 > jwt-secret      # secret that signs tokens
 #   echo "$(openssl rand -hex 16) name=backend publish=* subscribe=* patterns" > api-keys
 #   echo "$(openssl rand -hex 16) name=operator admin subscribe=* patterns" >> api-keys
@@ -9,13 +9,14 @@
 #   docker compose up --build --detach --wait
 #
 # A backend publishes with the first API key, and signs the tokens of its users with jwt-secret. Prometheus uses the
-# second key. The commands take the key from CARILLON_TOKEN:
+# second key. The command line reads its API key from CARILLON_TOKEN:
 #
 #   carillon subscribe hello
 #
-# Pages on this machine may use the nodes. For your site, set PAGE_ORIGIN=https://app.example.org before the start.
+# CORS allows only web apps on localhost. For your own site, set PAGE_ORIGIN=https://app.example.org before starting.
 #
-# Only this machine reaches the client ports: put a proxy with TLS in front. Clients must be able to reach --url.
+# The client ports are reachable only from this machine, so put a reverse proxy with TLS in front of them. Clients must
+# be able to reach each node's --url.
 
 x-node: &node
   image: carillon
@@ -26,7 +27,7 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges:true]
-  # A node lowers its own limits to what fits.
+  # A node lowers its own limits to fit this memory limit.
   mem_limit: 1g
   ulimits:
     nofile: 65536
@@ -42,7 +43,7 @@ x-environment: &environment
   CARILLON_JWT_SECRET_FILE: /run/secrets/jwt-secret
   CARILLON_API_KEY_FILE: /run/secrets/api-keys
   CARILLON_CORS_ORIGIN: ${PAGE_ORIGIN:-http://localhost:*,http://127.0.0.1:*,http://[::1]:*}
-  # A proxy on this machine, or in this file, comes from one of Docker's networks.
+  # A proxy on this machine or in this Compose project connects from one of Docker's networks.
   CARILLON_TRUST_PROXY: 172.16.0.0/12,192.168.0.0/16
 
 services:

@@ -4,9 +4,9 @@ info:
   title: Carillon
   version: '1'
   description: >-
-    A clustered, in-memory pub/sub engine. docs/reference/http-api.md explains this interface.
-    The limits named here are the defaults. Every GET path but the WebSocket also answers HEAD.
-    Requests may have unknown members; responses have none.
+    A self-hosted real-time pub/sub server. docs/reference/http-api.md explains this API.
+    The limits named here are the defaults. Every GET path except the WebSocket also supports HEAD.
+    Requests may contain unknown fields. Responses contain only the documented fields.
 
 paths:
   /{tenant}/bus/publish:
@@ -22,7 +22,7 @@ paths:
         content: { application/json: { schema: { $ref: '#/components/schemas/Publish' } } }
       responses:
         '200':
-          description: The messages are in the memory of `replicas` nodes.
+          description: The messages are stored in memory on as many nodes as `replicas` says.
           content: { application/json: { schema: { $ref: '#/components/schemas/Published' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -38,7 +38,7 @@ paths:
         content: { application/json: { schema: { $ref: '#/components/schemas/Poll' } } }
       responses:
         '200':
-          description: The next messages, or none if the time ran out.
+          description: The next messages, or none if the poll timed out.
           content: { application/json: { schema: { $ref: '#/components/schemas/Polled' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -59,7 +59,7 @@ paths:
         - name: Last-Event-ID
           in: header
           schema: { $ref: '#/components/schemas/From' }
-          description: Takes precedence over the query.
+          description: Takes precedence over the query parameters.
       responses:
         '200':
           description: >-
@@ -69,7 +69,7 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
     post:
-      summary: Follow many subscriptions with server-sent events
+      summary: Open several subscriptions on one SSE connection
       parameters:
         - $ref: '#/components/parameters/ping'
         - $ref: '#/components/parameters/known'
@@ -108,13 +108,13 @@ paths:
         '101':
           description: >-
             A WebSocket with the subprotocol `carillon.v1` and JSON in text frames.
-            The schemas `SubscribeFrame` to `ErrorFrame` describe them.
+            The schemas `SubscribeFrame` to `ErrorFrame` describe the frames.
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
   /{tenant}/bus/ticket:
     post:
-      summary: Exchange a token for a short-lived ticket that may go into a URL
+      summary: Exchange a token for a short-lived ticket that is safe to put in a URL
       parameters:
         - $ref: '#/components/parameters/tenant'
       responses:
@@ -126,7 +126,7 @@ paths:
 
   /{tenant}/bus/revoke:
     post:
-      summary: Lock a user out of this tenant, or of all if it is *. Only admins may do that
+      summary: Revoke a user's access to this tenant, or to all tenants if the tenant is * (admin only)
       parameters:
         - $ref: '#/components/parameters/tenant'
       requestBody:
@@ -134,7 +134,7 @@ paths:
         content: { application/json: { schema: { $ref: '#/components/schemas/Revoke' } } }
       responses:
         '200':
-          description: The nodes and workers that have the revocation, and those that have not confirmed it.
+          description: The nodes and workers that have confirmed the revocation, and those that have not.
           content: { application/json: { schema: { $ref: '#/components/schemas/Revoked' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -149,7 +149,7 @@ paths:
         content: { application/json: { schema: { $ref: '#/components/schemas/TrytonPoll' } } }
       responses:
         '200':
-          description: The next message, or nulls if the time ran out.
+          description: The next message, or null values if the poll timed out.
           content: { application/json: { schema: { $ref: '#/components/schemas/TrytonMessage' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -173,19 +173,19 @@ paths:
 
   /livez:
     get:
-      summary: Check that the node runs
+      summary: Check that the node is running
       responses:
         '200': { $ref: '#/components/responses/Health' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
   /readyz:
     get:
-      summary: Check that the node can serve
+      summary: Check that the node is ready to serve clients
       parameters:
         - name: balance
           in: query
           schema: { type: string }
-          description: Also fail while the node is full or has other access settings, and other nodes can take its clients.
+          description: Also fail while the node is at capacity or has an auth configuration mismatch, provided that other nodes can take its clients.
       responses:
         '200': { $ref: '#/components/responses/Health' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -198,7 +198,7 @@ paths:
         - $ref: '#/components/parameters/cluster'
       responses:
         '200':
-          description: What this node knows about itself and the others.
+          description: What this node knows about itself and the other nodes.
           content: { application/json: { schema: { type: object } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -210,7 +210,7 @@ paths:
         - { name: name, in: query, required: true, schema: { type: string }, description: The name of the node. }
       responses:
         '200':
-          description: The nodes forget it within a few seconds.
+          description: The cluster forgets the node within a few seconds.
           content: { application/json: { schema: { type: object } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -219,13 +219,13 @@ paths:
     get:
       summary: List the clients of all nodes
       parameters:
-        - { name: user, in: query, schema: { type: string }, description: 'Only this user, with its latest events.' }
-        - { name: tenant, in: query, schema: { type: string }, description: 'Only this tenant.' }
-        - { name: channel, in: query, schema: { type: string }, description: 'Only this channel. A star matches any characters.' }
-        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The most rows.' }
+        - { name: user, in: query, schema: { type: string }, description: 'Filter by user, and include the recent events of that user.' }
+        - { name: tenant, in: query, schema: { type: string }, description: 'Filter by tenant.' }
+        - { name: channel, in: query, schema: { type: string }, description: 'Filter by channel. `*` matches any characters.' }
+        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The maximum number of results.' }
       responses:
         '200':
-          description: See docs/operations/monitoring.md. Only admins may ask.
+          description: See docs/operations/monitoring.md. Requires the admin permission.
           content: { application/json: { schema: { $ref: '#/components/schemas/ClientList' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -234,42 +234,42 @@ paths:
     get:
       summary: Rank the channels, tenants and users of the cluster
       parameters:
-        - { name: sort, in: query, schema: { enum: [rate, bytes, subscribers], default: rate }, description: 'What to rank by.' }
-        - { name: tenant, in: query, schema: { type: string }, description: 'Only this tenant.' }
-        - { name: channel, in: query, schema: { type: string }, description: 'Only this channel. A star matches any characters.' }
-        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 100, default: 10 }, description: 'The most rows.' }
+        - { name: sort, in: query, schema: { enum: [rate, bytes, subscribers], default: rate }, description: 'The metric to rank by.' }
+        - { name: tenant, in: query, schema: { type: string }, description: 'Filter by tenant.' }
+        - { name: channel, in: query, schema: { type: string }, description: 'Filter by channel. `*` matches any characters.' }
+        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 100, default: 10 }, description: 'The maximum number of results.' }
       responses:
         '200':
-          description: See docs/operations/monitoring.md. Only admins may ask.
+          description: See docs/operations/monitoring.md. Requires the admin permission.
           content: { application/json: { schema: { $ref: '#/components/schemas/Top' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
   /history:
     get:
-      summary: Read one page of the kept messages of a channel
+      summary: Read one page of the retained messages of a channel
       parameters:
-        - { name: channel, in: query, required: true, schema: { type: string }, description: 'The admin must be allowed to subscribe to it.' }
+        - { name: channel, in: query, required: true, schema: { type: string }, description: 'The channel. The caller needs permission to subscribe to it.' }
         - { name: tenant, in: query, schema: { type: string, default: main }, description: 'The tenant of the channel.' }
-        - { name: from, in: query, schema: { type: string, default: earliest }, description: 'earliest, last:N, last:Ns, or next of the previous page.' }
-        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The most rows.' }
+        - { name: from, in: query, schema: { type: string, default: earliest }, description: 'Where to start: `earliest`, `last:N`, `last:Ns`, or the `next` value of the previous page.' }
+        - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 1000, default: 100 }, description: 'The maximum number of results.' }
       responses:
         '200':
-          description: See docs/operations/monitoring.md. Only admins may ask.
+          description: See docs/operations/monitoring.md. Requires the admin permission.
           content: { application/json: { schema: { $ref: '#/components/schemas/HistoryPage' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
   /revocations:
     get:
-      summary: List the revocations and bans that are in force
+      summary: List the active revocations and bans
       parameters:
-        - { name: user, in: query, schema: { type: string }, description: Only this user. }
-        - { name: tenant, in: query, schema: { type: string }, description: Only those that apply to this tenant. }
+        - { name: user, in: query, schema: { type: string }, description: Filter by user. }
+        - { name: tenant, in: query, schema: { type: string }, description: List only the revocations that apply to this tenant. }
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 10000, default: 1000 } }
       responses:
         '200':
-          description: The list of this node. Only admins may ask.
+          description: The revocations that this node knows. Requires the admin permission.
           content: { application/json: { schema: { $ref: '#/components/schemas/RevocationList' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
@@ -286,14 +286,14 @@ paths:
     get:
       summary: The status page
       responses:
-        '200': { description: A page., content: { text/html: {} } }
+        '200': { description: An HTML page., content: { text/html: {} } }
         4XX: { $ref: '#/components/responses/Refused' }
 
   /example:
     get:
-      summary: A chat in one page
+      summary: An example chat application
       responses:
-        '200': { description: A page., content: { text/html: {} } }
+        '200': { description: An HTML page., content: { text/html: {} } }
 
   /carillon.js:
     get:
@@ -312,9 +312,9 @@ components:
     tenant:
       { name: tenant, in: path, required: true, schema: { $ref: '#/components/schemas/Name' }, description: The tenant. }
     channel:
-      { name: channel, in: query, schema: { $ref: '#/components/schemas/Channels' }, description: Once for each channel. }
+      { name: channel, in: query, schema: { $ref: '#/components/schemas/Channels' }, description: Repeat for each channel. }
     pattern:
-      { name: pattern, in: query, schema: { $ref: '#/components/schemas/Patterns' }, description: Once for each pattern. }
+      { name: pattern, in: query, schema: { $ref: '#/components/schemas/Patterns' }, description: Repeat for each pattern. }
     member:
       { name: member, in: query, schema: { $ref: '#/components/schemas/Member' } }
     presence_session:
@@ -322,7 +322,7 @@ components:
     info:
       { name: info, in: query, content: { application/json: { schema: { $ref: '#/components/schemas/Info' } } } }
     from:
-      { name: from, in: query, schema: { $ref: '#/components/schemas/From' }, description: Where to start. }
+      { name: from, in: query, schema: { $ref: '#/components/schemas/From' }, description: Where the subscription starts. }
     lastEventId:
       { name: lastEventId, in: query, schema: { $ref: '#/components/schemas/From' }, description: Takes precedence over `from`. }
     resumes:
@@ -330,29 +330,29 @@ components:
       in: query
       schema: { const: '1' }
       description: >-
-        The client reconnects with its cursors, so a crowded node may end the stream with the error `moved`.
-        A proxy adds it to the request of an `EventSource` to get status 503 in place of an `end` event.
+        Declares that the client reconnects with its cursors, so a node with too many clients may end the connection with the error `moved`.
+        A proxy adds this parameter to the request of an `EventSource` to get status 503 instead of an `end` event.
     ping:
       name: ping
       in: query
       schema: { type: number }
-      description: Asks for a `NodesFrame` or a `PingFrame` every this many milliseconds, but at most once a second.
+      description: The interval in milliseconds at which the node sends a `NodesFrame` or a `PingFrame`. The node sends at most one per second.
     known:
       name: known
       in: query
       schema: { type: integer }
-      description: How many URLs the client knows. A client that may not see the list of nodes gets pings only if it knows several.
+      description: The number of node URLs that the client knows. A client that is not allowed to see the list of nodes gets pings only if it knows several URLs.
     server:
       { name: server, in: query, schema: { type: string }, description: The URL by which the client reaches this node. }
     cluster:
       name: cluster
       in: query
       schema: { type: string }
-      description: The `cluster` of a list of nodes. On every path, a node of another cluster answers `wrong_cluster`.
+      description: The `cluster` value from a list of nodes. On every path, a node of another cluster responds with `wrong_cluster`.
     idempotencyKey:
-      { name: Idempotency-Key, in: header, schema: { $ref: '#/components/schemas/Key' }, description: The same as `key`. }
+      { name: Idempotency-Key, in: header, schema: { $ref: '#/components/schemas/Key' }, description: The same as `key` in the body. }
     traceparent:
-      { name: traceparent, in: header, schema: { type: string }, description: Used for each message that has none of its own. }
+      { name: traceparent, in: header, schema: { type: string }, description: The trace context for each message that has no `traceparent` of its own. }
 
   responses:
     Health:
@@ -389,23 +389,23 @@ components:
       minLength: 1
       maxLength: 256
     Channels: { type: array, items: { $ref: '#/components/schemas/Name' }, minItems: 1, maxItems: 1000 }
-    Cursor: { type: string, description: A position in the order of a tenant. It is valid on every node. }
+    Cursor: { type: string, description: A position in the message order of a tenant. A cursor is valid on every node. }
     Patterns:
-      description: Each `*` matches any characters. A pattern has at most 8. A token needs the claim `patterns`.
+      description: Each `*` matches any characters. A pattern has at most 8 wildcards. A token needs the claim `patterns`.
       type: array
       items: { $ref: '#/components/schemas/Name' }
       maxItems: 32
     Member:
-      description: Makes the subscriber a member of its `presence:` channels. With a token, it must equal `sub`.
+      description: Makes the subscriber a member of its `presence:` channels. With a token, the value must equal the claim `sub`.
       type: string
       minLength: 1
       maxLength: 128
-    PresenceSession: { type: string, pattern: '^[A-Za-z0-9_-]{1,64}$', description: 'A random id for one stay of a member, which `leave` ends.' }
-    Info: { type: object, description: 'What lists show about the member, at most 512 bytes. With a token, its claim `info`.' }
+    PresenceSession: { type: string, pattern: '^[A-Za-z0-9_-]{1,64}$', description: 'A random id for one presence session of a member, such as one browser tab. `leave` ends the session.' }
+    Info: { type: object, description: 'Data that member lists show about the member, at most 512 bytes. With a token, it comes from the claim `info`.' }
     From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*s?$' }, { $ref: '#/components/schemas/Cursor' }] }
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
-    Replicas: { type: integer, minimum: 1, description: A number of nodes that hold a message. }
-    StateVersion: { type: integer, minimum: 0, description: 'Answers a `state` or a `leave`, in place of a message id.' }
+    Replicas: { type: integer, minimum: 1, description: The number of nodes that store a message. }
+    StateVersion: { type: integer, minimum: 0, description: 'Returned for a `state` or a `leave` instead of a message id.' }
     GapReason: { enum: [evicted, unknown_cursor, log_replaced, data_lost] }
 
     # Publishing
@@ -416,15 +416,15 @@ components:
       properties:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
-        ttl: { type: number, exclusiveMinimum: 0, maximum: 86400, description: Seconds after which nobody receives it. }
+        ttl: { type: number, exclusiveMinimum: 0, maximum: 86400, description: The time to live in seconds. An expired message is not delivered. }
         message: { type: object, description: At most 1 MiB. }
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
-        member: { $ref: '#/components/schemas/Member', description: The member whose state or leave this is. }
+        member: { $ref: '#/components/schemas/Member', description: The member to which `state` or `leave` applies. }
         presence_session: { $ref: '#/components/schemas/PresenceSession' }
         state_version: { type: integer, minimum: 0, description: 'With `state`: repeats the update that had this version, without replacing a later one.' }
-        state: { type: object, description: 'In place of `message` on a `presence:` channel: what lists show of the member, at most 512 bytes.' }
-        leave: { const: true, description: 'In place of `message` on a `presence:` channel: ends the presence session immediately.' }
+        state: { type: object, description: 'Instead of `message` on a `presence:` channel: the state that member lists show for the member, at most 512 bytes.' }
+        leave: { const: true, description: 'Instead of `message` on a `presence:` channel: ends the presence session immediately.' }
     Batch:
       type: object
       required: [messages]
@@ -436,9 +436,9 @@ components:
       properties:
         ack: { enum: [all, local], default: all }
         min_replicas: { $ref: '#/components/schemas/Replicas', default: 1 }
-        producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$', description: A random id of the publisher. It needs `sequence`. }
-        sequence: { type: integer, minimum: 0, description: The number of the first message that has no key. The others follow it. }
-        acked_below: { type: integer, minimum: 0, description: 'The producer will not repeat a number below this one. Default: `sequence`.' }
+        producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$', description: A random id of the publisher. Requires `sequence`. }
+        sequence: { type: integer, minimum: 0, description: The sequence number of the first message without an idempotency key. Further such messages are numbered consecutively. }
+        acked_below: { type: integer, minimum: 0, description: 'The producer will not retry any sequence number below this value. Default: `sequence`.' }
     PublishedOne:
       type: object
       additionalProperties: false
@@ -448,7 +448,7 @@ components:
         version: { $ref: '#/components/schemas/StateVersion' }
         message_id: { $ref: '#/components/schemas/Cursor' }
         replicas: { $ref: '#/components/schemas/Replicas' }
-        duplicate: { const: true, description: The key was used before. }
+        duplicate: { const: true, description: The idempotency key was used before. }
     PublishedBatch:
       type: object
       additionalProperties: false
@@ -460,7 +460,7 @@ components:
         replicas: { $ref: '#/components/schemas/Replicas' }
         duplicates: { $ref: '#/components/schemas/Duplicates' }
     Duplicates:
-      description: The indexes of the messages whose key was used before.
+      description: The indexes of the messages whose idempotency key was used before.
       type: array
       items: { type: integer, minimum: 0 }
       minItems: 1
@@ -469,7 +469,7 @@ components:
 
     # Subscribing
     Message:
-      description: The bytes that were published, with `message_id` set by the bus.
+      description: The bytes that were published, with `message_id` set by the server.
       type: object
       required: [message_id]
       properties:
@@ -482,12 +482,12 @@ components:
       required: [channel, message]
       properties:
         channel: { $ref: '#/components/schemas/Name' }
-        channels: { $ref: '#/components/schemas/Channels', description: Present if the subscriber follows several of them. }
+        channels: { $ref: '#/components/schemas/Channels', description: Present if the subscription matches several of the message's channels. }
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true, description: The message comes from the other side of a healed partition. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
         sender: { $ref: '#/components/schemas/Sender' }
-    SubscriptionNumber: { type: integer, minimum: 0, description: 'The client chooses it, and the frames repeat it.' }
+    SubscriptionNumber: { type: integer, minimum: 0, description: 'A number that the client chooses for a subscription. The frames of that subscription include it.' }
     Subscription:
       type: object
       required: [subscription]
@@ -517,7 +517,7 @@ components:
         info: { $ref: '#/components/schemas/Info' }
         cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
         limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
-        timeout: { type: number, minimum: 0, default: 30, description: Seconds. The node waits 300 at most. }
+        timeout: { type: number, minimum: 0, default: 30, description: How long to wait for messages in seconds. The node waits at most 300 seconds. }
     Page:
       type: object
       additionalProperties: false
@@ -525,8 +525,8 @@ components:
       properties:
         messages: { type: array, items: { $ref: '#/components/schemas/Delivery' } }
         cursor: { $ref: '#/components/schemas/Cursor' }
-        more: { const: true, description: The poll has not reached the present. }
-        gap: { const: true, description: Messages before these may be lost. }
+        more: { const: true, description: The subscriber has not caught up yet and should poll again. }
+        gap: { const: true, description: The subscriber may have missed messages before this page. }
         reason: { $ref: '#/components/schemas/GapReason' }
         oldest: { $ref: '#/components/schemas/Cursor' }
     Frames:
@@ -535,7 +535,7 @@ components:
       required: [frames]
       properties:
         frames: { type: array, items: { $ref: '#/components/schemas/Frame' } }
-        moved: { const: true, description: 'The node is crowded, so the next poll should go to another one.' }
+        moved: { const: true, description: 'The node has too many clients, so the next poll should go to another node.' }
     Frame:
       anyOf:
         - $ref: '#/components/schemas/SubscribedFrame'
@@ -571,7 +571,7 @@ components:
 
     # WebSocket frames that a client sends
     RequestId:
-      description: The client chooses it, and the reply repeats it.
+      description: An id that the client chooses for a request. The reply includes the same id.
       anyOf: [{ type: string, maxLength: 256 }, { type: integer, minimum: 0 }]
     SubscribeFrame:
       type: object
@@ -653,7 +653,7 @@ components:
         type: { const: message }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         channel: { $ref: '#/components/schemas/Name' }
-        channels: { $ref: '#/components/schemas/Channels', description: Present if the subscriber follows several of them. }
+        channels: { $ref: '#/components/schemas/Channels', description: Present if the subscription matches several of the message's channels. }
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
@@ -676,9 +676,9 @@ components:
         type: { const: heartbeat }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         cursor: { $ref: '#/components/schemas/Cursor' }
-        more: { const: true, description: 'In a poll: this subscription has not reached the present.' }
+        more: { const: true, description: 'In a poll: this subscription has not caught up yet.' }
     CaughtUpFrame:
-      description: Comes once, when a stream that did not start at `now` has reached the present.
+      description: Sent once, when a subscription that did not start at `now` has caught up.
       type: object
       additionalProperties: false
       required: [type, cursor]
@@ -687,7 +687,7 @@ components:
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         cursor: { $ref: '#/components/schemas/Cursor' }
     NodesFrame:
-      description: The list of nodes. Its other fields are those of `/cluster`, and may change like them.
+      description: The list of nodes. The frame's other fields are the same as in `/cluster`, and may likewise change.
       type: object
       required: [type]
       properties:
@@ -752,7 +752,7 @@ components:
             message: { type: string }
             limit: { type: string, description: The limit that was reached. }
             errors:
-              description: The messages for which a batch is refused.
+              description: The errors of the individual messages of a batch that were refused.
               type: array
               items:
                 type: object
@@ -766,8 +766,8 @@ components:
         outcome:
           enum: [unknown, partial]
           description: >-
-            Without it, nothing was stored. With `unknown`, the message may still be delivered, so retry with the same key.
-            With `partial`, the batch is stored except for its `errors`, and the next four fields describe it.
+            If this field is absent, nothing was stored. With `unknown`, the message may still be delivered, so retry with the same key.
+            With `partial`, the batch is stored except for its `errors`, and the next four fields describe the stored messages.
         message_ids: { type: array, items: { type: string } }
         versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
         replicas: { $ref: '#/components/schemas/Replicas' }
@@ -779,7 +779,7 @@ components:
       required: [ticket, expires_in]
       properties:
         ticket: { type: string }
-        expires_in: { type: number, description: Seconds. }
+        expires_in: { type: number, description: The lifetime of the ticket in seconds. }
     Health:
       type: object
       additionalProperties: false
@@ -792,8 +792,8 @@ components:
       required: [answered, missing, total, clients, events]
       properties:
         answered: { type: array, items: { type: string } }
-        missing: { type: array, items: { type: string }, description: The nodes and workers that did not answer. }
-        total: { type: integer, description: Includes the clients beyond the limit. }
+        missing: { type: array, items: { type: string }, description: The nodes and workers that did not respond. }
+        total: { type: integer, description: 'The number of matching clients, including those beyond `limit`.' }
         clients: { type: array, items: { $ref: '#/components/schemas/ConnectedClient' } }
         events: { type: array, items: { $ref: '#/components/schemas/UserIncident' } }
     ConnectedClient:
@@ -808,16 +808,16 @@ components:
         transport: { enum: [ws, sse, poll, embedded] }
         channels: { type: array, items: { type: string }, maxItems: 20 }
         channel_count: { type: integer }
-        since: { type: string, description: A time in ISO 8601. }
+        since: { type: string, description: An ISO 8601 timestamp. }
         behind_bytes: { type: integer }
         behind: { type: boolean }
-        expires: { type: string, description: A time in ISO 8601. }
+        expires: { type: string, description: An ISO 8601 timestamp. }
     UserIncident:
       type: object
       additionalProperties: false
       required: [time, node, address, tenant, type, reason, count]
       properties:
-        time: { type: string, description: A time in ISO 8601. }
+        time: { type: string, description: An ISO 8601 timestamp. }
         node: { type: string }
         user: { type: string }
         address: { type: string }
@@ -831,7 +831,7 @@ components:
       required: [answered, missing, channels, tenants, users]
       properties:
         answered: { type: array, items: { type: string } }
-        missing: { type: array, items: { type: string }, description: The nodes and workers that did not answer. }
+        missing: { type: array, items: { type: string }, description: The nodes and workers that did not respond. }
         channels: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
         tenants: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
         users: { type: array, items: { $ref: '#/components/schemas/TopRow' } }
@@ -842,7 +842,7 @@ components:
       properties:
         tenant: { type: string }
         name: { type: string, description: The channel or user. Empty if there is none. }
-        rate: { type: integer, description: Messages in one second. }
+        rate: { type: integer, description: Messages per second. }
         messages: { type: integer }
         bytes: { type: integer }
         subscribers: { type: integer }
@@ -852,7 +852,7 @@ components:
       required: [node, time, gap, messages]
       properties:
         node: { type: string }
-        time: { type: string, description: A time in ISO 8601. }
+        time: { type: string, description: An ISO 8601 timestamp. }
         gap: { type: boolean }
         messages: { type: array, items: { $ref: '#/components/schemas/KeptMessage' } }
         next: { type: string }
@@ -861,7 +861,7 @@ components:
       additionalProperties: false
       required: [time, text]
       properties:
-        time: { type: string, description: A time in ISO 8601. }
+        time: { type: string, description: An ISO 8601 timestamp. }
         sender: { type: string }
         text: { type: string, description: The JSON of the message. }
     Revoke:
@@ -869,7 +869,7 @@ components:
       required: [user]
       properties:
         user: { $ref: '#/components/schemas/Name' }
-        ban: { type: string, description: 'A time in ISO 8601 with its zone, or forever. lift ends a ban, and revokes nothing.' }
+        ban: { type: string, description: 'When the ban ends: an ISO 8601 timestamp with a time zone, or `forever`. The value `lift` ends a ban, and revokes no tokens.' }
     Revoked:
       type: object
       additionalProperties: false
@@ -894,5 +894,5 @@ components:
               kind: { enum: [tokens, ban] }
               user: { type: string }
               tenant: { type: string }
-              time: { type: string, description: The kind tokens refuses the tokens that were issued before this time. }
-              until: { type: string, description: Missing for a ban that lasts until it is lifted. }
+              time: { type: string, description: A revocation of the kind `tokens` refuses all tokens that were issued before this time. }
+              until: { type: string, description: When the ban ends. Absent if the ban lasts until it is lifted. }

@@ -6,16 +6,16 @@
 #   kubectl apply -f kubernetes.yaml
 #   kubectl rollout status statefulset/carillon
 #
-# Backends in the cluster use http://carillon:7400 with the first key in api-keys. Prometheus reads /metrics at the port
-# http of each pod with the second one: docs/operations/monitoring.md shows its configuration. This prints the keys:
+# Backends in the cluster use http://carillon:7400 with the first key in api-keys. Prometheus uses the second key to
+# scrape /metrics on each pod's http port (see docs/operations/monitoring.md). To print the keys:
 #
 #   kubectl get secret carillon -o jsonpath='{.data.api-keys}' | base64 -d
 #
-# For browsers, route /push of your site to the service, without that prefix, by an Ingress or a Gateway with TLS. Turn off
-# its buffering, and let its timeouts be longer than 300 seconds. Pages then use servers: ['/push']. If the nodes get a
-# host name of their own instead, set the origin of your pages in CARILLON_CORS_ORIGIN below.
+# For browsers, use an Ingress or a Gateway with TLS that routes /push on your site to the service and strips that
+# prefix. Turn off its buffering, and set its timeouts to more than 300 seconds. Web apps then use servers: ['/push'].
+# If the nodes get their own host name instead, set your web app's origin in CARILLON_CORS_ORIGIN below.
 
-# Clients reach the nodes that are ready.
+# The service for clients, which routes only to nodes that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,7 +26,8 @@ spec:
   ports:
     - { name: http, port: 7400, targetPort: http }
 ---
-# Nodes find each other by this name. It must also lead to nodes that are not ready, because they become ready together.
+# The headless service through which nodes discover each other. It must include nodes that are not ready, because a node
+# becomes ready only after it has found its peers.
 apiVersion: v1
 kind: Service
 metadata:
@@ -39,7 +40,7 @@ spec:
   ports:
     - { name: peer, port: 7500, targetPort: peer }
 ---
-# Only nodes reach the peer port. The network plugin of the cluster must support policies.
+# Only Carillon's own pods may reach the peer port. This requires a network plugin that supports network policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -55,7 +56,7 @@ spec:
         - podSelector:
             matchLabels: { app: carillon }
 ---
-# A drained machine takes only one node at a time.
+# Draining Kubernetes nodes evicts only one Carillon pod at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -74,7 +75,7 @@ metadata:
 spec:
   serviceName: carillon-peers
   replicas: 3
-  # One pod alone is not ready, so the others must not wait for it.
+  # Start all pods together, because a single pod lacks a quorum and would never become ready.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: carillon }
@@ -85,7 +86,7 @@ spec:
       # Without this, Kubernetes sets variables such as CARILLON_PORT for the service.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # Longer than the pause below and --drain-timeout together.
+      # Longer than the preStop sleep below plus --drain-timeout.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -118,9 +119,9 @@ spec:
             - { name: CARILLON_AUTH, value: jwt }
             - { name: CARILLON_JWT_SECRET_FILE, value: /etc/carillon/jwt-secret }
             - { name: CARILLON_API_KEY_FILE, value: /etc/carillon/api-keys }
-            # Pages on a developer's machine, through kubectl port-forward. Add your site if it has another origin.
+            # Allows web apps on localhost, through kubectl port-forward. Add your site if it has another origin.
             - { name: CARILLON_CORS_ORIGIN, value: "http://localhost:*" }
-            # The Ingress has a private address. The nodes take the address of each client from its X-Forwarded-For.
+            # The Ingress has a private address. The nodes read each client's address from X-Forwarded-For.
             - { name: CARILLON_TRUST_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16" }
           ports:
             - { name: http, containerPort: 7400 }
@@ -140,7 +141,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 2
           lifecycle:
-            # The service stops sending clients here before the node stops.
+            # Gives the service time to stop routing clients to this pod before the node stops.
             preStop:
               exec: { command: [sleep, "5"] }
           resources:

@@ -1,4 +1,4 @@
-# All of Carillon behind Traefik.
+# Traefik as a load balancer for all of Carillon's routes.
 
 http:
   routers:
@@ -7,19 +7,19 @@ http:
       rule: Method(`GET`) && PathRegexp(`/bus/events$`)
       middlewares: [no-error, shed, repeat]
       service: carillon
-    # The library opens its streams with POST. No stream is compressed.
+    # The client library opens SSE connections with POST. SSE responses are never compressed.
     streams:
       priority: 4
       rule: PathRegexp(`/bus/events$`)
       middlewares: [shed, repeat]
       service: carillon
-    # These change nothing, so Traefik may repeat them.
+    # These requests are read-only, so Traefik may retry them.
     reads:
       priority: 3
       rule: Method(`GET`) || PathRegexp(`/bus(/poll)?$`)
       middlewares: [compress, shed, repeat]
       service: carillon
-    # With a key a message is published once, however often Traefik repeats the request.
+    # A message with an idempotency key is published only once, however often Traefik retries the request.
     keyed:
       priority: 2
       rule: HeaderRegexp(`Idempotency-Key`, `.`)
@@ -34,29 +34,31 @@ http:
   middlewares:
     compress:
       compress: {}
-    # An overloaded node then answers 429 in place of 503, so that Traefik does not pass the excess on to the others.
+    # Makes an overloaded node respond with 429 instead of 503, so that Traefik does not retry at the other nodes.
     shed:
       headers: { customRequestHeaders: { X-Carillon-Shed-Status: "429" } }
-    # Repeats a request only if no node has received it.
+    # Retries a request only if no node has received it.
     connect:
       retry: { attempts: 10 }
     repeat:
       retry: &repeat
         attempts: 10
         initialInterval: 100ms
-        # Traefik makes a 500 of an idle connection that a node has just closed.
+        # Includes 500, which Traefik returns if a node has just closed the idle connection that Traefik reuses.
         status: ["500-504"]
         retryNonIdempotentMethod: true
-        # Else a 503 can arrive as 200. A network error is still repeated, by its status.
+        # Without this setting, a 503 can reach the client as 200. Network errors are still retried, because they result
+        # in one of the statuses above.
         disableRetryOnNetworkError: true
-        # As --max-message-bytes.
+        # Matches --max-message-bytes.
         maxRequestBodyBytes: 1048576
     repeat-publish:
       retry:
         <<: *repeat
-        # As --max-batch-bytes.
+        # Matches --max-batch-bytes.
         maxRequestBodyBytes: 8388608
-    # While no node answers: an EventSource reconnects after an empty stream, but never after an error status.
+    # If no node responds, return an empty SSE response. An EventSource reconnects after that, but never after an error
+    # status.
     no-error:
       errors: { status: ["500-504"], statusRewrites: { "500-504": 200 }, service: empty-stream }
     as-stream:
@@ -69,7 +71,7 @@ http:
       weighted: { services: [{ name: noop@internal }] }
     carillon:
       loadBalancer:
-        # The less busy of two random nodes.
+        # Picks the less busy of two random nodes.
         strategy: p2c
         servers:
           - url: http://127.0.0.1:7400
@@ -77,13 +79,13 @@ http:
           - url: http://127.0.0.1:7402
         healthCheck: { path: "/readyz?balance", interval: 1s }
         serversTransport: nodes
-        # Otherwise a 503 can arrive as 200. Events still pass immediately.
+        # Without this setting, a 503 can reach the client as 200. SSE events are still flushed immediately.
         responseForwarding: { flushInterval: 1h }
 
   serversTransports:
     nodes:
       forwardingTimeouts:
-        # A node that is switched off delays a request by this long.
+        # A request to an unreachable node is delayed by this timeout before the next node is tried.
         dialTimeout: 1s
         # A node closes idle connections after 65 s. Traefik must close them first.
         idleConnTimeout: 60s

@@ -3,7 +3,7 @@
 entryPoints:
   web:
     address: 127.0.0.1:8080
-    # For HTTPS, the address :443 and this line:
+    # For HTTPS, change the address to :443 and uncomment this line:
     #http: { tls: {} }
 providers:
   file:
