@@ -48,11 +48,6 @@ export const sheddingLimits = {
   holdMs: 1000,
   /** The queue counts as overloaded for this long after it has shed a request. */
   overloadMs: 2000,
-  /**
-   * The port may accept this many connections before queued work runs again. The limit is a count and not a time, because
-   * a container's CPU limit pauses the process, and a pause would use up the time.
-   */
-  emptyTurnsMax: 32,
   /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
   floodMs: 2000,
   /**
@@ -127,10 +122,10 @@ export class WorkQueue {
   #pausedMs = 0
   #hasAccepted = false
   /**
-   * The number of consecutive event-loop turns in which queued work was skipped, so that the port could accept
-   * connections.
+   * The process's CPU time when the queue began to skip turns so that the port could accept connections. Wall-clock time
+   * would not do: a container's CPU limit pauses the process, and each pause would use up the time for accepting.
    */
-  #emptyTurns = 0
+  #skippingSinceMs: number | undefined
   /**
    * The time since which every turn of the event loop has accepted a connection. Infinity if the last turn accepted
    * none.
@@ -142,6 +137,7 @@ export class WorkQueue {
   constructor(
     private readonly options: { readonly turnMs: number },
     private readonly now = () => performance.now(),
+    private readonly cpuMs = () => Object.values(process.cpuUsage()).reduce((a, b) => a + b) / 1000,
   ) {}
 
   /** True if work is waiting. */
@@ -338,8 +334,11 @@ export class WorkQueue {
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
-    if (hasAccepted && !isServingFlood && this.#emptyTurns++ < sheddingLimits.emptyTurnsMax) return
-    this.#emptyTurns = 0
+    if (hasAccepted && !isServingFlood) {
+      this.#skippingSinceMs ??= this.cpuMs()
+      if (this.cpuMs() - this.#skippingSinceMs < stretchMax * turnMs) return
+    }
+    this.#skippingSinceMs = undefined
     const untilMs = nowMs + Math.max(turnMs, sliceMs)
     this.#untilMs = nowMs + turnMs
     try {

@@ -7,8 +7,12 @@ import { compare } from '../support/compare.js'
 const { delayMaxMs, targetMs, overloadMs, windowMs } = sheddingLimits
 
 const setUp = () => {
-  const clock = { ms: 0 }
-  const queue = new WorkQueue({ turnMs: 1 }, () => clock.ms)
+  const clock = { ms: 0, pausedMs: 0 }
+  const queue = new WorkQueue(
+    { turnMs: 1 },
+    () => clock.ms,
+    () => clock.ms - clock.pausedMs,
+  )
   /** The names of the tasks that have run. That of a shed one begins with a minus. */
   const log: string[] = []
   const work = (name: string, ms: number) => (): void => {
@@ -120,20 +124,24 @@ test('pings and deliveries get most of the time beside a thousand users, but not
   compare(t, order.lastIndexOf('ping'), '>', 390)
 })
 
-test('the queue leaves turns empty while connections are being accepted, however long those turns take', async (t) => {
-  const { add, drain, queue, log, clock } = setUp()
-  for (let i = 0; i < 100; i++) add('ann', 'a')
-  const counts: number[] = []
-  const empty = Array<number>(sheddingLimits.emptyTurnsMax).fill(0)
-  for (const hasAccepted of [...empty.map(() => true), true, true, false]) {
-    if (hasAccepted) queue.accepted()
-    clock.ms += 15
-    await nextTurn()
-    counts.push(log.splice(0).length)
-  }
-  t.strictSame(counts, [...empty, 20, 0, 20])
-  await drain()
-})
+for (const [pausedMs, title] of [
+  [0, 'for half of the time at most'],
+  [90, 'also if a CPU limit pauses the process'],
+] as const)
+  test(`the queue leaves turns empty while connections are being accepted, ${title}`, async (t) => {
+    const { add, drain, queue, log, clock } = setUp()
+    for (let i = 0; i < 100; i++) add('ann', 'a')
+    const counts: number[] = []
+    for (const hasAccepted of [true, true, true, true, true, true, false]) {
+      if (hasAccepted) queue.accepted()
+      clock.ms += 5 + pausedMs
+      clock.pausedMs += pausedMs
+      await nextTurn()
+      counts.push(log.splice(0).length)
+    }
+    t.strictSame(counts, [0, 0, 0, 0, 20, 0, pausedMs > 0 ? 20 : 10])
+    await drain()
+  })
 
 test('in a flood of connections, the queue stops leaving turns empty until the accept queue has been empty', async (t) => {
   const { add, drain, queue, log, clock } = setUp()
