@@ -77,7 +77,9 @@ const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick
 export const compareResults = (result: BenchResult, baseline: BenchResult, threshold = 0): readonly Comparison[] => {
   const isSearch = result.settings.rate === 'search'
   // A search always ends near the limit of p99, so its latency says nothing about a change.
-  const figures: readonly Figure[] = isSearch ? ['messages/s', 'CPU µs'] : ['messages/s', 'CPU µs', 'p50 ms', 'p99 ms']
+  const figures: readonly Figure[] = isSearch
+    ? ['messages/s', 'CPU µs/msg']
+    : ['messages/s', 'CPU µs/msg', 'p50 ms', 'p99 ms']
   const earlierRows = selectRows(baseline)
   return selectRows(result).flatMap((steps, row) =>
     figures.flatMap((figure) => {
@@ -88,7 +90,7 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
         collect(each, figure).flatMap(toCost),
       )
       // The CPU time of given nodes includes their work for real users.
-      const isForeign = figure === 'CPU µs' && result.settings.server.length > 0
+      const isForeign = figure === 'CPU µs/msg' && result.settings.server.length > 0
       if (Math.min(earlier.length, later.length) < runsMin || (isSearch && row > 0) || isForeign) return []
       const [before, now] = [Math.exp(sign * average(earlier)), Math.exp(sign * average(later))]
       const rate = isSearch ? undefined : steps[0]?.rate
@@ -106,23 +108,20 @@ export const findBaseline = ({ results }: BenchReport, settings: Settings): Benc
   const closest = results.reduce((a, b) => (listDifferences(b).length < listDifferences(a).length ? b : a))
   const differences = listDifferences(closest).join('; ')
   if (differences !== '')
-    throw new CommandError(
-      2,
-      `the baseline has other settings: ${differences}. Use the same, or --save a new baseline.`,
-    )
+    throw new CommandError(2, `the baseline has different settings: ${differences}. Match them, or --save a new one.`)
   if (closest.runs.length < runsMin)
-    throw new CommandError(2, 'the baseline has only one run. Make a new one with --save.')
+    throw new CommandError(2, 'the baseline has only one run. Create a new one with --save.')
   return closest
 }
 
 export const readBaseline = async (file: string): Promise<BenchReport> => {
   const text = await readFile(file, 'utf8').catch((error) => {
-    throw new CommandError(2, `the baseline cannot be read: ${messageOf(error)}. Make one with --save.`)
+    throw new CommandError(2, `cannot read the baseline: ${messageOf(error)}. Create one with --save.`)
   })
   const report = parseJson(text) as BenchReport | null | undefined
   const isWhole = (result: BenchResult): boolean =>
     result?.settings && result.runs?.every?.((run) => run?.steps?.length > 0)
   if (report?.format === reportFormat && report.machine && report.results?.[0] && report.results.every(isWhole))
     return report
-  throw new CommandError(2, `${file} is not a report of this version of carillon bench. Make one with --save.`)
+  throw new CommandError(2, `${file} is not a report from this version of carillon bench. Create one with --save.`)
 }

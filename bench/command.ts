@@ -8,7 +8,7 @@ import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { type Command, Option } from 'commander'
 import { askCluster, awaitOutcome } from '../src/cli/client.js'
-import { bytesFrom, createCommand, numberFrom, numbersFrom, parseServers, secondsFrom } from '../src/cli/flags.js'
+import { bytesFrom, createCommand, createServerOption, numberFrom, numbersFrom, secondsFrom } from '../src/cli/flags.js'
 import { startCluster } from '../src/cli/local-nodes.js'
 import { CommandError, ProgressLine, print, say, wrapped } from '../src/cli/terminal.js'
 import { askAnyNode } from '../src/client/ask-node.js'
@@ -18,7 +18,7 @@ import type { LocalCluster } from '../src/node/local-cluster.js'
 import { type Comparison, compareResults, findBaseline, readBaseline, runsMin } from './baseline.js'
 import { renderPage } from './html.js'
 import { historyLength, type Settings, transports, type Workload, workloads } from './plan.js'
-import { alignStep, describeTitle, formatResult, formatSteps, type Judged, listTitles, summarize } from './report.js'
+import { describeTitle, formatHeader, formatResult, formatRow, formatSteps, type Judged, summarize } from './report.js'
 import {
   type BenchReport,
   type BenchResult,
@@ -85,7 +85,7 @@ const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
   return (given.length > 0 ? given : ['app']).map(
     (name) =>
       workloadNames.find((workload) => workload === name) ??
-      refuse(`there is no workload "${name}"; there are ${workloadNames.join(', ')}, and all`),
+      refuse(`unknown workload "${name}": choose from ${workloadNames.join(', ')}, all`),
   )
 }
 
@@ -93,10 +93,9 @@ const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
 const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly string[] => {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli'
   const own = ['nodes', 'observers', 'workers', 'kill'].find(isGiven)
-  if (own && isGiven('server'))
-    refuse(`--${own} is for nodes that this command starts, and cannot be combined with --server`)
+  if (own && isGiven('server')) refuse(`--${own} cannot be used with --server`)
   if (server.some((url) => /[@?]/.test(url)))
-    refuse('a URL in --server must have no password and no query, because reports name it: use CARILLON_TOKEN')
+    refuse('--server URLs appear in reports, so they must not contain a password or a query: use CARILLON_TOKEN')
   return own ? [] : [...new Set(server)]
 }
 
@@ -109,23 +108,23 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
   const subscribers =
     flags.subscribers ?? (overload && workload === 'connect' ? overloadDefaults.connecting : usual.subscribers)
   const hasSecret = server.length === 0 || Boolean(process.env['CARILLON_JWT_SECRET']?.trim())
-  if (flags.tokens && !hasSecret) refuse('--tokens signs tokens for --server: put its secret into CARILLON_JWT_SECRET')
+  if (flags.tokens && !hasSecret) refuse('--tokens with --server requires the signing secret in CARILLON_JWT_SECRET')
   const channels = flags.channels ?? usual.channels ?? Math.max(1, subscribers)
   const shared = server.length > 0 ? server : sharedVariables.filter((name) => process.env[name])
   const isHeavy = rate === 'search' || (workload === 'catch-up' && historyLength * channels * size > historyBytesMax)
   if (shared.length > 0 && overload && !flags.allowOverload)
-    refuse(`--overload delays the real users of ${shared.join(', ')}. Accept that with --allow-overload.`)
+    refuse(`--overload slows down real users of ${shared.join(', ')}. Add --allow-overload to run it anyway.`)
   if (shared.length > 0 && isHeavy && !flags.allowOverload)
     refuse(
-      `${rate === 'search' ? 'a search' : 'this much history'} overloads ${shared.join(', ')} and may evict the ` +
-        'messages of real users. Give a --rate, accept that with --allow-overload, or measure new nodes with --nodes 3.',
+      `${rate === 'search' ? 'a capacity search' : 'this much history'} overloads ${shared.join(', ')} and may evict the ` +
+        'messages of real users. Set a fixed --rate, add --allow-overload, or start new nodes with --nodes 3.',
     )
-  if (kill && nodes < 2) refuse('--kill needs a node that survives: use --nodes 2 or more')
-  if (kill && overload) refuse('--kill changes the capacity that --overload multiplies: use one of them at a time')
-  if (flags.overloadDuration && !overload) refuse('--overload-duration needs --overload, such as --overload 3')
-  if (isVisiting && subscribers === 0) refuse(`${workload} needs --subscribers 1 or more`)
+  if (kill && nodes < 2) refuse('--kill requires --nodes 2 or more')
+  if (kill && overload) refuse('--kill cannot be used with --overload')
+  if (flags.overloadDuration && !overload) refuse('--overload-duration requires --overload, such as --overload 3')
+  if (isVisiting && subscribers === 0) refuse(`${workload} requires --subscribers 1 or more`)
   if (workload === 'app' && flags.transport === 'bus')
-    refuse('the client library has no transport "bus": use it with another workload, such as channels')
+    refuse('the app workload does not support --transport bus: use another workload, such as channels')
   return {
     workload,
     server,
@@ -157,7 +156,7 @@ const checkWritable = async (flag: string, file: string | undefined): Promise<vo
   const existing = await stat(file).catch(() => undefined)
   const error = await access(existing ? file : dirname(file), constants.W_OK).catch((reason) => reason)
   if (error || existing?.isDirectory() || file.endsWith('/'))
-    refuse(`${flag} needs a file in a folder that exists and is writable: ${file}`)
+    refuse(`${flag} requires a file in an existing, writable directory: ${file}`)
 }
 
 /** True if both names lead to one existing file, whether by another spelling or through a link. */
@@ -179,7 +178,7 @@ const checkServers = async (urls: readonly string[]): Promise<void> => {
     if (oldest) clusters.set(oldest, url)
   }
   if (clusters.size > 1)
-    refuse(`${[...clusters.values()].join(', ')} are separate clusters. Name the nodes of one, or run carillon doctor.`)
+    refuse(`${[...clusters.values()].join(', ')} are separate clusters. Run carillon doctor to find out why.`)
 }
 
 /** Starts new nodes. They and the generators inherit a new secret and a new API key with the environment. */
@@ -192,15 +191,15 @@ const startNodes = ({ nodes, observers, workers, tokens, kill }: Settings): Prom
   return startCluster({ nodes, observers }, { workers, auth: tokens ? 'jwt' : 'none', logLevel })
 }
 
-/** Measures all runs, each on new nodes unless servers are given. Ends early if a run fails the check. */
-const measureAll = async (plans: readonly Settings[], repeat: number): Promise<readonly BenchResult[]> => {
+/** Measures all runs, and passes the lines of their tables to `show`. Ends early if a run fails the check. */
+const measureAll = async (plans: readonly Settings[], repeat: number, show: (text: string) => unknown) => {
   const results = plans.map((settings) => ({ settings, runs: [] as Run[] }))
   const line = new ProgressLine()
   let cluster: LocalCluster | undefined
   // The generators, and nodes that are still starting, end when their channel to this process closes.
   const interrupt = (signal: NodeJS.Signals): void => {
     cluster?.kill()
-    line.end('carillon: interrupted; the benchmark has stopped, and nothing was saved')
+    line.end('carillon: interrupted; nothing was saved')
     process.exit(signal === 'SIGINT' ? 130 : 1)
   }
   process.once('SIGINT', interrupt).once('SIGTERM', interrupt)
@@ -209,16 +208,19 @@ const measureAll = async (plans: readonly Settings[], repeat: number): Promise<r
     for (const { settings, runs } of results) {
       const { server, rate, maxP99 } = settings
       const goal = rate === 'search' ? `: searching for the highest rate with p99 below ${maxP99} ms` : ''
-      say(wrapped(`${describeTitle(settings)}${repeat > 1 ? `, run ${round} of ${repeat}` : ''}${goal}`))
-      say(alignStep(listTitles(settings)))
+      show(wrapped(`${describeTitle(settings)}${repeat > 1 ? `, run ${round} of ${repeat}` : ''}${goal}`))
+      show(formatHeader(settings))
       try {
         line.show('starting the nodes')
         cluster = server.length > 0 ? undefined : await startNodes(settings)
-        const onStep = (step: Step): void => line.end(alignStep(formatSteps([step])))
+        const onStep = (step: Step): void => {
+          line.end()
+          show(formatRow(formatSteps([step])))
+        }
         runs.push(await new Runner(settings, { cluster, onPhase: (text) => line.show(text), onStep }).run())
       } finally {
         line.end()
-        say('')
+        show('')
         await cluster?.stop()
       }
       if (runs.some(({ faults }) => isFaulty(faults))) return results.filter((result) => result.runs.length > 0)
@@ -229,15 +231,14 @@ const measureAll = async (plans: readonly Settings[], repeat: number): Promise<r
 /** Returns why a result is not valid, if it is not. */
 const findDefect = (result: BenchResult): string | undefined => {
   const { settings, runs } = result
-  if (runs.some(({ faults }) => isFaulty(faults))) return 'messages were lost, repeated or out of order'
-  if (hasCrash(result))
-    return 'a node or one of its workers died. Look for the cause in its output above, or in the log of the system.'
+  if (runs.some(({ faults }) => isFaulty(faults))) return 'messages were lost, duplicated or reordered'
+  if (hasCrash(result)) return 'a node or a worker crashed. Check its output above, and the system log.'
   if (selectRows(result).some((steps) => steps.some(({ overload }) => overload === 'evicted')))
     return 'messages were evicted before they were read. Lower the rate, or raise --retention-count of the nodes.'
   if (selectRows(result).some((steps) => steps.some(({ latency }) => !latency)))
     return 'no message reached a subscriber during a step. Raise --rate or --subscribers, or lower --channels.'
   if (settings.rate === 'search' && !runs.every(findBest))
-    return 'the nodes kept up with none of the rates. Raise --max-p99, or lower the load.'
+    return 'the nodes did not sustain any rate. Raise --max-p99, or lower the load.'
   return undefined
 }
 
@@ -257,10 +258,10 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   )
   const isCompared = (flags.save ?? flags.baseline) !== undefined
   const repeat = flags.repeat ?? (isCompared ? comparedRuns : 1)
-  if (isCompared && repeat < runsMin) refuse(`a comparison needs a spread: use --repeat ${runsMin} or more`)
+  if (isCompared && repeat < runsMin) refuse(`--save and --baseline require --repeat ${runsMin} or more`)
   await checkWritable('--html', flags.html)
   await checkWritable('--save', flags.save)
-  if (await isSameFile(flags.html, flags.baseline)) refuse('--html would overwrite the baseline: name another file')
+  if (await isSameFile(flags.html, flags.baseline)) refuse('--html would overwrite the baseline: choose another file')
   const saved = flags.baseline === undefined ? undefined : await readBaseline(flags.baseline)
   const baselines = plans.map((settings) => saved && findBaseline(saved, settings))
   const machine = readMachine()
@@ -269,7 +270,8 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   await checkServers(server)
   const variables = server.length > 0 ? [] : listVariables()
 
-  const report: BenchReport = { format: reportFormat, machine, variables, results: await measureAll(plans, repeat) }
+  const measured = await measureAll(plans, repeat, flags.json ? say : print)
+  const report: BenchReport = { format: reportFormat, machine, variables, results: measured }
   const results = report.results.map((result, i): Judged => {
     const baseline = baselines[i]
     return { ...result, baseline, comparisons: baseline ? compareResults(result, baseline, flags.threshold) : [] }
@@ -293,16 +295,16 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
 }
 
 const workloadHelp = `
-Workloads (subscribers, channels and publishers by default):
-  app       users of the client library, each on its own channel (1000, 1000, 3)
+Workloads (default subscribers, channels, publishers):
+  app       client library, one channel per user (1000, 1000, 3)
   fan-out   every message goes to every subscriber (1000, 1, 1)
   channels  like app, with minimal clients and more publishers (1000, 1000, 32)
-  publish   acknowledged messages that nobody reads (0, 100, 32)
-  mixed     small groups, and one channel that all share (500, 100, 16)
-  catch-up  subscribers connect and read 1,000 kept messages (8 at a time, 10)
-  connect   subscribers connect and leave (100 at a time, 100)
-  all       each of these in turn
-The rate counts published messages, or for catch-up and connect, subscribers.`
+  publish   acknowledged publishes without subscribers (0, 100, 32)
+  mixed     small groups plus one shared channel (500, 100, 16)
+  catch-up  subscribers connect and read 1,000 messages (8 at a time, 10)
+  connect   subscribers connect and disconnect (100 at a time, 100)
+  all       every workload in turn
+The rate counts publishes, or connections for catch-up and connect.`
 
 export const command = (): Command =>
   createCommand('bench', [
@@ -310,64 +312,53 @@ export const command = (): Command =>
     'carillon bench --save before.json',
     'carillon bench --baseline before.json --html report.html',
     'carillon bench --rate 5000 --kill',
-    'carillon bench --overload 3',
     'carillon bench fan-out --transport poll --rate 5,10,20',
     'carillon bench --rate 1000 --server http://10.0.0.1:7400,http://10.0.0.2:7400',
   ])
-    .description('Find the highest rate that a cluster keeps up with, or measure given rates.')
+    .description('Measure throughput and latency. Without --rate, searches for the highest sustainable rate.')
     .argument('[workload...]', 'see below (default: app)')
     .addHelpText('after', workloadHelp)
     .optionsGroup('Rate:')
-    .option(
-      '--rate <number,…>',
-      'rate of each step, per second (default: search)',
-      numbersFrom(1, searchLimits.rateMax),
-    )
+    .option('--rate <number,…>', 'rate per second of each step (default: search)', numbersFrom(1, searchLimits.rateMax))
     .option('--max-p99 <ms>', 'highest acceptable p99 latency', numberFrom(0.01, 60_000, false), 50)
     .option('--duration <seconds>', 'length of each step (default: 3 in a search, else 10)', secondsFrom(0.5, 86_400))
     .option('--warmup <seconds>', 'unmeasured load before the first step', secondsFrom(0, 3600), 5)
-    .option('--overload <multiple>', 'then offer this multiple of the capacity', numberFrom(1.1, 20, false))
+    .option('--overload <multiple>', 'finish with a load of this many times the capacity', numberFrom(1.1, 20, false))
     .option('--overload-duration <seconds>', 'length of the overload (default: 20)', secondsFrom(0.5, 3600))
     .optionsGroup('Load:')
     .option('--subscribers <number>', 'number of subscribers', numberFrom(0, 100_000, true))
     .option('--channels <number>', 'number of channels', numberFrom(1, 1e6, true))
     .option('--publishers <number>', 'number of publishers', numberFrom(1, 10_000, true))
-    .option('--through <number>', 'publish through only this many nodes', numberFrom(1, 1000, true))
+    .option('--through <number>', 'nodes that publishers connect to (default: all)', numberFrom(1, 1000, true))
     .option('--size <bytes>', 'size of a message', bytesFrom(80, 1e6), 200)
-    .addOption(new Option('--transport <name>', 'how subscribers read').choices(transports).default('ws'))
-    .option('--tokens', 'give each subscriber a token (default, but with --server only if CARILLON_JWT_SECRET is set)')
+    .addOption(new Option('--transport <name>', 'transport of the subscribers').choices(transports).default('ws'))
+    .option('--tokens', 'give each subscriber a token (default; with --server, requires CARILLON_JWT_SECRET)')
     .option('--no-tokens', 'measure without tokens')
     .option('--keys', 'give each message an idempotency key')
-    .option('--generators <number>', 'load processes (default: half the cores, at most 4)', numberFrom(1, 64, true))
+    .option('--generators <number>', 'load generators (default: half the cores, at most 4)', numberFrom(1, 64, true))
     .optionsGroup('New nodes:')
     .addOption(
-      new Option('--nodes <number,…>', 'nodes to start; a list measures one cluster after the other')
+      new Option('--nodes <number,…>', 'nodes to start; a list measures each cluster size in turn')
         .default([3], '3')
         .argParser(numbersFrom(1, 15)),
     )
     .option('--observers <number>', 'observers to start; subscribers read from them', numberFrom(0, 15, true), 0)
-    .option('--workers <number>', 'processes that serve the clients of each node', numberFrom(0, 64, true), 0)
+    .option('--workers <number>', 'worker processes per node', numberFrom(0, 64, true), 0)
     .option('--kill', 'kill a node halfway through the last step')
     .optionsGroup('Running nodes:')
-    .addOption(
-      new Option('--server <url,…>', 'URLs of the nodes to measure; CARILLON_TOKEN holds their API key')
-        .env('CARILLON_SERVER')
-        .argParser(parseServers),
-    )
+    .addOption(createServerOption('URLs of the nodes to measure; set CARILLON_TOKEN to their API key'))
     .option('--tenant <name>', 'tenant for the channels of the benchmark', 'bench')
     .option('--allow-overload', "allow a search or --overload, which may evict real users' messages")
     .optionsGroup('Results:')
     .option('--repeat <number>', 'runs (default: 3 with --save or --baseline, else 1)', numberFrom(1, 100, true))
-    .option('--save <file>', 'keep the results as a baseline')
+    .option('--save <file>', 'save the results as a baseline')
     .option('--baseline <file>', 'compare with saved results')
-    .option('--threshold <percent>', 'fail if slower by more than this and the noise', numberFrom(0, 1000, false), 10)
-    .option('--json', 'print all results as JSON')
-    .option('--html <file>', 'write a page with charts')
-    .action((given, flags, self) =>
-      bench(given, flags, self).catch((error) => {
-        // These messages carry advice, and are often longer than a line.
-        if (error instanceof CommandError)
-          error.message = wrapped(`carillon: ${error.message}`).replace('carillon: ', '')
-        throw error
-      }),
+    .option(
+      '--threshold <percent>',
+      'fail on a significant regression larger than this',
+      numberFrom(0, 1000, false),
+      10,
     )
+    .option('--json', 'print all results as JSON')
+    .option('--html <file>', 'write an HTML report with charts')
+    .action(bench)

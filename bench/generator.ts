@@ -183,7 +183,7 @@ class LoadGenerator implements Calls {
     await this.#finishPending()
     reader.close()
     if (reader.check.isComplete(published))
-      throw new Error(`a subscriber has stopped receiving, although the nodes hold its messages: ${this.#lastTrouble}`)
+      throw new Error(`a subscriber stopped receiving messages that the nodes still retain: ${this.#lastTrouble}`)
   }
 
   /**
@@ -338,14 +338,14 @@ const overloadCodes = /^(queue_full|unreachable|outcome_unknown)$/
 
 const exhausted = {
   files: 'the load generator has run out of file descriptors. Raise `ulimit -n`, or lower --subscribers.',
-  ports: 'the load generator has no local address or port left to connect from. Lower --subscribers or --rate.',
+  ports: 'the load generator has run out of local ports. Lower --subscribers or --rate.',
 }
 
 const accessAdvice = 'Check CARILLON_TOKEN (an API key), CARILLON_JWT_SECRET and --tenant.'
 
 const adviseOnLimit = (limit: string): string => {
   const option = optionNames.find((name) => kebab(name).replace(/^max-/, '') === limit.replaceAll('_', '-'))
-  const raise = option && `, or raise --${kebab(option)}. Nodes that this command starts read ${toVariableName(option)}`
+  const raise = option && `, or raise --${kebab(option)}. For nodes that bench starts, set ${toVariableName(option)}`
   return `Lower the load${raise ?? ''}.`
 }
 

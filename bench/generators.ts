@@ -84,7 +84,7 @@ export class Generators {
         if ('error' in reply) this.#fail(new CommandError(1, reply.error))
         else this.#waiting[i]?.(reply.result)
       }
-      const onCrash = (how: string): void => this.#fail(new CommandError(1, `a load generator ended ${how}`))
+      const onCrash = (how: string): void => this.#fail(new CommandError(1, `a load generator exited ${how}`))
       return new SupervisedProcess(plan, { onMessage, onCrash })
     })
   }

@@ -9,6 +9,7 @@ import { upTo } from './plan.js'
 import {
   describeSetup,
   describeTitle,
+  isFailedRow,
   type Judged,
   judge,
   listNotes,
@@ -18,7 +19,7 @@ import {
   tabulateNodes,
   tabulateResult,
 } from './report.js'
-import { type BenchReport, type BenchResult, findHeadline, findTypical, hasCrash } from './result.js'
+import { type BenchReport, type BenchResult, findHeadline, findTypical, hasCrash, hasFailed } from './result.js'
 import { isFaulty, type Step } from './run.js'
 
 /** Returns the page for all results. */
@@ -35,9 +36,8 @@ ${el('main', {}, ...results.map((result) => renderResult(result, report)), el('p
 }
 
 const legend =
-  'Latency counts from the time at which a message was planned to be sent. “CPU µs” is the time that all nodes spend ' +
-  'on one message, “MiB” is their memory, and “gen. %” is the load generator’s share of the CPU time. The result is the ' +
-  'median of repeated runs with half their range, the comparison uses geometric means, and charts show the median run.'
+  'Latency is measured from the time a message was scheduled to be sent. CPU and RAM are totals for all nodes. With ' +
+  'repeated runs, tables show the median ± half the range, comparisons use geometric means, and charts show the median run.'
 
 /** Markup, as opposed to text that must be escaped. */
 interface Html {
@@ -59,28 +59,30 @@ const readPageFile = (name: string): string =>
 
 const renderResult = (result: Judged, report: BenchReport): Html => {
   const isWorse = judge(result) === 'slower' || judge(result) === 'too noisy to compare'
-  const isBad = isWorse || hasCrash(result) || result.runs.some(({ faults }) => isFaulty(faults))
-  const setup = describeSetup(result.settings, report).map(([name, text]) =>
-    el('p', {}, el('b', {}, `${name}: `), `${text}`),
+  const isInvalid = hasCrash(result) || result.runs.some(({ faults }) => isFaulty(faults))
+  const isFailure = isInvalid || hasFailed(findTypical(result))
+  const setup = describeSetup(result.settings, report).map(([name, text = '']) =>
+    el('p', {}, el('b', {}, `${name}: `), text),
   )
   return el(
     'section',
     {},
     el('p', { class: 'hint' }, describeTitle(result.settings)),
-    el('h2', {}, summarize(result).replace(/ ([\d.,]+) ms/g, '\u00a0$1\u00a0ms')),
-    el('p', { class: isBad ? 'bad' : '' }, listNotes(result).toReversed().join(' ')),
+    el('h2', { class: isFailure ? 'bad' : '' }, summarize(result).replace(/ ([\d.,]+) ms/g, '\u00a0$1\u00a0ms')),
+    el('p', { class: isWorse || isInvalid ? 'bad' : '' }, listNotes(result).toReversed().join(' ')),
     el('div', { class: 'charts' }, ...listCharts(result).flatMap(renderChart)),
-    ...renderTable('Beside the baseline', tabulateComparisons(result)),
-    ...renderTable('Result', tabulateResult(result)),
-    ...renderTable('Load of each node', tabulateNodes(result)),
+    ...renderTable('Comparison with the baseline', tabulateComparisons(result)),
+    ...renderTable('Load per node', tabulateNodes(result)),
+    ...renderTable('Steps', tabulateResult(result)),
     el('div', { class: 'card' }, ...setup),
   )
 }
 
-const renderTable = (title: string, [titles, ...rows]: Table): readonly Html[] => {
-  if (!titles) return []
+const renderTable = (title: string, [titles = [], ...rows]: Table): readonly Html[] => {
+  if (rows.length === 0) return []
   const head = el('tr', {}, ...titles.map((text) => el('th', {}, text)))
-  const body = rows.map((row) => el('tr', {}, ...row.map((text, i) => el('td', { 'data-title': titles[i] }, text))))
+  const renderCell = (text: string, i: number): Html => el('td', { 'data-title': titles[i] }, text)
+  const body = rows.map((row) => el('tr', isFailedRow(row) ? { class: 'bad' } : {}, ...row.map(renderCell)))
   const table = el('table', { class: 'stacked' }, el('thead', {}, head), el('tbody', {}, ...body))
   return [el('div', { class: 'card' }, el('h3', {}, title), table)]
 }
@@ -122,18 +124,18 @@ const listCharts = (result: Judged): readonly ReportChart[] => {
   const [now, before] = [result, baseline].map((of) => of && findHeadline(of))
   const shown = findTypical(result).steps.find(({ killMs }) => killMs) ?? now
   const rateChart = {
-    title: 'Latency over rate',
+    title: 'Latency by rate',
     labels: [0, 0.5, 1].map((share) => `${whole(rateMax * share)}/s`),
     lines: [
       { name: 'p50', style: 'median', dots: overRate(result, 'p50') },
       { name: 'p99', style: '', dots: overRate(result, 'p99') },
       { name: 'baseline p99', style: 'baseline', dots: overRate(baseline, 'p99') },
-      { name: 'limit', style: 'limit', dots: spaceEvenly([settings.maxP99, settings.maxP99]) },
+      { name: 'p99 limit', style: 'limit', dots: spaceEvenly([settings.maxP99, settings.maxP99]) },
     ],
   }
   const spreadOut = (step: Step | undefined): readonly Dot[] => spaceEvenly(Object.values(step?.latency ?? {}))
   const distribution = {
-    title: `Distribution of latency at ${whole(now?.rate ?? 0)}/s`,
+    title: `Latency distribution at ${whole(now?.rate ?? 0)}/s`,
     labels: Object.keys(now?.latency ?? {}).filter((_, i) => i % 2 === 0),
     lines: [
       { name: 'now', style: '', dots: spreadOut(now) },
@@ -141,7 +143,7 @@ const listCharts = (result: Judged): readonly ReportChart[] => {
     ],
   }
   const course = {
-    title: `Highest latency over time at ${whole(shown?.rate ?? 0)}/s`,
+    title: `Maximum latency over time at ${whole(shown?.rate ?? 0)}/s`,
     labels: [0, 500, 1000].map((ms) => duration(settings.duration * ms)),
     lines: [{ name: '', style: '', dots: spaceEvenly(shown?.course ?? []) }],
     killX: shown?.killMs && Math.min(1, shown.killMs / 1000 / settings.duration),

@@ -1,9 +1,8 @@
 // Puts the results of a benchmark into words and tables. `command.ts` prints them and `html.ts` renders the same ones,
 // so the terminal and the page never disagree. The text claims only what the run has checked.
 
-import { formatCount } from '../src/admin/page/format.js'
-import { bold, whole, wrapped } from '../src/cli/terminal.js'
-import { kebab } from '../src/config/sources.js'
+import { formatCount, whole } from '../src/admin/page/format.js'
+import { bold, formatTable, joinBlocks, red, toHeader, wrapped } from '../src/cli/terminal.js'
 import type { Comparison } from './baseline.js'
 import { measureSpread, median } from './histogram.js'
 import { sumFaults } from './message.js'
@@ -19,6 +18,7 @@ import {
   findHeadline,
   findTypical,
   hasCrash,
+  hasFailed,
   type MachineInfo,
   selectRows,
 } from './result.js'
@@ -52,17 +52,21 @@ export const describeMachine = ({ cpu, cores, memoryGiB, node, version, date }: 
 
 export const describeTitle = ({ workload, nodes }: Settings): string => `${workload} on ${formatCount(nodes, 'node')}`
 
-/** Says whose nodes were measured, and names every setting as its flag does. */
+/** Describes the machine, the nodes and the load, so that a reader can repeat the benchmark. */
 export const describeSetup = (settings: Settings, { machine, variables }: BenchReport): Table => {
-  const { server, nodes, observers, workers, ...load } = settings
+  const { server, nodes, observers, workers, subscribers, publishers, channels, through, generators } = settings
+  const { transport, size, tenant, tokens, keys, duration, warmup, maxP99 } = settings
   const environment = variables.length > 0 ? `, with ${variables.join(', ')} from the environment` : ''
-  const own = `${nodes} started for this benchmark, observers=${observers} workers=${workers}${environment}`
-  const format = (value: unknown): unknown => (typeof value === 'boolean' ? (value ? 'yes' : 'no') : value)
-  const terms = Object.entries(load).map(([name, value]) => `${kebab(name)}=${format(value)}`)
+  const own = `${nodes} started for this benchmark, ${formatCount(workers, 'worker')} each, ${formatCount(observers, 'observer')}`
+  const reading = `in tenant ${tenant}, transport ${transport}, ${tokens ? 'with' : 'without'} tokens`
+  const messages = `${size}-byte messages${keys ? ' with idempotency keys' : ''}`
+  const timing = `${duration} s each, ${warmup} s warm-up, p99 limit ${maxP99} ms`
   return [
     ['Machine', describeMachine(machine)],
-    ['Nodes', server.length > 0 ? `already running at ${server.join(', ')}` : own],
-    ['Settings', terms.join(' ')],
+    ['Nodes', server.length > 0 ? `already running at ${server.join(', ')}` : own + environment],
+    ['Subscribers', `${whole(subscribers)} on ${formatCount(channels, 'channel')} ${reading}`],
+    ['Publishers', `${whole(publishers)} connected to ${formatCount(through, 'node')}, ${messages}`],
+    ['Steps', `${timing}, ${formatCount(generators, 'load generator')}`],
   ]
 }
 
@@ -72,7 +76,7 @@ const figureNames = Object.keys(figures) as readonly Figure[]
 const nameFigure = (figure: Figure, { workload }: Settings): string =>
   workload === 'connect' && figure === 'messages/s' ? 'users/s' : figure
 
-export const listTitles = (settings: Settings) => [...figureNames.map((each) => nameFigure(each, settings)), 'result']
+const listTitles = (settings: Settings) => [...figureNames.map((each) => nameFigure(each, settings)), 'result']
 
 /** Returns the cells for one step, or the medians for the same step of several runs. */
 export const formatSteps = (steps: readonly Step[]): readonly string[] => {
@@ -81,14 +85,19 @@ export const formatSteps = (steps: readonly Step[]): readonly string[] => {
   return [...figureNames.map((figure) => formatMedian(steps, figure)), outcome]
 }
 
-/** Returns the rows of a result. Below the medians of repeated runs is their spread. */
+/** True for a row of `formatSteps` in which the nodes did not keep up. */
+export const isFailedRow = (cells: readonly string[]): boolean =>
+  cells.length > figureNames.length && !/^(ok|node killed|over \d+ runs)$/.test(cells.at(-1) ?? '')
+
+/** Returns every step of a single run, or the medians of repeated runs with their spread below them. */
 export const tabulateResult = (result: BenchResult): Table => {
-  const rows = selectRows(result).flatMap((steps) => {
+  const groups = result.runs.length > 1 ? selectRows(result) : findTypical(result).steps.map((step) => [step])
+  const rows = groups.flatMap((steps) => {
     const spreads = figureNames.map((figure) => formatPercent(measureSpread(collect(steps, figure))))
     const cells = spreads.map((spread) => (spread === '0%' ? '' : `±${spread}`))
     return steps.length > 1 ? [formatSteps(steps), [...cells, `over ${steps.length} runs`]] : [formatSteps(steps)]
   })
-  return rows.length > 0 ? [listTitles(result.settings), ...rows] : []
+  return [listTitles(result.settings), ...rows]
 }
 
 /** Shows how the load spread over the nodes. Empty if no node has shown its metrics. */
@@ -100,7 +109,7 @@ export const tabulateNodes = (result: BenchResult): Table => {
     version.replace(/-dirty$/, ''),
     ...[subscribers, published, delivered, cores * 100, memoryMiB].map((value) => formatFigure(Math.round(value))),
   ])
-  const titles = ['node', 'version', 'subscribers', 'in/s', 'out/s', 'CPU %', 'MiB']
+  const titles = ['node', 'version', 'subscribers', 'in/s', 'out/s', 'CPU %', 'RAM MiB']
   return nodes.some(({ memoryMiB }) => memoryMiB > 0) ? [titles, ...rows] : []
 }
 
@@ -112,7 +121,7 @@ export const tabulateComparisons = ({ comparisons, settings }: Judged): Table =>
     `×${noise.toFixed(2)}`,
     verdict,
   ])
-  return rows.length > 0 ? [['figure', 'baseline', 'now', 'change', 'noise', 'result'], ...rows] : []
+  return [['metric', 'baseline', 'now', 'change', 'noise', 'result'], ...rows]
 }
 
 const conclusions = {
@@ -132,13 +141,13 @@ export const describeCheck = ({ runs }: BenchResult): string => {
   const faults = sumFaults(runs.map((run) => run.faults))
   const [checked, unchecked] = [sum(runs.map((run) => run.checked)), sum(runs.map((run) => run.unchecked))]
   const { lost, repeated, reordered, evicted } = faults
-  if (checked + lost + evicted === 0) return 'No message was read back, so nothing is known about losses.'
+  if (checked + lost + evicted === 0) return 'No messages were received, so message loss was not checked.'
   const found = isFaulty(faults)
-    ? `${whole(lost)} lost, ${whole(repeated)} repeated, ${whole(reordered)} out of order`
-    : `none ${evicted > 0 ? 'lost silently' : 'lost'}, repeated or out of order`
+    ? `${whole(lost)} lost, ${whole(repeated)} duplicated, ${whole(reordered)} out of order`
+    : `none ${evicted > 0 ? 'lost silently' : 'lost'}, duplicated or out of order`
   const gaps = evicted > 0 ? ` Subscribers fell behind and received gaps for ${whole(evicted)} evicted messages.` : ''
-  const rest = unchecked > 0 ? ` ${formatCount(unchecked, 'message')} had no subscriber and went unchecked.` : ''
-  return `Read back ${formatCount(checked, 'message')}: ${found}.${gaps}${rest}`
+  const rest = unchecked > 0 ? ` ${formatCount(unchecked, 'message')} had no subscriber and could not be checked.` : ''
+  return `Checked ${formatCount(checked, 'message')}: ${found}.${gaps}${rest}`
 }
 
 /**
@@ -147,9 +156,7 @@ export const describeCheck = ({ runs }: BenchResult): string => {
 const describeReplicas = (steps: readonly Step[]): string => {
   const replicas = steps.flatMap((step) => step.replicas)
   const [fewest, most] = [Math.min(...replicas), Math.max(...replicas)]
-  return replicas.length === 0
-    ? ''
-    : `${fewest < most ? `${fewest} to ` : ''}${most} ${most > 1 ? 'replicas' : 'replica'}`
+  return replicas.length === 0 ? '' : `${fewest < most ? `${fewest} to ` : ''}${formatCount(most, 'replica')}`
 }
 
 /** Names the highest latency. With `--kill`, it names one for before the kill and one for after it. */
@@ -157,7 +164,7 @@ const describePause = (steps: readonly Step[], { duration }: Settings): string =
   const parts = steps.flatMap(({ course, killMs }) =>
     killMs ? course.map((ms, i) => ({ ms, isBefore: ((i + 1) * duration * 1000) / course.length + ms < killMs })) : [],
   )
-  const intro = 'The longest pause that a client saw was'
+  const intro = 'The maximum latency was'
   if (parts.length === 0) return `${intro} ${formatFigure(Math.max(...collect(steps, 'max ms')))} ms.`
   const [before, after] = [true, false]
     .map((side) => Math.max(0, ...parts.filter(({ isBefore }) => isBefore === side).map(({ ms }) => ms)))
@@ -169,9 +176,9 @@ const describePause = (steps: readonly Step[], { duration }: Settings): string =
 const describeReconnects = ({ reconnects }: Step): string => {
   if (!reconnects?.disconnected) return ''
   const { disconnected, medianMs, longestMs } = reconnects
-  const format = (ms: number): string => (Number.isFinite(ms) ? `${formatFigure(ms)} ms` : 'unknown (not back)')
+  const format = (ms: number): string => (Number.isFinite(ms) ? `${formatFigure(ms)} ms` : 'unknown (not reconnected)')
   const times = `median ${format(medianMs)}, longest ${format(longestMs)}`
-  return `The kill disconnected ${formatCount(disconnected, 'subscriber')}. Time until subscribed again: ${times}.`
+  return `The kill disconnected ${formatCount(disconnected, 'subscriber')}. Time to resubscribe: ${times}.`
 }
 
 /** A generator that starts less than this share of the planned operations in time has not offered the planned load. */
@@ -184,16 +191,16 @@ const describeOverload = (result: OverloadResult, { maxP99 }: Settings): string 
   const isLimited = skipped > 0 || offered < rate * offeredShareMin
   const goal = `every operation was confirmed, with p99 within ${maxP99} ms`
   return [
-    `Overload for ${seconds} s, with ${formatFigure(capacity)} operations a second as the capacity (100%):`,
+    `Overload for ${seconds} s, with ${formatFigure(capacity)} operations per second as the capacity (100%):`,
     `planned ${format(rate)}, offered ${format(offered)}, sent to the nodes ${format(sent)}.`,
-    `The goodput was ${format(goodput)}.${isLimited ? ' The load generator was the limit of the offered load.' : ''}`,
+    `The goodput was ${format(goodput)}.${isLimited ? ' The load generator could not offer the planned load.' : ''}`,
     `Operations not sent: ${whole(skipped)}, rejected: ${whole(rejected)}, with unknown outcome: ${whole(unknown)}.`,
     `The nodes shed ${formatCount(shed, 'request')}.`,
     ...(goodput >= rate * offeredShareMin
-      ? ['They kept up, so this was no overload: raise --rate or --overload.']
+      ? ['The nodes kept up, so they were not overloaded: raise --rate or --overload.']
       : []),
     recoveryMs === null
-      ? `There was no recovery: ${seconds} s at half the capacity did not end with a stretch in which ${goal}.`
+      ? `The nodes did not recover within ${seconds} s at half the capacity. Recovery means that ${goal}.`
       : `Recovery took ${formatFigure(recoveryMs / 1000)} s at half the capacity: from then on ${goal}.`,
   ].join(' ')
 }
@@ -204,14 +211,15 @@ export const listNotes = (result: Judged): readonly string[] => {
   const [steps, shown] = [runs.flatMap((run) => run.steps), selectRows(result).flat()]
   const otherCores = Math.max(...steps.map((step) => step.otherCores))
   const replicas = describeReplicas(steps)
-  const fate =
-    settings.server.length > 0 ? 'fell silent, or another process responded for it,' : 'died or lost a worker'
+  const fate = settings.server.length > 0 ? 'stopped responding or was replaced' : 'crashed or lost a worker'
+  const { generatorShare } = findHeadline(result) ?? {}
   return [
     shown.length > 0 &&
       tabulateNodes(result).length === 0 &&
-      'The nodes did not show /metrics. For CPU, memory and the load of each, put an admin key into CARILLON_TOKEN.',
+      'Could not read /metrics. To see CPU, memory and load per node, set CARILLON_TOKEN to an admin API key.',
     shown.some(({ wasCapped }) => wasCapped) &&
-      'The load generator reached its own limit of unfinished operations, and held others back.',
+      'The load generator reached its limit of pending operations, and throttled the load.',
+    generatorShare && `The load generator used ${formatPercent(generatorShare)} of the benchmark's CPU time.`,
     otherCores > 0 &&
       `The machine was busy: other programs used up to ${otherCores.toFixed(1)} cores, which adds latency.`,
     replicas && `Acknowledgements confirmed ${replicas} of each message.`,
@@ -227,63 +235,59 @@ export const listNotes = (result: Judged): readonly string[] => {
 /** Returns the result in one sentence: how much, how fast, and what the limit was. */
 export const summarize = (result: BenchResult): string => {
   const { workload, nodes, subscribers, maxP99, rate } = result.settings
-  if (result.runs.some(({ faults }) => isFaulty(faults))) return 'The nodes failed the check, so there is no result.'
-  if (hasCrash(result)) return 'A node died, so there is no result.'
+  if (result.runs.some(({ faults }) => isFaulty(faults)))
+    return 'No result: messages were lost, duplicated or reordered.'
+  if (hasCrash(result)) return 'No result: a node crashed.'
   const run = findTypical(result)
   const best = findBest(run)
   const headline = findHeadline(result) as Step
   const steps = selectRows(result).find((row) => row.includes(headline)) ?? [headline]
   const [amount, p50, p99] = (['messages/s', 'p50 ms', 'p99 ms'] as const).map((each) => formatMedian(steps, each))
-  if (!best && rate === 'search') return `No rate was good enough: at ${headline.rate} a second, p99 was ${p99} ms.`
   const verb = subscribers > 0 ? 'delivered' : 'acknowledged'
   const did = workload === 'connect' ? `accepted ${amount} subscribers` : `${verb} ${amount} messages`
   const replicas = steps.some((step) => step.replicas.some((n) => n !== nodes))
     ? `, with ${describeReplicas(steps)}`
     : ''
-  const sentence = `${formatCount(nodes, 'node')} ${did} a second at p50 ${p50} ms and p99 ${p99} ms${replicas}`
+  const scope = result.runs.every(hasFailed) ? 'Every step' : 'Every step of the median run'
+  const warning = hasFailed(run) ? `${scope} failed (${headline.overload}). In the last step, ` : ''
+  const sentence = `${warning}${formatCount(nodes, 'node')} ${did} per second at p50 ${p50} ms and p99 ${p99} ms${replicas}`
   const failed = run.steps
-    .filter((step) => step.overload && step.overload !== 'one pause' && step.rate > (best?.rate ?? 0))
+    .filter((step) => step.overload && step.overload !== 'brief stall' && step.rate > (best?.rate ?? 0))
     .toSorted((a, b) => a.rate - b.rate)
-  if (!failed[0]) return `${sentence}.`
+  if (!failed[0] || warning) return `${sentence}.`
   const nearest = failed.slice(0, searchLimits.failuresMax)
   const { bottleneck, overload, otherCores } = nearest.find((step) => step.bottleneck) ?? failed[0]
   const symptoms: Record<string, string> = { backlog: 'a growing backlog', unconfirmed: 'failed publishes' }
   const symptom = symptoms[overload ?? ''] ?? `a p99 of ${maxP99} ms`
   const limit = overload === 'evicted' ? 'retention' : (bottleneck ?? symptom)
-  const where = rate === 'search' ? '' : `at a rate of ${formatFigure(failed[0].rate)}, `
+  const where = rate === 'search' ? '' : `at a target of ${formatFigure(failed[0].rate)}/s, `
   const others = otherCores > 0 ? `, and other programs were using ${otherCores.toFixed(1)} cores` : ''
   return `${sentence}; ${where}the limit was ${limit}${others}.`
 }
 
 /** Widths of the columns of steps. They are fixed, because each row is printed as soon as it is measured. */
-const stepWidths = [8, 11, 7, 7, 7, 7, 5, 7]
+const stepWidths = [8, 11, 7, 7, 7, 11, 8]
 
-/** Aligns figures to the right, and the names in the first column and the outcome in the last to the left. */
-const alignRow = (cells: readonly string[], widths: readonly number[], hasNames: boolean): string =>
-  cells
-    .map((cell, i) => (i === 0 && hasNames ? cell.padEnd(widths[0] ?? 0) : cell.padStart(widths[i] ?? 0)))
-    .map((cell, i) => (i === widths.length ? ` ${cell}` : cell))
-    .join(' ')
-    .trimEnd()
+const alignStep = (cells: readonly string[]): string =>
+  cells.map((cell, i) => (i < stepWidths.length ? cell.padStart(stepWidths[i] ?? 0) : ` ${cell}`)).join(' ')
 
-export const alignStep = (cells: readonly string[]): string => alignRow(cells, stepWidths, false)
+export const formatHeader = (settings: Settings): string => bold(alignStep(listTitles(settings).map(toHeader)))
 
-const alignTable = (table: Table): readonly string[] => {
-  const titles = (table[0] ?? []).filter((title) => title !== 'result')
-  const widths = titles.map((_, i) => 1 + Math.max(...table.map((row) => row[i]?.length ?? 0)))
-  return table.map((row) => alignRow(row, widths, true))
-}
+/** Returns one line of the table of steps. A failed step is red. */
+export const formatRow = (cells: readonly string[]): string => (isFailedRow(cells) ? red : String)(alignStep(cells))
 
-/** Returns the text for the terminal. It ends with the sentence that sums the result up. */
+/**
+ * Returns the text for the terminal, which ends with the headline. The steps were printed as they were measured, so only
+ * the medians of repeated runs get a table here.
+ */
 export const formatResult = (result: Judged, report: BenchReport): string => {
-  const blocks = [
+  const medians = result.runs.length > 1 ? tabulateResult(result).slice(1).map(formatRow) : []
+  return joinBlocks(
     [bold(`Result of ${describeTitle(result.settings)}`)],
     describeSetup(result.settings, report).map(([name, text]) => wrapped(`${name}: ${text}`)),
-    tabulateResult(result).map(alignStep),
-    alignTable(tabulateNodes(result)),
-    alignTable(tabulateComparisons(result)),
+    medians.length > 0 ? [formatHeader(result.settings), ...medians] : [],
+    ...[tabulateNodes(result), tabulateComparisons(result)].map(([head = [], ...rows]) => formatTable(head, rows)),
     listNotes(result).map(wrapped),
     [bold(wrapped(summarize(result)))],
-  ]
-  return blocks.flatMap((lines) => (lines.length > 0 ? lines.join('\n') : [])).join('\n\n')
+  ).join('\n')
 }

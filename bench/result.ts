@@ -36,14 +36,13 @@ export const readMachine = () => ({
 
 /** The columns of all tables. They fit a terminal of 80 columns. */
 export const figures = {
-  'rate/s': (step: Step) => step.rate,
+  'target/s': (step: Step) => step.rate,
   'messages/s': (step: Step) => step.throughput,
   'p50 ms': (step: Step) => step.latency?.p50,
   'p99 ms': (step: Step) => step.latency?.p99,
   'max ms': (step: Step) => step.latency?.max,
-  'CPU µs': (step: Step) => step.cpuPerMessage,
-  MiB: (step: Step) => step.memoryMiB,
-  'gen. %': (step: Step) => step.generatorShare * 100,
+  'CPU µs/msg': (step: Step) => step.cpuPerMessage,
+  'RAM MiB': (step: Step) => step.memoryMiB,
 }
 
 export type Figure = keyof typeof figures
@@ -55,6 +54,9 @@ export const collect = (steps: readonly Step[], figure: Figure): readonly number
 /** True if a node that this command started has died by itself. Users may stop their own nodes on purpose. */
 export const hasCrash = ({ settings, runs }: BenchResult): boolean =>
   settings.server.length === 0 && runs.some(({ died }) => died.length > 0)
+
+/** True if the nodes kept up with none of the steps of a run. */
+export const hasFailed = ({ steps }: Run): boolean => steps.every(({ overload }) => overload)
 
 /** Returns the step with the highest rate that the cluster kept up with. */
 export const findBest = ({ steps }: Run): Step | undefined =>

@@ -141,15 +141,15 @@ export class Runner {
    */
   async #keepsUp(rate: number, excusesPause = true): Promise<boolean> {
     const { overload, otherCores } = await this.#step(rate, false, excusesPause)
-    if (overload === 'one pause') return this.#keepsUp(rate, false)
+    if (overload === 'brief stall') return this.#keepsUp(rate, false)
     return !overload || (otherCores > 0 && this.#disturbed++ < searchLimits.disturbedMax && this.#keepsUp(rate))
   }
 
   async #step(rate: number, hasKill: boolean, excusesPause = false): Promise<Step> {
-    this.options.onPhase(`measuring at ${rate.toLocaleString('en-US')} a second`)
+    this.options.onPhase(`measuring at ${rate.toLocaleString('en-US')} per second`)
     let step = await this.#measure(rate, this.settings.duration, hasKill)
     if (excusesPause && step.overload === 'p99 too high' && isOnePause(step.course, this.settings.maxP99))
-      step = { ...step, overload: 'one pause' }
+      step = { ...step, overload: 'brief stall' }
     this.#result.steps.push(step)
     this.options.onStep(step)
     return step

@@ -1,7 +1,7 @@
 // Decides whether a cluster keeps up with a rate, and searches for the highest such rate.
 
-/** Why a rate is too high. `one pause` decides nothing: the search repeats that step. */
-export type Overload = 'p99 too high' | 'one pause' | 'backlog' | 'unconfirmed' | 'evicted'
+/** Why a rate is too high. `brief stall` decides nothing: the search repeats that step. */
+export type Overload = 'p99 too high' | 'brief stall' | 'backlog' | 'unconfirmed' | 'evicted'
 
 export const searchLimits = {
   /** Smallest and largest ratio between the next rate and the highest good one. */

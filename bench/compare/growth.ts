@@ -1,6 +1,7 @@
 // Counts the work and the traffic of simulated clusters. Unlike times, the counts are the same on every machine.
 import { Session } from 'node:inspector/promises'
-import { formatTable, whole } from '../../src/cli/terminal.js'
+import { whole } from '../../src/admin/page/format.js'
+import { formatTable } from '../../src/cli/terminal.js'
 import type { CoreOptions } from '../../src/core/options.js'
 
 // V8 counts only in functions that it compiles later, so the measured code is imported after the start.
@@ -97,11 +98,11 @@ const traffic = [
 
 const tables = [
   formatTable(
-    ['members', 'channels', 'retained', 'other subscribers', 'blocks of code a publish'],
+    ['members', 'channels', 'retained', 'other subscribers', 'code blocks per publish'],
     work.map((row) => Object.values(row).map(whole)),
   ),
   formatTable(
-    ['members', 'observers', 'frames a message', 'bytes a message and node', 'bytes a second when idle'],
+    ['members', 'observers', 'frames per message', 'bytes per message and node', 'idle bytes per second'],
     traffic.map((row) => [row.members, row.observers, row.frames.toFixed(1), whole(row.bytes), whole(row.idleBytes)]),
   ),
 ]

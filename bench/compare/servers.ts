@@ -277,7 +277,7 @@ const measure = async (server: ComparedServer, load: ComparedLoad, { warmup, dur
     await sleep(warmup * 1000)
     const before = { cpuMs: cpuMs(), count: count() }
     await sleep(duration * 1000)
-    if (count() === before.count) throw new Error(`${server.name} passed no message on: ${load.name}`)
+    if (count() === before.count) throw new Error(`${server.name} delivered no messages: ${load.name}`)
     return ((cpuMs() - before.cpuMs) * 1000) / (count() - before.count)
   } finally {
     end()
@@ -288,7 +288,7 @@ const measure = async (server: ComparedServer, load: ComparedLoad, { warmup, dur
 
 const fanOut = { publishers: 1, channels: 1, subscribers: 1000, transport: 'poll', size: 200 } as const
 const publish = { ...fanOut, name: 'publish, 200 bytes, 32 connections', publishers: 32, channels: 100, subscribers: 0 }
-const events = { ...fanOut, name: 'server-sent events, 1,000 clients', transport: 'sse' } as const
+const events = { ...fanOut, name: 'SSE, 1,000 clients', transport: 'sse' } as const
 const toOne = {
   ...fanOut,
   name: '1,000 channels with one client each, with the publish',
@@ -318,13 +318,13 @@ const comparisons = {
       { ...sockets, name: 'a user connects and gets the last message', subscribers: 32, reconnects: true } as const,
       { ...toOne, transport: 'ws' as const },
       sockets,
-      { ...sockets, name: 'the start of the server', publishers: 0, subscribers: 0 },
+      { ...sockets, name: 'server startup', publishers: 0, subscribers: 0 },
     ],
   },
   replicas: { servers: [nats, carillon('Carillon', 3), redis], loads: [publish] },
   workers: {
     servers: [carillon('one process', 1), carillon('four workers', 1, 4)],
-    loads: [{ ...events, name: 'server-sent events, 4,000 clients', subscribers: 4000 }],
+    loads: [{ ...events, name: 'SSE, 4,000 clients', subscribers: 4000 }],
   },
 }
 
@@ -336,13 +336,13 @@ const compare = async (name: keyof typeof comparisons, seconds: Seconds): Promis
     for (const server of servers) row.push((await measure(server, load, seconds)).toFixed(1))
     rows.push(row)
   }
-  const head = ['CPU us a message', ...servers.map((server) => server.name)]
+  const head = ['CPU µs per message', ...servers.map((server) => server.name)]
   console.log([describeMachine(readMachine()), '', ...formatTable(head, rows)].join('\n'))
 }
 
 await new Command('compare')
   .addArgument(new Argument('<comparison>').choices(Object.keys(comparisons)))
   .option('--duration <seconds>', 'length of each run', secondsFrom(0.5, 3600), 10)
-  .option('--warmup <seconds>', 'load before each run that is not measured', secondsFrom(0, 3600), 10)
+  .option('--warmup <seconds>', 'unmeasured load before each run', secondsFrom(0, 3600), 10)
   .action(compare)
   .parseAsync()

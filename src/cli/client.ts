@@ -38,21 +38,15 @@ type Where = (error: CarillonError) => string | undefined
 export const awaitOutcome = <T>(asked: Promise<T>, where?: Where): Promise<T> =>
   asked.catch((error) => Promise.reject(failureFor(error, where)))
 
-export const adminAdvice = 'set CARILLON_TOKEN to an API key, or give the address of --admin-listen'
+const tokenHint = '\nSet CARILLON_TOKEN to a token or an API key. To sign a token, run `carillon token`.'
 
-export const adminAdviceFor: Where = ({ code }) => (code === 'unauthorized' ? adminAdvice : undefined)
-
-const tokenHint =
-  '\nSet the variable CARILLON_TOKEN to a token or an API key. `carillon cluster` prints one, `carillon token` makes one.'
-
-const startHint =
-  '\nStart a cluster with `npm start` in the folder of Carillon, or name a running one with --server URL.'
+const startHint = '\nStart a local cluster with `carillon cluster`, or connect to a running one with --server URL.'
 
 export const failureFor = (error: unknown, where?: Where): unknown => {
   if (!(error instanceof CarillonError)) return error
   const location = where?.(error)
   const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && tokenOfUser() === undefined
-  const message = needsToken ? `${error.server} refused: a token is needed` : error.message
+  const message = needsToken ? `${error.server} refused: authentication is required` : error.message
   const words = location === undefined ? (needsToken ? tokenHint : '') : ` (${location})`
   const isDown =
     error instanceof UnreachableError && error.reason.split('; ').every((why) => why.includes('connection refused'))
@@ -70,12 +64,12 @@ export const statusReporter = (channels: readonly string[]): ((status: Subscript
   return (status) => {
     if (status.type === 'ended') return
     if (status.type === 'waiting') {
-      if (++waits === 2) say(`carillon: still trying: ${status.server}: ${status.reason}`)
+      if (++waits === 2) say(`carillon: reconnecting: ${status.server}: ${status.reason}`)
       return
     }
     const { server } = status
     if (at === '') say(`carillon: subscribed to ${channels.join(', ')} at ${server}`)
-    else if (at !== server || waits > 1) say(`carillon: continuing at ${server}`)
+    else if (at !== server || waits > 1) say(`carillon: reconnected to ${server}`)
     at = server
     waits = 0
   }

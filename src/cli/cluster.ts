@@ -34,11 +34,11 @@ const program = process.env['npm_command'] ? 'npx --no-install carillon' : 'cari
 const hints = (urls: readonly string[], { auth, apiKey: key }: Partial<Options>, joining: string): string => {
   const isDefault = urls.every((url, i) => url === localServers[i])
   const server = isDefault ? '' : ` --server ${urls.join(',')}`
-  const advice = key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key of --api-key-file'
-  const token = auth === undefined || auth === 'none' ? '' : `\nThey need a token: ${advice}`
+  const advice = key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key from --api-key-file'
+  const token = auth === undefined || auth === 'none' ? '' : `\nThese commands need an API key: ${advice}`
   return [
-    `See it work in a browser: ${urls[0]}/example`,
-    'Or try it in two other terminals, in the same folder:',
+    `Open the live demo: ${urls[0]}/example`,
+    'Or run these commands in two other terminals, from this directory:',
     `  ${program} subscribe hello${server}`,
     `  ${program} publish hello hi${server}${token}`,
     'Add a node:',
@@ -94,7 +94,7 @@ interface StopRequest {
 const stopForExample = async ({ members }: LocalCluster, { stop: name }: StopRequest): Promise<void> => {
   const node = members.find((each) => each.name === name)
   if (!node) return
-  say(`carillon: ${name} is stopped for the example page; starting it again in ${stoppedMs / 1000} s`)
+  say(`carillon: ${name} was stopped from the demo page; restarting it in ${stoppedMs / 1000} s`)
   await node.kill()
   await sleep(stoppedMs, undefined, { ref: false })
   await node.start()
@@ -170,10 +170,10 @@ const parsePort = numberFrom(0, 65_535, true)
 export const command = (): Command =>
   addNodeFlags(
     createCommand('cluster', ['carillon cluster', 'carillon cluster --nodes 5 --port 8400 --peer-port 8500'])
-      .description('Run several nodes on this machine, to try or develop. Restarts nodes that crash. Ctrl-C ends all.')
+      .description('Run a local cluster for development. Crashed nodes are restarted. Ctrl-C stops all nodes.')
       .option('--nodes <number>', 'number of nodes', numberFrom(1, 15, true), 3)
-      .option('--port <number>', 'client port of the first node; 0 takes free ports', parsePort, 7400)
-      .option('--peer-port <number>', 'peer port of the first node; 0 takes free ports', parsePort, 7500)
+      .option('--port <number>', 'client port of the first node; 0 picks free ports', parsePort, 7400)
+      .option('--peer-port <number>', 'peer port of the first node; 0 picks free ports', parsePort, 7500)
       .addOption(configOption),
     optionNames.filter((name) => !clusterOptions.includes(name)),
   ).action(cluster)

@@ -51,6 +51,6 @@ const completion = (shell: keyof typeof scripts, _flags: object, self: Command):
 
 export const command = (): Command =>
   createCommand('completion', ['source <(carillon completion bash)', 'carillon completion fish | source'])
-    .description('Print a script that completes commands and options in your shell.')
+    .description('Print a shell completion script.')
     .addArgument(new Argument('<shell>').choices(Object.keys(scripts)))
     .action(completion)

@@ -32,7 +32,7 @@ const describeLimits = (name: OptionName): string => {
   return `${shownValue(name, min ?? 0)} to ${shownValue(name, max)}`
 }
 
-const formatHelp = (name: OptionName): string => `${specOf(name).help}${specOf(name).reload ? ' Reloaded.' : ''}`
+const formatHelp = (name: OptionName): string => `${specOf(name).help}${specOf(name).reload ? ' Reloadable.' : ''}`
 
 /** Returns a configuration file with all defaults as comments. */
 export const defaultConfig = (): string =>
@@ -58,7 +58,7 @@ export const effectiveConfig = (options: Options, sources: Sources): string =>
         const from = sources.get(name)
         const note = from === undefined ? '' : ` # ${from}`
         if (!isPrivate(name)) return `${formatLine(name, options[name])}${note}`
-        return from === undefined ? `# ${kebab(name)}: none` : `# ${kebab(name)}: given${note.replace(' #', ',')}`
+        return from === undefined ? `# ${kebab(name)}: not set` : `# ${kebab(name)}: set${note.replace(' #', ',')}`
       })
       return `# ${title}\n${lines.join('\n')}\n`
     })
@@ -94,7 +94,7 @@ const common: readonly OptionName[] = [
 ]
 
 const formatOptionTable = (title: string, names: readonly OptionName[]): string =>
-  `| ${title} | default | limits | |\n| --- | --- | --- | --- |\n${names.map(formatRow).join('\n')}\n`
+  `| ${title} | Default | Range | Description |\n| --- | --- | --- | --- |\n${names.map(formatRow).join('\n')}\n`
 
 /** Returns the tables of docs/options.md: common options first, then the others by group. */
 export const optionTable = (): string => {
@@ -126,27 +126,27 @@ const isReadableByAll = (file: string): boolean => file !== '' && (statSync(file
 function* findProblems(options: Options): Generator<string> {
   const { auth, listen, peerListen, adminListen, tlsCert, jetstream, join, observe, jwksUrl, jwtKeyFile } = options
   if (auth === 'none')
-    yield 'everyone who reaches the node may publish and read: require tokens with --auth jwt, or sessions of Tryton with --auth trytond=URL'
+    yield 'authentication is off, so anyone can publish and subscribe: use --auth jwt, or --auth trytond=URL for Tryton sessions'
   if (isOpen(listen) && tlsCert === '')
-    yield 'tokens and messages of clients can be read on the network: give --tls-cert and --tls-key, or listen on 127.0.0.1 behind a proxy with TLS'
+    yield 'client traffic is not encrypted: set --tls-cert and --tls-key, or listen on 127.0.0.1 behind a TLS proxy'
   if (jetstream === '' && isOpen(peerListen) && tlsCert === '')
-    yield 'data between nodes can be read and changed on the network: give --tls-cert, --tls-key and --peer-ca, or use a private network between the nodes'
+    yield 'peer traffic is not encrypted: set --tls-cert, --tls-key and --peer-ca, or use a private network'
   if (jetstream === '' && join.length + observe.length === 0)
-    yield 'messages are lost if this node dies, unless others join it: start at least two nodes, and name their peer addresses in --join'
-  if (options.name === '') yield 'the node has no name of its own: give --name, the same after each restart'
+    yield 'a single node loses its messages when it stops: run at least two nodes, and list their peer addresses in --join'
+  if (options.name === '') yield 'the node has no name: set --name to a value that is stable across restarts'
   if (isPlainRemote(jwksUrl))
-    yield 'an attacker on the network can replace the keys that verify tokens: use https:// in --jwks-url'
+    yield 'token verification keys are fetched without TLS, so an attacker could replace them: use https:// in --jwks-url'
   if (isPlainRemote(parseTrytondUrl(auth) ?? ''))
-    yield 'sessions of Tryton can be read on the network: use https:// in --auth trytond=URL'
+    yield 'Tryton sessions are sent without TLS: use https:// in --auth trytond=URL'
   if ((jwksUrl !== '' || jwtKeyFile !== '') && options.jwtAudience === '')
-    yield 'tokens that the issuer made for other applications are accepted, too: give --jwt-audience'
-  if (options.publishRate === 0) yield 'one client may publish as fast as it can: give --publish-rate'
+    yield 'tokens issued for other applications are accepted: set --jwt-audience'
+  if (options.publishRate === 0) yield 'publishing has no rate limit: set --publish-rate'
   if (isOpen(adminListen))
-    yield 'everyone who reaches --admin-listen sees the state of the node: let it listen on 127.0.0.1, or close the port for others by a firewall'
+    yield 'the admin port has no authentication: bind --admin-listen to 127.0.0.1, or protect the port with a firewall'
   if (options.corsOrigin.includes('*') || options.allowHost.includes('*'))
-    yield 'pages of every site may use the node: name the sites in --cors-origin and --allow-host instead of *'
+    yield 'any website can use the node: list your sites in --cors-origin and --allow-host instead of *'
   if (secretFiles.some((name) => isReadableByAll(options[name])))
-    yield 'every user of this machine can read a file with secrets: run chmod 640 on the files of --secret-file, --jwt-secret-file, --api-key-file and --tls-key, and chgrp with the group of the service'
+    yield 'a file with secrets is world-readable: run chmod 640 on your secret, key and credential files, and chgrp them to the group of the service'
   const [cert = '', peerCa] = [tlsCert, options.peerCa].map((file) => (file === '' ? '' : readTextSync(file)))
   yield* certificateWarnings(certificateEnds({ cert, peerCa }), Date.now())
 }
@@ -164,7 +164,7 @@ const warnOfVariables = (environment: Environment): void => {
   const known = [...optionNames.map(toVariableName), ...otherVariables]
   for (const name of Object.keys(environment)) {
     if (!name.startsWith('CARILLON_') || known.includes(name)) continue
-    say(`carillon: ${name} is not a known variable${didYouMean(name, known)}`)
+    say(`carillon: unknown environment variable ${name}${didYouMean(name, known)}`)
   }
 }
 
@@ -187,8 +187,7 @@ const checkForProduction = async (options: Options): Promise<void> => {
   const missing = missingForProduction(options)
   if (missing.length === 0) return
   await print(missing.map((each) => `- ${each}`).join('\n'))
-  const things = missing.length === 1 ? 'thing is' : 'things are'
-  throw new CommandError(1, `for production, ${missing.length} ${things} missing`)
+  throw new CommandError(1, 'the configuration is not ready for production')
 }
 
 const config = async (what: string, flags: ConfigFlags): Promise<void> => {
@@ -197,7 +196,7 @@ const config = async (what: string, flags: ConfigFlags): Promise<void> => {
   warnOfVariables(process.env)
   if (what === 'show') return print(effectiveConfig(options, listSources(flags, process.env)).trimEnd())
   if (flags.production) await checkForProduction(options)
-  say('carillon: this configuration is fine')
+  say('carillon: the configuration is valid')
 }
 
 export const command = (): Command =>
@@ -208,10 +207,8 @@ export const command = (): Command =>
       'CARILLON_LOG_LEVEL=warn carillon config show --config carillon.toml --retention-count 5000',
     ]).addOption(configOption),
   )
-    .description(
-      'Check or show the options that a node would use, from file, variables and flags; or print all defaults.',
-    )
-    .addArgument(new Argument('<what>').choices(['check', 'show', 'default']))
-    .option('--markdown', 'print the defaults as a table', false)
-    .option('--production', 'check: also list what is missing for production', false)
+    .description('Check or show the configuration, or print the defaults.')
+    .addArgument(new Argument('<action>').choices(['check', 'show', 'default']))
+    .option('--markdown', 'with default: print a Markdown table', false)
+    .option('--production', 'with check: also report settings that are unsafe in production', false)
     .action(config)

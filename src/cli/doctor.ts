@@ -7,10 +7,10 @@ import { headersFor } from '../client/ask-node.js'
 import { parseJson } from '../client/core/failure.js'
 import { CarillonError, UnreachableError } from '../client/index.js'
 import type { NodeStatus } from '../node/node.js'
-import { check, type DoctorFinding, examine, NoAnswerError, ok } from '../protocols/tryton/doctor.js'
+import { type DoctorFinding, examine, failure, NoAnswerError, ok, warning } from '../protocols/tryton/doctor.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
-import { majorityLines } from './status.js'
+import { clockLines, majorityLines } from './status.js'
 import { CommandError, print } from './terminal.js'
 
 /** A node's answer to `/cluster`. Clients without admin rights get only a few of these fields. */
@@ -23,8 +23,6 @@ export interface DoctorReport extends NodeStatus {
   readonly oldest?: string
   readonly alone?: boolean
 }
-
-const wrong = (text: string): DoctorFinding => ({ state: 'wrong', text })
 
 /**
  * A node sends a stream's first event immediately. If the event takes longer than this, a proxy is buffering the
@@ -43,9 +41,9 @@ const isAdminPort = async (response: Response): Promise<boolean> =>
 const explainRefusal = (events: string): string => {
   const data = parseJson(/^data: ?(.*)$/m.exec(events)?.[1] ?? '')
   const { message, limit } = (data as { error?: { message: string; limit?: string } } | undefined)?.error ?? {}
-  if (limit === 'queue_delay') return 'is overloaded, so it sheds new subscribers'
-  if (limit) return `is full at its limit of ${limit}, so it refuses subscribers`
-  return `refuses subscribers: ${message ?? 'its nodes are not ready, are full or have other access settings'}`
+  if (limit === 'queue_delay') return 'is overloaded and refuses new subscribers'
+  if (limit) return `has reached its ${limit} limit and refuses new subscribers`
+  return `refuses subscribers: ${message ?? 'its nodes are not ready, at capacity, or have mismatched auth settings'}`
 }
 
 /** Opens an event stream, to detect a proxy that buffers responses until they are complete. */
@@ -56,18 +54,18 @@ const checkEvents = async (url: string, tenant: string, timeoutMs: number): Prom
     const path = `/${encodeURIComponent(tenant)}/bus/events?channel=carillon-doctor`
     const response = await fetch(url + path, { headers, signal })
     if (response.status === 401 || response.status === 403)
-      return check(`Event streams are refused (${response.status}). Set CARILLON_TOKEN to a token that may subscribe.`)
+      return warning(`SSE was not checked (HTTP ${response.status}). Set CARILLON_TOKEN to a token that may subscribe.`)
     if (await isAdminPort(response)) return undefined
-    if (!response.ok) return wrong(`${url} refuses event streams with status ${response.status}.`)
+    if (!response.ok) return failure(`${url} refuses SSE connections with HTTP ${response.status}.`)
     const first = new TextDecoder().decode((await response.body?.getReader().read())?.value)
     // A refusal has status 200, too: a node sends the event `end`, and the documented proxies send no event at all.
-    if (!/^event: ?position$/m.test(first)) return wrong(`${url} ${explainRefusal(first)}.`)
-    return ok(`Events arrive without delay through ${url}.`)
+    if (!/^event: ?position$/m.test(first)) return failure(`${url} ${explainRefusal(first)}.`)
+    return ok(`SSE works through ${url}.`)
   } catch (error) {
     const { name, message, cause } = error as Error
     if (name !== 'TimeoutError')
-      return wrong(`No event stream opens through ${url}: ${cause instanceof Error ? cause.message : message}.`)
-    return wrong(`Events do not arrive through ${url}. A proxy there holds them back: see docs/proxies.md.`)
+      return failure(`Cannot open an SSE connection to ${url}: ${cause instanceof Error ? cause.message : message}.`)
+    return failure(`A proxy at ${url} buffers SSE. To turn that off, see docs/operations/load-balancing.md.`)
   }
 }
 
@@ -77,7 +75,7 @@ type ClusterAnswer = DoctorReport | CarillonError
 
 const withheld = new CarillonError(
   'forbidden',
-  'Nodes without TLS were not asked, to keep the token secret. Name one in --server to check them, too.',
+  'Nodes without TLS were skipped to protect the token. To check them, add one to --server.',
 )
 
 /**
@@ -105,12 +103,12 @@ const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
 
 /** A node in a flood of connections is silent on its client port, although it runs. */
 const hintAtOverload = (why: string): string =>
-  /no answer within/.test(why) ? ' If it runs, it may be overloaded: see docs/overload.md.' : ''
+  /no (answer|response) within/.test(why) ? ' It may be overloaded: see docs/operations/sizing.md.' : ''
 
 const remedyFor = ({ message }: CarillonError, url: string): string =>
   /certificate/i.test(message)
-    ? 'If its CA is your own, set NODE_EXTRA_CA_CERTS to the file of the CA.'
-    : `Open the port of ${url}, or correct its --url.${hintAtOverload(message)}`
+    ? 'If you use a private CA, set NODE_EXTRA_CA_CERTS to its certificate file.'
+    : `Make ${url} reachable, or fix the node's --url.${hintAtOverload(message)}`
 
 /**
  * Returns the findings about one node. `answer` is undefined if the node has no client URL to ask, as with an embedded
@@ -118,28 +116,26 @@ const remedyFor = ({ message }: CarillonError, url: string): string =>
  */
 const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): readonly DoctorFinding[] => {
   const { name, url, state } = member
-  const cutOff = wrong(`${name} runs, but is cut off from the others. Its log says why.`)
+  const cutOff = failure(`${name} is running, but disconnected from the cluster. Check its log.`)
   if (answer && isHidden(answer) && state === 'down') return [cutOff]
   if (!answer || !isReport(answer)) {
-    const remedy = `If it is gone for good, run: carillon remove ${name}`
-    if (state === 'down') return [wrong(`${name} is down. Its log says why. Start it again. ${remedy}`)]
-    if (state === 'suspect') return [wrong(`${name} is silent. Check its process, machine and network. ${remedy}`)]
+    const remedy = `To remove it permanently, run: carillon remove ${name}`
+    if (state === 'down') return [failure(`${name} is down. Check its log and restart it. ${remedy}`)]
+    if (state === 'suspect')
+      return [failure(`${name} is not responding. Check its process, host and network. ${remedy}`)]
     if (state === 'partitioned')
-      return [wrong(`${name} is separated from the others. Check the network between their peer ports.`)]
-    if (!answer || isHidden(answer)) return member.ready ? [] : [wrong(`${name} is not ready. Its log says why.`)]
-    return [wrong(`${name} runs, but clients can't use it: ${answer.message}. ${remedyFor(answer, url)}`)]
+      return [failure(`${name} is partitioned from the cluster. Check the network and the peer ports.`)]
+    if (!answer || isHidden(answer)) return member.ready ? [] : [failure(`${name} is not ready. Check its log.`)]
+    return [failure(`${name} is running, but clients cannot reach it: ${answer.message}. ${remedyFor(answer, url)}`)]
   }
-  const { refusals = [], warnings = [], clock_ahead_seconds: ahead = 0, unready } = answer
+  const { refusals = [], warnings = [], unready } = answer
   const found = [
-    ...refusals.map(({ address, reason }) => wrong(`${name} can't connect to the node at ${address}: ${reason}.`)),
-    ...warnings.map((warning) => wrong(`${name}: ${warning}.`)),
+    ...refusals.map(({ address, reason }) => failure(`${name} cannot connect to the peer at ${address}: ${reason}.`)),
+    ...warnings.map((text) => failure(`${name}: ${text}.`)),
   ]
   if (found.length === 0 && state === 'down' && !answer.observer) found.push(cutOff)
-  if (unready && refusals.length === 0) found.push(wrong(`${name} is not ready: ${unready}`))
-  if (ahead !== 0)
-    found.push(
-      wrong(`The clock of ${name} is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead' : 'behind'}. Set all clocks by NTP.`),
-    )
+  if (unready && refusals.length === 0) found.push(failure(`${name} is not ready: ${unready}`))
+  found.push(...clockLines(answer).map(failure))
   return found
 }
 
@@ -161,16 +157,17 @@ const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport):
 const checkLinks = ({ members }: NodeStatus): readonly DoctorFinding[] => {
   const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id
   return members.flatMap(({ name, unheard }) =>
-    unheard.map((id) => wrong(`${name} hears nothing from ${nameOf(id)}. Check the network and the peer ports.`)),
+    unheard.map((id) => failure(`${name} receives no heartbeats from ${nameOf(id)}. Check the network.`)),
   )
 }
 
 const checkVersions = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
   const versions = new Set(reports.flatMap(({ version }) => version ?? []))
   const names = reports.map(({ name }) => name).sort()
-  if (versions.size < 2) return [...versions].map((version) => ok(`Version ${version} runs on ${names.join(', ')}.`))
+  if (versions.size < 2)
+    return [...versions].map((version) => ok(`Version ${version} is running on ${names.join(', ')}.`))
   const list = reports.map(({ name, version = 'unknown' }) => `${name} ${version}`).join(', ')
-  return [wrong(`The nodes run different versions (${list}). Finish the upgrade.`)]
+  return [failure(`The nodes run different versions (${list}). Finish the upgrade.`)]
 }
 
 /**
@@ -182,10 +179,10 @@ const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[
   if (new Set(known.map(({ secret_fingerprint }) => secret_fingerprint)).size < 2) return []
   const list = known.map(({ name, secret_fingerprint }) => `${name} ${secret_fingerprint}`).join(', ')
   const advice = [
-    'Give all nodes the same --secret-file. If you are changing it, reload them all before you remove the old secret.',
-    'If a node is not yours, replace the secret on your nodes and reload them: that disconnects it.',
+    'Use the same --secret-file on all nodes. During a rotation, reload all nodes before you remove the old secret.',
+    'To disconnect a node that you do not recognize, replace the secret on your nodes and reload them.',
   ]
-  return [wrong(`The nodes use different secrets (${list}). ${advice.join(' ')}`)]
+  return [failure(`The nodes use different secrets (${list}). ${advice.join(' ')}`)]
 }
 
 /**
@@ -194,14 +191,13 @@ const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[
  */
 const checkReplicas = ({ alone, refusals = [], warnings = [] }: DoctorReport): readonly DoctorFinding[] =>
   alone && refusals.length + warnings.length === 0
-    ? [check('There is only one node. If it stops, its messages are lost. See docs/cluster.md for more nodes.')]
+    ? [warning('There is only one node. Its messages are lost if it stops. See docs/operations/cluster.md.')]
     : []
 
 const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: DoctorReport): readonly DoctorFinding[] => {
-  const advice = 'Add a node, or raise the limits: see docs/sizing.md.'
-  return count > 0
-    ? [check(`If ${name} fails, the others have no capacity for about ${count} of its subscribers. ${advice}`)]
-    : []
+  const advice = 'Add a node, or raise the limits: see docs/operations/sizing.md.'
+  const risk = `If ${name} fails, the other nodes lack capacity for about ${count} of its subscribers.`
+  return count > 0 ? [warning(`${risk} ${advice}`)] : []
 }
 
 /** The answers to `/cluster`, by URL. A URL has several answers if it is a proxy in front of several nodes. */
@@ -238,8 +234,8 @@ const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
     }
   if (clusters.size < 2) return []
   const list = [...clusters.values()].map((names) => `(${names})`).join(' ')
-  const advice = 'Give every node --join with the peer addresses of the others, and check the network between them.'
-  return [wrong(`These are ${clusters.size} separate clusters, which do not share messages: ${list}. ${advice}`)]
+  const advice = 'List the peer addresses of all nodes in --join, and check the network between them.'
+  return [failure(`These are ${clusters.size} separate clusters, which do not share messages: ${list}. ${advice}`)]
 }
 
 /** Checks every node that any report mentions, using the node's own report where one was received. */
@@ -269,20 +265,15 @@ const checkReach = (
   const failures = given.flatMap((url) => (known.has(url) ? [] : (answers.get(url) ?? [])))
   const describe = (error: CarillonError): string =>
     error instanceof UnreachableError
-      ? `No node serves at ${error.reason}. Start it, or correct --server.${hintAtOverload(error.reason)}`
+      ? `Cannot reach ${error.reason}. Start the node, or fix --server.${hintAtOverload(error.reason)}`
       : error.message
   const all = [...answers.values()].flat()
-  const hidden = 'The state of the cluster is hidden at some addresses, so it was not checked there.'
+  const hidden = 'Some nodes were not checked, because they show their status only to admins.'
+  const advice = 'Set CARILLON_TOKEN to an admin token, or connect from the same machine without a proxy.'
   return [
-    ...failures.flatMap((each) => (each instanceof CarillonError && !isHidden(each) ? wrong(describe(each)) : [])),
-    ...(all.includes(withheld) ? [check(withheld.message)] : []),
-    ...(all.some((answer) => answer !== withheld && isHidden(answer))
-      ? [
-          check(
-            `${hidden} Ask a node directly, on its machine and without a proxy, or set CARILLON_TOKEN to an admin token.`,
-          ),
-        ]
-      : []),
+    ...failures.flatMap((each) => (each instanceof CarillonError && !isHidden(each) ? failure(describe(each)) : [])),
+    ...(all.includes(withheld) ? [warning(withheld.message)] : []),
+    ...(all.some((answer) => answer !== withheld && isHidden(answer)) ? [warning(`${hidden} ${advice}`)] : []),
   ]
 }
 
@@ -300,18 +291,18 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     ...separate,
     ...checkNodes(reports, answers),
     ...reports.flatMap(checkLinks),
-    ...reports.flatMap(majorityLines).map(check),
+    ...reports.flatMap(majorityLines).map(warning),
     ...reports.flatMap(checkFailover),
     ...checkVersions(reports),
     ...checkSecrets(reports),
     ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkReplicas(each))),
-    ...reports.flatMap(({ skew }) => (skew ? check(skew) : [])).slice(0, 1),
+    ...reports.flatMap(({ skew }) => (skew ? warning(skew) : [])).slice(0, 1),
     // Report unreachable URLs only if the user gave them. The default URLs are just a guess, and a small cluster does
     // not use all of them.
     ...checkReach(server === localServers ? [] : server, reports, answers),
   ]
   const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size
-  const isWell = count > 0 && found.every(({ state }) => state !== 'wrong')
+  const isWell = count > 0 && found.every(({ state }) => state !== 'error')
   const subject = count === 2 ? 'Both nodes' : `All ${count} nodes`
   const events = await Promise.all(answering.map((url) => checkEvents(url, tenant, timeoutMs)))
   const findings = [
@@ -339,8 +330,8 @@ const examineTryton = (flags: ServerFlags, tryton: string) =>
 const doctor = async ({ tryton, ...flags }: DoctorFlags): Promise<void> => {
   const findings = await (tryton === undefined ? examineCluster(flags) : examineTryton(flags, tryton))
   for (const { state, text } of findings) await print(`${state.padEnd(7)}  ${text}`)
-  if (findings.some(({ state }) => state === 'missing' || state === 'wrong'))
-    throw new CommandError(1, `see docs/${tryton === undefined ? 'troubleshooting' : 'tryton'}.md`)
+  const guide = tryton ? 'integrations/tryton' : 'operations/troubleshooting'
+  if (findings.some(({ state }) => state === 'error')) throw new CommandError(1, `checks failed: see docs/${guide}.md`)
 }
 
 export const command = (): Command =>
@@ -349,6 +340,6 @@ export const command = (): Command =>
     'carillon doctor --server https://push.example.org',
     'carillon doctor --tryton https://tryton.example.org --tenant mysite',
   ])
-    .description('Say what is wrong with a running cluster or a Tryton site, and what to do. Changes nothing.')
-    .option('--tryton <url>', "check this Tryton site instead; its clients' address", (text) => parseServers(text)[0])
+    .description('Diagnose a running cluster and suggest fixes. Makes no changes.')
+    .option('--tryton <url>', 'check the Tryton site at this public URL instead', (text) => parseServers(text)[0])
     .action(doctor)

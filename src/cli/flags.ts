@@ -9,7 +9,8 @@ import { readText } from '../runtime/text-file.js'
 import { CommandError } from './terminal.js'
 
 const formatSize = (bytes: number): string => {
-  if (bytes % 2 ** 30 === 0 && bytes > 0) return `${bytes / 2 ** 30}GiB`
+  if (bytes === 0) return '0'
+  if (bytes % 2 ** 30 === 0) return `${bytes / 2 ** 30}GiB`
   if (bytes % 2 ** 20 === 0) return `${bytes / 2 ** 20}MiB`
   return bytes % 2 ** 10 === 0 ? `${bytes / 2 ** 10}KiB` : String(bytes)
 }
@@ -28,7 +29,7 @@ export const shownValue = (name: OptionName, value: string | number): string => 
 const shownDefault = (name: OptionName): string => {
   const { default: value } = specOf(name)
   if (typeof value !== 'number' && (typeof value !== 'string' || value === '')) return ''
-  return ` (${shownValue(name, value)})`
+  return ` (default: ${shownValue(name, value)})`
 }
 
 /** Examples that are appended to the error for an invalid value, to show which units the flag accepts. */
@@ -54,15 +55,17 @@ const createFlag = (name: OptionName): Option => {
   })
 }
 
-/** In `--help`, a flag of up to this many characters shares its line with its description. */
-const termWidth = 26
+/** In `--help`, a flag or a command name of up to this many characters shares its line with its description. */
+const termWidths = { flag: 26, command: 16 }
 
 /**
  * A help layout with a fixed first column. By default, Commander widens that column to the longest flag, and then stops
- * wrapping descriptions.
+ * wrapping descriptions. The list of commands has one line for each: its name, and the first sentence of its description.
  */
 export const helpLayout: HelpConfiguration = {
-  padWidth: () => termWidth,
+  padWidth: ({ parent }) => (parent ? termWidths.flag : termWidths.command),
+  subcommandTerm: (command) => [command.name(), ...command.aliases()].join(', '),
+  subcommandDescription: (command) => command.description().replace(/\.( .*)?$/, ''),
   formatItem(term, width, description, helper) {
     const format = (text: string): string => Help.prototype.formatItem.call(helper, text, width, description, helper)
     return term.length > width && description !== '' ? `  ${term}\n${format('')}` : format(term)
@@ -72,13 +75,13 @@ export const helpLayout: HelpConfiguration = {
 /** Wraps a long example command with backslashes, so that it fits 80 columns and can still be pasted into a shell. */
 const wrapExample = (line: string): string => line.replace(/(?=.{77})(.{1,74}) (?=--|\| |carillon )/g, '$1 \\\n    ')
 
-/** Creates a command whose help begins with examples. */
+/** Creates a command whose help ends with examples. */
 export const createCommand = (name: string, examples: readonly string[]): Command =>
-  new Command(name).addHelpText('before', `Examples:\n${examples.map((line) => `  $ ${wrapExample(line)}\n`).join('')}`)
+  new Command(name).addHelpText('after', `\nExamples:${examples.map((line) => `\n  $ ${wrapExample(line)}`).join('')}`)
 
 export const configOption = new Option(
   '--config <file>',
-  'file with options (TOML or JSON); flags and variables override it',
+  'config file (TOML or JSON); flags and environment variables override it',
 ).env('CARILLON_CONFIG')
 
 /** Adds a flag for each of these options. Secrets get no flag, and advanced options are listed only by `--help-all`. */
@@ -91,7 +94,7 @@ export const addNodeFlags = (command: Command, wanted: readonly OptionName[] = o
       command.addOption(option)
     }
   }
-  command.option('--help-all', 'show advanced options, too')
+  command.option('--help-all', 'show help, including advanced options')
   return command.on('option:help-all', () => {
     for (const option of advanced) option.hidden = false
     command.help()
@@ -113,31 +116,25 @@ export const parseServers = (text: string): readonly string[] =>
     return url.replace(/\/+$/, '')
   })
 
-export const numberFrom =
-  (min: number, max: number, whole: boolean) =>
-  (text: string): number => {
-    const value = parseNumber(text)
+/** Returns a flag parser that refuses values outside a range. `expected` describes the range in the error. */
+const inRange = (parse: (text: string) => number, min: number, max: number, whole: boolean, expected: string) => {
+  return (text: string): number => {
+    const value = parse(text)
     if (value >= min && value <= max && (!whole || Number.isInteger(value))) return value
-    throw new InvalidArgumentError(`It must be a ${whole ? 'whole ' : ''}number from ${min} to ${max}.`)
+    throw new InvalidArgumentError(`It must be ${expected}.`)
   }
+}
+
+export const numberFrom = (min: number, max: number, whole: boolean) =>
+  inRange(parseNumber, min, max, whole, `a ${whole ? 'whole ' : ''}number from ${min} to ${max}`)
 
 /** Returns a parser that converts a duration such as `90`, `500ms` or `5m` to seconds, and checks its range. */
-export const secondsFrom =
-  (min: number, max: number) =>
-  (text: string): number => {
-    const value = parseSeconds(text)
-    if (value >= min && value <= max) return value
-    throw new InvalidArgumentError(`It must be a time from ${min} to ${max} seconds, such as 30 or 5m.`)
-  }
+export const secondsFrom = (min: number, max: number) =>
+  inRange(parseSeconds, min, max, false, `a duration from ${min} to ${max} seconds${samples['seconds']}`)
 
 /** Returns a parser that converts a size such as `200` or `4KiB` to bytes, and checks its range. */
-export const bytesFrom =
-  (min: number, max: number) =>
-  (text: string): number => {
-    const value = parseBytes(text)
-    if (value >= min && value <= max && Number.isInteger(value)) return value
-    throw new InvalidArgumentError(`It must be a whole number from ${min} to ${max} bytes, such as 200 or 4KiB.`)
-  }
+export const bytesFrom = (min: number, max: number) =>
+  inRange(parseBytes, min, max, true, `a whole number from ${min} to ${max} bytes, such as 200 or 4KiB`)
 
 /** Returns a parser for a comma-separated list of integers within a range. */
 export const numbersFrom =
@@ -148,7 +145,7 @@ export const numbersFrom =
 /** Reads the text of a file that a flag names. Ends the command if that fails. */
 export const readGivenFile = (file: string): Promise<string> =>
   readText(file).catch(({ code }: NodeJS.ErrnoException) => {
-    throw new CommandError(1, `the file ${file} can't be read (${code})`)
+    throw new CommandError(1, `cannot read ${file} (${code})`)
   })
 
 /** A flag parser that collects the values of a repeated flag in a list. */
@@ -166,21 +163,15 @@ export const objectFrom = (json: string): object => {
 
 export const localServers = [7400, 7401, 7402].map((port) => `http://127.0.0.1:${port}`)
 
+export const createServerOption = (help: string): Option =>
+  new Option('--server <url,…>', help).env('CARILLON_SERVER').argParser(parseServers)
+
 export const addServerFlags = (command: Command, timeoutSeconds = 10): Command =>
   command
-    .addOption(
-      new Option('--server <url,…>', 'URLs of nodes; most commands use the first that answers')
-        .env('CARILLON_SERVER')
-        .default(localServers, 'ports 7400 to 7402 of 127.0.0.1')
-        .argParser(parseServers),
-    )
-    .addOption(
-      new Option('--timeout <seconds>', 'how long to try').default(timeoutSeconds).argParser(secondsFrom(0.1, 3600)),
-    )
+    .addOption(createServerOption('URLs of the nodes').default(localServers, 'local ports 7400 to 7402'))
+    .option('--timeout <seconds>', 'give up after this time', secondsFrom(0.1, 3600), timeoutSeconds)
 
-export const tenantOption = new Option('--tenant <name>', 'tenant of the channel')
-  .env('CARILLON_TENANT')
-  .default('main')
+export const tenantOption = new Option('--tenant <name>', 'tenant to use').env('CARILLON_TENANT').default('main')
 
 /** Creates a command that talks to running nodes, with the flags `--server`, `--timeout` and `--tenant`. */
 export const createClientCommand = (name: string, examples: readonly string[]): Command =>

@@ -2,12 +2,12 @@
 import { readFileSync } from 'node:fs'
 import { get as getPlain } from 'node:http'
 import { get as getSecure } from 'node:https'
-import { Command, Option } from 'commander'
+import { Command } from 'commander'
 import { wordsFor } from '../client/node-errors.js'
 import { defaults } from '../config/options.js'
 import { givenOptions } from '../config/sources.js'
 import { formatAddress, isLoopback, parseAddress } from '../runtime/address.js'
-import { addNodeFlags, configOption, createCommand, parseServers, secondsFrom } from './flags.js'
+import { addNodeFlags, configOption, createCommand, createServerOption, secondsFrom } from './flags.js'
 import { CommandError } from './terminal.js'
 
 interface HealthFlags {
@@ -57,7 +57,7 @@ const findProblem = (url: string, { server, timeout, live }: HealthFlags): Promi
     get(`${url}/${live ? 'livez' : 'readyz'}`, options, (response) => {
       const { statusCode } = response.resume()
       resolve(statusCode === 200 ? undefined : `${url} is not ${live ? 'live' : 'ready'} (${statusCode})`)
-    }).on('error', (error) => resolve(`${url} does not answer: ${wordsFor(url, error)}`))
+    }).on('error', (error) => resolve(`${url} is unreachable: ${wordsFor(url, error)}`))
   })
 
 /**
@@ -72,12 +72,8 @@ const health = async (flags: HealthFlags): Promise<void> => {
 
 export const command = (): Command =>
   createCommand('health', ['carillon health', 'carillon health --server http://10.0.0.1:7400 --timeout 1'])
-    .description('Exit with status 0 if the node is ready, else with 1. For health checks of containers.')
-    .addOption(
-      new Option('--server <url,…>', 'URLs of nodes; all must be ready. Default: the node here, found by its options')
-        .env('CARILLON_SERVER')
-        .argParser(parseServers),
-    )
-    .option('--live', 'check only that the node runs, for a liveness probe')
-    .option('--timeout <seconds>', 'time limit', secondsFrom(0.1, 3600), 3)
+    .description('Check that a node is ready. For container health checks: exits with 0 if ready, and 1 if not.')
+    .addOption(createServerOption('URLs of nodes that must all be ready (default: the local node)'))
+    .option('--live', 'check liveness instead of readiness')
+    .option('--timeout <seconds>', 'give up after this time', secondsFrom(0.1, 3600), 3)
     .action(health)

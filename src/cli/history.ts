@@ -18,9 +18,7 @@ const history = async (channel: string, flags: InspectFlags & { readonly from: s
   let end: string | undefined
   for (let from: string | undefined = flags.from; from !== undefined; ) {
     const { time, gap, messages, next }: HistoryPage = await inspect('/history', flags, { channel, from })
-    const loss =
-      from === 'earliest' ? 'The beginning is lost: older messages were evicted.' : 'Messages were evicted here.'
-    if (gap) await print(flags.json ? '{"gap":true}' : loss)
+    if (gap) await print(flags.json ? '{"gap":true}' : 'Gap: earlier messages were evicted.')
     for (const message of messages) await print(formatLine(message, flags.json))
     count += messages.length
     // Stop at the time of the first page, because a busy channel may grow faster than it can be printed.
@@ -32,8 +30,8 @@ const history = async (channel: string, flags: InspectFlags & { readonly from: s
 
 export const command = (): Command =>
   createClientCommand('history', ['carillon history user:42', 'carillon history orders --from last:10 --json'])
-    .description('Print the kept messages of a channel with time and sender. Needs the rights admin and subscribe.')
+    .description('Print the retained messages of a channel. Requires the admin and subscribe permissions.')
     .argument('<channel>')
-    .option('--from <position>', 'earliest, last:N for N messages, last:Ns for N seconds, or a cursor', 'earliest')
+    .option('--from <position>', 'earliest, last:N (messages), last:Ns (seconds), or a cursor', 'earliest')
     .option('--json', 'print one JSON line per message', false)
     .action(history)

@@ -5,7 +5,7 @@ import { askAnyNode } from '../client/ask-node.js'
 import type { Coverage } from '../core/inspection.js'
 import { awaitOutcome, tokenOfUser } from './client.js'
 import { addServerFlags, createCommand, type ServerFlags } from './flags.js'
-import { CommandError, formatTable } from './terminal.js'
+import { CommandError, formatTable, joinBlocks } from './terminal.js'
 
 /** The default of `--timeout`. A busy node takes a while to count, and then waits for the nodes that do not answer. */
 export const surveySeconds = 30
@@ -27,11 +27,9 @@ export const inspect = async <T>(route: string, flags: InspectFlags, more: objec
   return JSON.parse((await awaitOutcome(answer)).text)
 }
 
-/** Returns the lines of a table and a blank line, or nothing if the table has no rows. */
-export const tableLines = ({ head, rows }: PageTable): readonly string[] => {
-  const titles = head.map((title) => title.toLowerCase())
-  return rows.length === 0 ? [] : [...formatTable(titles, rows), '']
-}
+/** Returns the lines of the tables that have rows. */
+export const formatTables = (...tables: readonly PageTable[]): readonly string[] =>
+  joinBlocks(...tables.map(({ head, rows }) => formatTable(head, rows)))
 
 /** Ends the command with status 1 if a node has not answered, so that no script takes a part for the whole. */
 export const checkCoverage = (coverage: Coverage): void => {
@@ -41,6 +39,6 @@ export const checkCoverage = (coverage: Coverage): void => {
 /** Creates a command that asks the whole cluster, with the flags that narrow its question. */
 export const createSurveyCommand = (name: string, examples: readonly string[]): Command =>
   addServerFlags(createCommand(name, examples), surveySeconds)
-    .addOption(new Option('--tenant <name>', 'only this tenant').env('CARILLON_TENANT'))
-    .option('--channel <name>', 'only this channel; * matches any characters')
-    .option('--json', 'print raw JSON', false)
+    .addOption(new Option('--tenant <name>', 'filter by tenant').env('CARILLON_TENANT'))
+    .option('--channel <name>', 'filter by channel; * is a wildcard')
+    .option('--json', 'print JSON', false)

@@ -35,11 +35,8 @@ interface LocalPlacement {
 
 const checkedPort = (port: number): Promise<number> =>
   freePort(port).catch(({ code }: NodeJS.ErrnoException) => {
-    const problem = code === 'EADDRINUSE' ? 'is in use' : `can't be used (${code})`
-    throw new CommandError(
-      1,
-      `port ${port} of ${host} ${problem}. Choose others: npm start -- --port 7410 --peer-port 7510`,
-    )
+    const problem = code === 'EADDRINUSE' ? 'is in use' : `cannot be used (${code})`
+    throw new CommandError(1, `${host}:${port} ${problem}. Choose other ports: --port 7410 --peer-port 7510`)
   })
 
 /** Chooses the name and ports of each member, and then of each observer. Fails if one of the ports is in use. */
@@ -53,7 +50,8 @@ export const placementsFor = async ({
   const ports = [port, peerPort].flatMap((first) => Array.from({ length: count }, (_, i) => first && first + i))
   const fixed = ports.filter((each) => each !== 0)
   if (new Set(fixed).size < fixed.length) throw new CommandError(2, 'the ranges of --port and --peer-port overlap')
-  if (fixed.some((each) => each > 65_535)) throw new CommandError(2, 'there are no ports above 65535')
+  if (fixed.some((each) => each > 65_535))
+    throw new CommandError(2, 'ports must not exceed 65535: lower --port or --peer-port')
   const free = await Promise.all(ports.map(checkedPort))
   return Array.from({ length: count }, (_, i) => ({
     name: i < nodes ? `node-${i + 1}` : `observer-${i + 1 - nodes}`,
@@ -130,8 +128,8 @@ export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknow
     onLine: (line) => say(`${name} | ${line}`),
     onMessage,
     onCrash: (how, restartMs) => {
-      if (restartMs === undefined) fail(new CommandError(1, `${name} ended ${how} before it was ready`))
-      else say(`carillon: ${name} ended ${how}; starting it again in ${restartMs / 1000} s`)
+      if (restartMs === undefined) fail(new CommandError(1, `${name} exited ${how} before it was ready`))
+      else say(`carillon: ${name} exited ${how}; restarting it in ${restartMs / 1000} s`)
     },
   }))
   cluster.start()
@@ -160,7 +158,8 @@ export const startCluster = async (layout: Layout, options: Partial<Options> = {
   const deadline = performance.now() + formMs
   try {
     while (!(await Promise.all(cluster.urls.map(fetchView))).every(({ length }) => length === layout.nodes)) {
-      if (performance.now() > deadline) throw new CommandError(1, 'the nodes did not find each other')
+      if (performance.now() > deadline)
+        throw new CommandError(1, 'the nodes did not form a cluster: check their output')
       await Promise.race([sleep(checkMs), failed])
     }
     return cluster

@@ -7,7 +7,7 @@ import { CommandError, print } from './terminal.js'
 
 /** Runs `carillon notify`, which makes Tryton show a notification to a user, or in one particular client. */
 const notify = async (title: string, flags: ServerFlags & Notification): Promise<void> => {
-  if (!flags.user === !flags.client) throw new CommandError(2, 'give either --user ID or --client ID')
+  if (!flags.user === !flags.client) throw new CommandError(2, 'specify either --user ID or --client ID')
   const client = clientFor({ servers: flags.server, tenant: flags.tenant, discover: false })
   const ids: string[] = []
   for (const [channel, message] of messagesFor(title, flags))
@@ -20,11 +20,10 @@ export const command = (): Command =>
     `carillon notify 'Backup done' --user 1 --tenant tryton`,
     `carillon notify 'Hello' --body 'How are you?' --priority 2 --client 6f1c5f0e --tenant tryton`,
   ])
-    .helpGroup('For Tryton:')
-    .description('Show a notification in the Tryton clients of a user, or in one client. Prints its id.')
+    .description('Send a notification to a Tryton user or client. Prints the message ID.')
     .argument('<title>')
     .option('--body <text>', 'text below the title')
-    .option('--priority <number>', '0 to 3', numberFrom(0, 3, true), 1)
-    .option('--user <id>', 'id of the user in Tryton; clients of version 7.6 show only what is for --client')
-    .option('--client <id>', 'id of one client')
+    .option('--priority <number>', 'priority from 0 to 3', numberFrom(0, 3, true), 1)
+    .option('--user <id>', 'Tryton user ID; for Tryton 7.6, use --client instead')
+    .option('--client <id>', 'Tryton client ID')
     .action(notify)

@@ -53,10 +53,10 @@ export const command = (): Command =>
     'carillon presence room:1 --watch',
     `carillon presence room:1 --member ann --info '{"name":"Ann"}'`,
   ])
-    .description('Print who is in a room, as one JSON line.')
+    .description('List the members of a room, or join it. Prints JSON.')
     .argument('<room>')
     .option('--watch', 'keep running, and print a line after each change', false)
-    .option('--member <id>', 'join the room under this id, and keep watching')
-    .option('--info <json>', 'what others see of this member', objectFrom)
-    .option('--state <json>', 'the status of this member, which others see beside its info', objectFrom)
+    .option('--member <id>', 'join the room with this member ID; implies --watch')
+    .option('--info <json>', 'profile that other members see, such as a name', objectFrom)
+    .option('--state <json>', 'state that other members see, such as a status', objectFrom)
     .action(presence)

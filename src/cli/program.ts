@@ -4,7 +4,7 @@ import { refuseRenamedVariables, renamedKeys } from '../config/sources.js'
 import { BusError } from '../core/errors.js'
 import { version } from '../runtime/version.js'
 import { createCommand, helpLayout } from './flags.js'
-import { CommandError, exitOnClosedOutput, say } from './terminal.js'
+import { CommandError, exitOnClosedOutput, print, say } from './terminal.js'
 
 /** For each command's name, a function that imports the command's module. */
 type Commands = { readonly [name: string]: () => Promise<{ command(): Command }> }
@@ -13,23 +13,32 @@ type Commands = { readonly [name: string]: () => Promise<{ command(): Command }>
 export const commands: Commands = {
   start: () => import('./start.js'),
   cluster: () => import('./cluster.js'),
+  config: () => import('./config.js'),
   publish: () => import('./publish.js'),
   subscribe: () => import('./subscribe.js'),
   presence: () => import('./presence.js'),
-  status: () => import('./status.js'),
-  clients: () => import('./clients.js'),
-  top: () => import('./top.js'),
   history: () => import('./history.js'),
-  revoke: () => import('./revoke.js'),
-  remove: () => import('./remove.js'),
+  notify: () => import('./notify.js'),
+  status: () => import('./status.js'),
+  top: () => import('./top.js'),
+  clients: () => import('./clients.js'),
   health: () => import('./health.js'),
   doctor: () => import('./doctor.js'),
   token: () => import('./token.js'),
-  config: () => import('./config.js'),
+  revoke: () => import('./revoke.js'),
+  remove: () => import('./remove.js'),
   verify: () => import('./verify.js'),
   completion: () => import('./completion.js'),
-  notify: () => import('./notify.js'),
 }
+
+/** The headings of `carillon --help`. Commands that are not listed here appear under "Other commands". */
+const groups = Object.entries({
+  'Server commands:': ['start', 'cluster', 'config'],
+  'Messaging commands:': ['publish', 'subscribe', 'presence', 'history', 'notify'],
+  'Monitoring commands:': ['status', 'top', 'clients', 'health', 'doctor'],
+  'Admin commands:': ['token', 'revoke', 'remove'],
+  'Testing commands:': ['verify', 'bench'],
+})
 
 const aliases: { readonly [alias: string]: string } = { pub: 'publish', sub: 'subscribe' }
 
@@ -42,10 +51,11 @@ const neededFor = (word: string, all: Commands): Commands => {
   return entry && word !== 'completion' ? Object.fromEntries([entry]) : all
 }
 
-/** Replaces Commander's error for an unknown flag if that flag has been renamed. */
-const explainRenamed = (error: string): string => {
+/** Gives Commander's errors the prefix of all other errors, and names the replacement of a renamed flag. */
+const rewordError = (error: string): string => {
   const [, old = ''] = /^error: unknown option '--([\w-]+)/.exec(error) ?? []
-  return renamedKeys.has(old) ? `error: --${old} was renamed to --${renamedKeys.get(old)}\n` : error
+  if (renamedKeys.has(old)) return `carillon: --${old} was renamed to --${renamedKeys.get(old)}\n`
+  return error.replace(/^error:/, 'carillon:')
 }
 
 /**
@@ -54,17 +64,23 @@ const explainRenamed = (error: string): string => {
  */
 export const program = async (wanted = commands, output: OutputConfiguration = {}): Promise<Command> => {
   const root = createCommand('carillon', ['carillon cluster', 'carillon subscribe hello', 'carillon publish hello hi'])
-    .description('Live updates for web pages and services, from a cluster that needs no Redis and no broker.')
-    .version(version)
-    .helpOption('-h, --help', 'show this')
+    .description('Carillon is a self-hosted real-time pub/sub server.')
+    .version(version, '-V, --version', 'print the version')
+    .helpOption('-h, --help', 'show help')
     .exitOverride()
-    .configureOutput({ outputError: (error, write) => write(explainRenamed(error)), ...output })
+    .configureOutput({ outputError: (error, write) => write(rewordError(error)), ...output })
     .hook('preAction', () => refuseRenamedVariables(process.env))
-    // List only the commands' names in the help, because their arguments would leave no space for the descriptions.
-    .configureHelp({ ...helpLayout, subcommandTerm: (command) => [command.name(), ...command.aliases()].join(', ') })
-  for (const { command } of await Promise.all(Object.values(wanted).map((load) => load())))
-    root.addCommand(command().copyInheritedSettings(root).helpOption('-h, --help', 'show this'))
-  return root
+    .configureHelp(helpLayout)
+    .commandsGroup('Other commands:')
+  for (const [name, load] of Object.entries(wanted)) {
+    const [group = ''] = groups.find(([, names]) => names.includes(name)) ?? []
+    root.addCommand((await load()).command().copyInheritedSettings(root).helpGroup(group))
+  }
+  root
+    .command('version')
+    .description('Print the version.')
+    .action(() => print(version))
+  return root.helpCommand('help [command]', 'Show help for a command.')
 }
 
 /** Returns exit status and message for an error of a command. */

@@ -88,10 +88,10 @@ class LinePublisher {
     } catch (error) {
       const cause = this.#stop.signal.reason ?? error
       const { exitCode, message } = cause instanceof CommandError ? cause : new CommandError(1, messageOf(cause))
-      const unknown = this.#unknown.length > 0 ? ` Perhaps published: ${this.#unknown.join(', ')}.` : ''
+      const unknown = this.#unknown.length > 0 ? ` Outcome unknown: ${this.#unknown.join(', ')}.` : ''
       throw new CommandError(
         exitCode,
-        `${message}\nPublished lines: ${this.#published}.${unknown} No other line is published.`,
+        `${message}\nPublished lines: ${this.#published}.${unknown} No other lines were published.`,
       )
     } finally {
       process.off('SIGINT', interrupt)
@@ -139,7 +139,7 @@ class LinePublisher {
 /** Returns advice that names the idempotency key with which a publish of unknown outcome can be repeated safely. */
 const keyWords = (error: Error, given: string | undefined): string | undefined => {
   const key = error instanceof UnknownOutcomeError ? (error.key ?? given) : given
-  return key === undefined ? undefined : `the key is ${key}`
+  return key === undefined ? undefined : `idempotency key: ${key}`
 }
 
 /**
@@ -147,7 +147,7 @@ const keyWords = (error: Error, given: string | undefined): string | undefined =
  * split it at spaces.
  */
 const quotesHint = `Put the message in single quotes: carillon publish hello '{"text":"hi"}'
-The command line of Windows (cmd) needs double quotes: carillon publish hello "{\\"text\\":\\"hi\\"}"`
+On Windows (cmd), use double quotes: carillon publish hello "{\\"text\\":\\"hi\\"}"`
 
 /**
  * Converts the argument to a message. Plain text becomes `{"text": …}`, but text that looks like broken JSON is an
@@ -169,13 +169,13 @@ const toMessageJson = (given: string): string => {
 const publish = async (channel: string, words: readonly string[], flags: PublishFlags): Promise<void> => {
   ignoreClosedOutput()
   const [given] = words
-  if (words.length > 1) throw new CommandError(2, `the message has ${words.length} arguments. ${quotesHint}`)
+  if (words.length > 1)
+    throw new CommandError(2, `expected one message, but got ${words.length} arguments. ${quotesHint}`)
   const { server: servers, tenant, key, timeout, ack, minReplicas, also, ttl } = flags
   const channels = also ? [channel, ...also] : channel
-  if (given === undefined && key !== undefined) throw new CommandError(2, '--key needs a message as argument')
+  if (given === undefined && key !== undefined) throw new CommandError(2, '--key cannot be used with standard input')
   const json = given === undefined ? undefined : toMessageJson(given)
-  const onPublishRetry = (reason: string): void =>
-    say(`carillon: not published yet, trying for ${timeout} s: ${reason}`)
+  const onPublishRetry = (reason: string): void => say(`carillon: retrying for up to ${timeout} s: ${reason}`)
   // Skip node discovery for a single message, because the message is sent before discovery could finish.
   const client = clientFor({ servers, tenant, discover: json === undefined, onPublishRetry })
   const terms = {
@@ -189,13 +189,12 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
     client.publishText(channels, text, { ...terms, signal })
   try {
     if (json === undefined) {
-      if (process.stdin.isTTY) say('carillon: type one JSON object per line; Ctrl-D ends')
+      if (process.stdin.isTTY) say('carillon: enter one JSON object per line; press Ctrl-D to finish')
       await new LinePublisher(send).run()
       return
     }
     const { id, replicas } = await awaitOutcome(send(json), (error) => keyWords(error, key))
-    if (process.stderr.isTTY)
-      say(`published to ${channels}; ${replicas} ${replicas === 1 ? 'node holds' : 'nodes hold'} it`)
+    if (process.stderr.isTTY) say(`carillon: published to ${channels} (replicas: ${replicas})`)
     await print(id)
   } finally {
     await client.close()
@@ -205,27 +204,21 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
 export const command = (): Command =>
   createClientCommand('publish', [
     `carillon publish hello '{"text":"hi"}'`,
-    'carillon publish hello hi',
     'carillon publish events < events.ndjson',
     `carillon publish orders '{"order":17}' --key order-17 --min-replicas 2`,
-    'carillon publish user:ann --also user:bo hi',
-    'carillon publish typing ann --ttl 5s',
+    'carillon publish user:ann hi --also user:bo --ttl 5s',
   ])
-    .description('Publish one message, or one JSON object per line of standard input. Prints the ids.')
+    .description('Publish a message. Without one, publishes each JSON line of standard input. Prints the IDs.')
     .alias('pub')
     .argument('<channel>')
     .argument('[message...]', 'a JSON object; other text becomes {"text": …}')
-    .option(
-      '--also <channel>',
-      'another channel of the same message; each subscriber gets it once; repeatable',
-      collect,
-    )
-    .option('--ttl <seconds>', 'nobody receives the message after this time', secondsFrom(0.001, 31_536_000))
-    .option('--key <text>', 'idempotency key: repeated publishes deliver the message once')
+    .option('--also <channel>', 'also publish to this channel; delivered once per subscriber (repeatable)', collect)
+    .option('--ttl <seconds>', 'expire the message after this time', secondsFrom(0.001, 31_536_000))
+    .option('--key <text>', 'idempotency key; retries with the same key are deduplicated')
     .addOption(
-      new Option('--ack <when>', 'all: when every member holds the message; local: without waiting')
+      new Option('--ack <when>', 'all: wait for replication to every node; local: do not wait')
         .choices(['all', 'local'])
         .default('all'),
     )
-    .option('--min-replicas <number>', 'refuse the message if fewer nodes can hold it', numberFrom(1, 256, true), 1)
+    .option('--min-replicas <number>', 'fail if fewer replicas are available', numberFrom(1, 256, true), 1)
     .action(publish)

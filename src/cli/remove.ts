@@ -16,7 +16,7 @@ const askStatus = async (servers: readonly string[], timeoutMs: number): Promise
 const refuseIfRunning = async ({ id, name, url, state }: Status['members'][number]): Promise<void> => {
   const own = state === 'alive' || url === '' ? undefined : await askStatus([url], 1000).catch(() => undefined)
   if (own?.id === id)
-    throw new CommandError(1, `${name} is running, but cut off from the others: repair the network, or stop the node`)
+    throw new CommandError(1, `${name} is running, but partitioned from the cluster: fix the network, or stop the node`)
 }
 
 const remove = async (names: readonly string[], { server, timeout }: ServerFlags): Promise<void> => {
@@ -26,12 +26,12 @@ const remove = async (names: readonly string[], { server, timeout }: ServerFlags
     const path = `/cluster/members?name=${encodeURIComponent(name)}`
     const question = { method: 'DELETE', path, token: tokenOfUser(), timeoutMs: timeout * 1000 }
     await awaitOutcome(askAnyNode(server, question))
-    await print(`${name} is removed. It joins the cluster again if it is ever started.`)
+    await print(`${name} was removed. It will rejoin the cluster if it is started again.`)
   }
 }
 
 export const command = (): Command =>
   addServerFlags(createCommand('remove', ['carillon remove node-3', 'carillon remove c --server http://10.0.0.1:7400']))
-    .description('Make all nodes forget a node that has crashed. Needs admin rights, and refuses a node that answers.')
-    .argument('<name...>', 'the name that carillon status shows')
+    .description('Remove a dead node from the cluster. Requires the admin permission.')
+    .argument('<name...>', 'node name, as shown by carillon status')
     .action(remove)

@@ -6,8 +6,8 @@ import { allTenants } from '../core/channels/revocations.js'
 import type { RevocationList } from '../core/inspection.js'
 import { awaitOutcome, clientFor } from './client.js'
 import { addServerFlags, createCommand } from './flags.js'
-import { type InspectFlags, inspect, surveySeconds, tableLines } from './inspect.js'
-import { CommandError, print } from './terminal.js'
+import { type InspectFlags, inspect, surveySeconds } from './inspect.js'
+import { CommandError, formatTable, joinBlocks, print } from './terminal.js'
 
 interface RevokeFlags extends InspectFlags {
   readonly ban?: Date | 'forever'
@@ -19,21 +19,19 @@ const parseBan = (text: string): Date | 'forever' => {
   if (text === 'forever') return text
   const end = new Date(/^\d{4}-\d\d-\d\d/.test(text) ? text : Date.now() + 1000 * parseSeconds(text))
   if (end.getTime() > Date.now()) return end
-  throw new InvalidArgumentError(
-    'It must be forever, a duration such as 24h, or a future time such as 2030-01-31T12:00Z.',
-  )
+  throw new InvalidArgumentError('It must be forever, a duration (24h), or a future time (2030-01-31T12:00Z).')
 }
 
 const list = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
   const answer = await inspect<RevocationList>('/revocations', flags, { user })
   const { node, total, revocations } = answer
-  const rows = revocations.map(({ user, tenant, kind, time, until = 'it is lifted' }) =>
-    [user, tenant, kind === 'ban' ? 'all tokens' : `tokens before ${time}`, until].map(visible),
+  const rows = revocations.map(({ user, tenant, kind, time, until = 'never' }) =>
+    [user, tenant, kind === 'ban' ? 'all tokens' : `tokens issued before ${time}`, until].map(visible),
   )
   const shown = total > rows.length ? `, ${rows.length} shown` : ''
-  const lines = tableLines({ head: ['user', 'tenant', 'refuses', 'until'], rows })
+  const table = formatTable(['user', 'tenant', 'revoked', 'expires'], rows)
   const summary = `${node} has ${formatCount(total, 'revocation')}${shown}.`
-  await print(flags.json ? JSON.stringify(answer) : [...lines, summary].join('\n'))
+  await print(flags.json ? JSON.stringify(answer) : joinBlocks(table, [summary]).join('\n'))
 }
 
 const describe = (user: string, { ban, lift }: RevokeFlags): string => {
@@ -44,34 +42,29 @@ const describe = (user: string, { ban, lift }: RevokeFlags): string => {
 
 const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
   if (flags.list) return list(user, flags)
-  if (user === undefined) throw new CommandError(2, 'name a user, or give --list')
+  if (user === undefined) throw new CommandError(2, 'specify a user, or use --list')
   const { server: servers, tenant = allTenants, ban, lift, json, timeout } = flags
   const client = clientFor({ servers, tenant })
   const timeoutMs = timeout * 1000
   const call = lift ? client.liftBan(user, { timeoutMs }) : client.revoke(user, { ban, timeoutMs })
   const result = await awaitOutcome(call).finally(() => client.close())
-  const where = tenant === allTenants ? 'all tenants' : `the tenant ${tenant}`
+  const where = tenant === allTenants ? 'all tenants' : `tenant ${tenant}`
   const [answered, missing] = [result.answered.join(', '), result.missing.join(', ')]
   await print(json ? JSON.stringify(result) : `${describe(user, flags)}, in ${where}.\nConfirmed by ${answered}.`)
   if (result.missing.length > 0)
-    throw new CommandError(1, `not confirmed by ${missing}. A node learns of it when it is back in the cluster.`)
+    throw new CommandError(1, `not confirmed by ${missing}. Those nodes apply the change when they rejoin.`)
 }
 
 export const command = (): Command =>
   addServerFlags(
-    createCommand('revoke', [
-      'carillon revoke 42',
-      'carillon revoke 42 --ban 24h',
-      'carillon revoke 42 --lift',
-      'carillon revoke --list',
-    ]),
+    createCommand('revoke', ['carillon revoke 42', 'carillon revoke 42 --ban 24h', 'carillon revoke --list']),
     surveySeconds,
   )
-    .description("End a user's connections at all nodes, and refuse the tokens issued so far. Needs admin rights.")
-    .argument('[user]', "the sub of the user's tokens")
-    .option('--ban <until>', 'refuse new tokens too: forever, a duration or a time', parseBan)
-    .addOption(new Option('--lift', 'end the ban; revoked tokens stay revoked').conflicts('ban'))
+    .description("Disconnect a user and revoke the user's tokens. Requires the admin permission.")
+    .argument('[user]', 'user ID (the sub claim)')
+    .option('--ban <until>', 'also refuse new tokens: forever, for a duration, or until a time', parseBan)
+    .addOption(new Option('--lift', 'lift the ban; revoked tokens stay revoked').conflicts('ban'))
     .addOption(new Option('--list', 'list the revocations and bans').conflicts(['ban', 'lift']))
-    .addOption(new Option('--tenant <name>', 'only in this tenant, instead of all').env('CARILLON_TENANT'))
-    .option('--json', 'print raw JSON', false)
+    .addOption(new Option('--tenant <name>', 'apply to this tenant only (default: all)').env('CARILLON_TENANT'))
+    .option('--json', 'print JSON', false)
     .action(revoke)

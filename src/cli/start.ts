@@ -27,9 +27,9 @@ type StartFlags = GivenFlags & {
 }
 
 const portWords: { readonly [code: string]: string } = {
-  EADDRINUSE: 'is in use: stop the program that listens there, or choose another address',
+  EADDRINUSE: 'is in use: stop the other process, or choose another address',
   EADDRNOTAVAIL: 'is not an address of this machine',
-  EACCES: 'needs more privileges: choose a port above 1023',
+  EACCES: 'requires root privileges: choose a port above 1023',
 }
 
 /**
@@ -117,7 +117,7 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
   // Exit if the parent process has already ended while this process was starting.
   if (tethered && process.send && !process.connected) process.exit(1)
   if (tethered && !process.connected)
-    throw new CommandError(2, '--tethered is for a process started with an IPC channel')
+    throw new CommandError(2, '--tethered requires an IPC channel to the parent process')
   const ended = askedToEnd(tethered)
   const starting = create(flags, make)
   // Handle SIGHUP already during start-up, where it would otherwise kill the process, and reload once the node is
@@ -158,7 +158,7 @@ export const command = (): Command =>
       'CARILLON_LOG_LEVEL=warn carillon start --listen 127.0.0.1:8400 --peer-listen 127.0.0.1:8500',
     ]).addOption(configOption),
   )
-    .description('Run one node. Every option may also be a variable: CARILLON_RETENTION_COUNT for --retention-count.')
+    .description('Start a node. Each option has an environment variable, such as CARILLON_LISTEN for --listen.')
     .addOption(new Option('--tethered').hideHelp())
     .addOption(new Option('--trial').hideHelp())
     .addOption(new Option('--as-worker').hideHelp())

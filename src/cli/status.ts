@@ -2,31 +2,36 @@
 // changes nothing, and gives the same reason for an unready node as `/readyz`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
-import { duration, formatCount } from '../admin/page/format.js'
+import { duration, formatCount, whole } from '../admin/page/format.js'
 import type { NodeInfo } from '../core/peer-messages.js'
 import type { NodeStatus } from '../node/node.js'
-import { adminAdvice, adminAdviceFor, askCluster, awaitOutcome } from './client.js'
+import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
 import { addServerFlags, createCommand, type ServerFlags, secondsFrom } from './flags.js'
-import { bold, type Cells, CommandError, formatTable, onInterrupt, print, say, showScreen, whole } from './terminal.js'
-
-const titled = (head: readonly string[], rows: readonly Cells[]): readonly string[] => {
-  const [title = '', ...lines] = formatTable(head, rows)
-  return rows.length > 0 ? [bold(title), ...lines, ''] : []
-}
+import {
+  bold,
+  type Cells,
+  CommandError,
+  formatTable,
+  joinBlocks,
+  onInterrupt,
+  print,
+  say,
+  showScreen,
+} from './terminal.js'
 
 const describeState = (
   { state, ready, in_view, self, heard_ms }: NodeStatus['members'][number],
   isObserver: boolean,
 ): string => {
-  if (state === 'partitioned') return ready ? 'separated' : 'joining'
-  if (state !== 'alive') return heard_ms > 0 ? `${state} ${duration(heard_ms)}` : state
+  if (state === 'partitioned') return ready ? 'partitioned' : 'joining'
+  if (state !== 'alive') return heard_ms > 0 ? `${state} for ${duration(heard_ms)}` : state
   if (self && isObserver && ready) return 'observer'
   return ready && in_view ? 'ready' : 'not ready'
 }
 
 type Figures = Partial<NodeInfo> & { readonly url: string }
 
-const figureTitles = ['VERSION', 'UP', 'SUBSCRIBERS', 'IN/s', 'OUT/s', 'URL']
+const figureTitles = ['VERSION', 'UPTIME', 'SUBSCRIBERS', 'MSG IN/S', 'MSG OUT/S', 'URL']
 
 /**
  * Returns the table cells with a node's version, uptime and rates. Figures that the answering node does not know are
@@ -45,11 +50,11 @@ const membersTable = ({ members, observer }: NodeStatus): readonly string[] => {
     describeState(member, observer !== undefined),
     ...formatFigures(member.state === 'alive' || member.state === 'partitioned' ? member : { url: member.url }),
   ])
-  return titled(['NAME', 'STATE', ...figureTitles], rows)
+  return formatTable(['NAME', 'STATE', ...figureTitles], rows)
 }
 
 const observersTable = ({ observers = [], name: self }: NodeStatus): readonly string[] =>
-  titled(
+  formatTable(
     ['OBSERVER', 'STATE', ...figureTitles],
     observers
       .filter(({ name }) => name !== self)
@@ -58,7 +63,7 @@ const observersTable = ({ observers = [], name: self }: NodeStatus): readonly st
 
 /** Returns the table of the worker processes that serve this node's clients. */
 const workersTable = ({ workers = [] }: NodeStatus): readonly string[] =>
-  titled(
+  formatTable(
     ['WORKER', 'STATE', 'PID', 'CONNECTIONS', 'DELIVERED'],
     workers.map(({ name, ready, pid, connections, delivered }) => {
       return [name, ready ? 'ready' : 'joining', pid, whole(connections), whole(delivered)]
@@ -70,28 +75,26 @@ const feedsTable = ({ feeds = [] }: NodeStatus): readonly string[] => {
   const rows = feeds.map(({ database, state, heard, waiting, dropped, losses, last_loss }) => {
     return [database, state, heard, waiting, dropped, `${losses}${last_loss === undefined ? '' : ` (${last_loss})`}`]
   })
-  return titled(['DATABASE', 'STATE', 'HEARD', 'WAITING', 'DROPPED', 'CONNECTIONS LOST'], rows)
+  return formatTable(['DATABASE', 'STATE', 'RECEIVED', 'QUEUED', 'DROPPED', 'CONNECTIONS LOST'], rows)
 }
 
 /** Returns the table of the JetStream streams that this node reads. */
 const streamsTable = ({ log }: NodeStatus): readonly string[] => {
   if (log?.kind !== 'jetstream') return []
-  const rows = log.streams.map(({ tenant, stream, state, committed, lag, messages, replicas }) => {
-    return [tenant, stream, state, committed, lag, messages, replicas]
-  })
-  const head = ['TENANT', 'STREAM', 'STATE', 'COMMITTED', 'LAG', 'MESSAGES', 'REPLICAS']
-  return [`log: JetStream, ${log.state}${log.reason ? `: ${log.reason}` : ''}`, '', ...titled(head, rows)]
+  const columns = ['tenant', 'stream', 'state', 'committed', 'lag', 'messages', 'replicas'] as const
+  const rows = log.streams.map((stream) => columns.map((name) => stream[name]))
+  const state = log.state === 'away' ? 'disconnected' : log.state
+  return [`JetStream: ${state}${log.reason ? ` (${log.reason})` : ''}`, ...formatTable(columns, rows)]
 }
 
-const clockLines = ({ clock_ahead_seconds: ahead }: NodeStatus): readonly string[] =>
-  ahead === undefined
-    ? []
-    : [`its clock is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead of' : 'behind'} most other nodes: set all clocks by NTP`]
+/** Warns if the node's clock differs from the clocks of most other nodes. */
+export const clockLines = ({ name, clock_ahead_seconds: ahead }: NodeStatus): readonly string[] =>
+  ahead ? [`The clock of ${name} is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead' : 'behind'}. Sync it with NTP.`] : []
 
 /** Warns if the cluster has grown so much that `--quorum` is no longer a majority. */
 export const majorityLines = ({ quorum = 1, view: { members } }: NodeStatus): readonly string[] =>
   quorum > 1 && 2 * quorum <= members.length
-    ? [`--quorum ${quorum} is not a majority of ${members.length} nodes: a split can give two orders.`]
+    ? [`--quorum ${quorum} is not a majority of ${members.length} nodes. Raise it to prevent split brain.`]
     : []
 
 /** Says how far each other node is behind that is still copying messages. */
@@ -102,28 +105,24 @@ const catchUpLines = ({ members, observers = [], id: self }: NodeStatus): readon
 
 const describeRole = ({ view, observer }: NodeStatus): string => {
   if (!observer) return formatCount(view.members.length, 'node')
-  return observer.source === '' ? 'an observer without a node to follow' : `an observer that follows ${observer.source}`
+  return observer.source === '' ? 'observer with no upstream node' : `observer following ${observer.source}`
 }
 
 /** Returns the state of a cluster as lines of text. `server` is the node that has answered. */
 export const statusLines = (status: NodeStatus, server: string): readonly string[] => {
   const { name, unready, skew } = status
-  return [
+  const summary = [
     `${bold(name)} at ${server} is ${unready ? `not ready: ${unready}` : `ready: ${describeRole(status)}`}`,
     ...(skew ? [skew] : []),
-    ...(status.refusals ?? []).map(({ address, reason }) => `not linked with ${address}: ${reason}`),
+    ...(status.refusals ?? []).map(({ address, reason }) => `Cannot connect to the peer at ${address}: ${reason}`),
     ...catchUpLines(status),
     ...clockLines(status),
     ...majorityLines(status),
     ...(status.warnings ?? []),
-    ...(status.secret_fingerprint ? [`fingerprint of the cluster secret: ${status.secret_fingerprint}`] : []),
-    '',
-    ...membersTable(status),
-    ...observersTable(status),
-    ...workersTable(status),
-    ...streamsTable(status),
-    ...feedsTable(status),
+    ...(status.secret_fingerprint ? [`Cluster secret fingerprint: ${status.secret_fingerprint}`] : []),
   ]
+  const tables = [membersTable, observersTable, workersTable, streamsTable, feedsTable]
+  return joinBlocks(summary, ...tables.map((table) => table(status)))
 }
 
 interface StatusFlags extends ServerFlags {
@@ -137,18 +136,19 @@ interface StatusFlags extends ServerFlags {
 /** The default of `--timeout`. It is short, because it applies to each node in turn. */
 const attemptSeconds = 2
 
+const adminAdvice = 'set CARILLON_TOKEN to an API key with the admin permission, or point --server at --admin-listen'
+
 /** Returns the first answer to `/cluster`, as text and parsed, and the server that gave it. */
 const ask = async (flags: ServerFlags) => {
-  const { server, text } = await awaitOutcome(askCluster(flags.server, flags.timeout * 1000), adminAdviceFor)
+  const asked = askCluster(flags.server, flags.timeout * 1000)
+  const { server, text } = await awaitOutcome(asked, ({ code }) => (code === 'unauthorized' ? adminAdvice : undefined))
   const status: NodeStatus = JSON.parse(text)
-  // Fail if the answer has no counters: the node then did not accept this client as an admin, and sent only a list of
-  // node URLs.
-  if (status.counters === undefined)
-    throw new CommandError(
-      1,
-      `${server} shows its state to admins only: ${adminAdvice}. Without --auth, ask the node directly, on its machine and without a proxy`,
-    )
-  return { server, text, status }
+  // A node sends no counters to a client that is not an admin, but only a list of node URLs.
+  if (status.counters !== undefined) return { server, text, status }
+  const advice = tokenOfUser()
+    ? 'CARILLON_TOKEN lacks the admin permission. Use an API key or a token that has it'
+    : `${adminAdvice}. Without --auth, connect from the same machine without a proxy`
+  throw new CommandError(1, `${server} shows its status only to admins: ${advice}`)
 }
 
 const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
@@ -174,7 +174,7 @@ const status = async (flags: StatusFlags): Promise<void> => {
   try {
     if (flags.watch !== undefined) await watch(flags, (flags.watch === true ? 1 : flags.watch) * 1000)
     const now = await ask(flags)
-    await print(flags.json ? now.text.trim() : statusLines(now.status, now.server).join('\n').trimEnd())
+    await print(flags.json ? now.text.trim() : statusLines(now.status, now.server).join('\n'))
     if (!now.status.ready) throw new CommandError(3, `${now.status.name} is not ready`)
   } finally {
     release()
@@ -183,16 +183,10 @@ const status = async (flags: StatusFlags): Promise<void> => {
 
 export const command = (): Command =>
   addServerFlags(
-    createCommand('status', [
-      'carillon status',
-      'carillon status --watch',
-      'carillon status --json --server http://10.0.0.1:7400',
-    ]),
+    createCommand('status', ['carillon status --watch', 'carillon status --json --server http://10.0.0.1:7400']),
     attemptSeconds,
   )
-    .description(
-      'Show the nodes of a cluster and their subscribers. Exit status 3 if the node that answers is not ready.',
-    )
-    .option('--json', 'print raw JSON', false)
+    .description('Show the health and load of each node. Exits with 3 if the responding node is not ready.')
+    .option('--json', 'print JSON', false)
     .option('--watch [seconds]', 'refresh every second, or every N seconds', secondsFrom(0.1, 3600))
     .action(status)

@@ -20,14 +20,15 @@ interface SubscribeFlags extends ServerFlags {
 const pingIntervalMs = 3000
 
 const gapWords: { readonly [reason: string]: string } = {
-  evicted: 'they were evicted, or lost with the nodes that held them',
-  unknown_cursor: 'the cursor comes from nodes that this cluster no longer knows',
+  evicted: 'they were evicted',
+  data_lost: 'the nodes that held them were lost',
+  unknown_cursor: 'this cluster does not recognize the cursor',
 }
 
 /** Tells the user on standard error that messages were missed, even with `--quiet`. */
 const reportGap = ({ reason, oldest }: Gap): void => {
-  const kept = oldest === undefined ? '' : `; the oldest kept is ${oldest}`
-  say(`carillon: gap: messages are missing here: ${gapWords[reason] ?? reason}${kept}`)
+  const kept = oldest === undefined ? '' : `; the oldest retained message is ${oldest}`
+  say(`carillon: gap: messages were missed: ${gapWords[reason] ?? reason}${kept}`)
 }
 
 /**
@@ -56,15 +57,15 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
 const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promise<void> => {
   const { server: servers, tenant, transport, from, count, quiet, timeout, pattern: patterns = [] } = flags
   const channels = [...new Set(given)]
-  if (channels.length + patterns.length === 0) throw new CommandError(2, 'name a channel, or give --pattern')
+  if (channels.length + patterns.length === 0) throw new CommandError(2, 'specify a channel, or use --pattern')
   for (const name of channels.filter((each) => each.includes('*')))
-    say(`carillon: ${name} is one channel with * in its name. For all that match, use --pattern '${name}'`)
+    say(`carillon: * is not a wildcard in a channel name. To match several channels, use --pattern '${name}'`)
   const client = clientFor({ servers, tenant, transport, pingIntervalMs })
   const reporting = quiet ? {} : { onStatus: statusReporter([...channels, ...patterns]) }
   const options = { from, text: true, connectTimeoutMs: timeout * 1000, ...reporting }
   const subscription = client.subscribe({ channels, patterns: flags.pattern }, options)
   const release = onInterrupt(() => {
-    if (!quiet) say(`carillon: continue with --from ${subscription.cursor}`)
+    if (!quiet) say(`carillon: resume with --from ${subscription.cursor}`)
   })
   try {
     await awaitOutcome(follow(subscription, count))
@@ -81,16 +82,14 @@ export const command = (): Command =>
     `carillon subscribe --pattern 'sensor:*' --from last`,
     'carillon subscribe events --server http://10.0.0.1:7400,http://10.0.0.2:7400 | jq .message',
   ])
-    .description(
-      'Print one JSON line per message. Continues at another node when one fails, and reports missing messages.',
-    )
+    .description('Print the messages of channels as JSON lines. Fails over to another node, and reports gaps.')
     .alias('sub')
     .argument('[channel...]')
-    .option('--pattern <pattern>', 'all channels that match; * matches any characters; repeatable', collect)
-    .option('--from <position>', 'now, earliest, last or last:N (the newest of each channel), or a cursor', 'now')
-    .option('--count <number>', 'end after this many messages; 0 never ends', numberFrom(0, 1e9, true), 0)
+    .option('--pattern <pattern>', 'subscribe to all matching channels; * is a wildcard (repeatable)', collect)
+    .option('--from <position>', 'now, earliest, last or last:N (per channel), or a cursor', 'now')
+    .option('--count <number>', 'exit after this many messages; 0 means no limit', numberFrom(0, 1e9, true), 0)
     .addOption(
-      new Option('--transport <name>', 'WebSocket, server-sent events or long polls; auto takes the first that works')
+      new Option('--transport <name>', 'WebSocket, SSE or long polling; auto uses the first that works')
         .choices(['auto', 'ws', 'sse', 'poll'])
         .default('auto'),
     )

@@ -2,7 +2,6 @@
 // statuses.
 
 import { stripVTControlCharacters } from 'node:util'
-import { missing } from '../core/log/missing.js'
 
 /**
  * The exit status of a failed command: 1 for a failure, 2 for wrong usage, 3 if no node is reachable or ready, 130 if
@@ -38,7 +37,7 @@ const ignore = (): void => {}
 /** Makes the command exit silently when its standard output is closed, as happens with `| head -1`. */
 export const exitOnClosedOutput = (): void => {
   process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
-    if (code !== 'EPIPE') say(`carillon: standard output cannot be written: ${message}`)
+    if (code !== 'EPIPE') say(`carillon: cannot write to standard output: ${message}`)
     process.exit(code === 'EPIPE' ? 0 : 1)
   })
   process.stderr.on('error', ignore)
@@ -65,11 +64,15 @@ export const onInterrupt = (lastWords: () => unknown): (() => void) => {
   return () => process.removeListener('SIGINT', end).removeListener('SIGTERM', end)
 }
 
-/** Makes text bold, if standard output is a terminal whose user allows colours. */
-export const bold = (text: string): string => {
+/** Styles text with ANSI codes, if standard output is a terminal whose user allows colours. */
+const styled = (text: string, on: number, off: number): string => {
   const { NO_COLOR, TERM } = process.env
-  return process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb' ? `\u001b[1m${text}\u001b[22m` : text
+  return process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb' ? `\u001b[${on}m${text}\u001b[${off}m` : text
 }
+
+export const bold = (text: string): string => styled(text, 1, 22)
+
+export const red = (text: string): string => styled(text, 31, 39)
 
 /** Truncates a line to the width of the terminal, because a line that wraps cannot be redrawn in place. */
 export const fitted = (line: string, columns: number): string => {
@@ -103,21 +106,22 @@ export const wrapped = (line: string): string => {
 
 export type Cells = readonly (string | number)[]
 
-/** Aligns rows in columns. Numbers are aligned to the right. */
+/** Puts a column title in upper case. It keeps the µ, whose capital looks like an M. */
+export const toHeader = (title: string): string => title.replace(/[a-z]/g, (letter) => letter.toUpperCase())
+
+/** Aligns rows in columns below a header. Numbers are aligned to the right. A table without rows has no lines. */
 export const formatTable = (head: readonly string[], rows: readonly Cells[]): readonly string[] => {
   const texts = rows.map((row) => row.map(String))
   const widths = head.map((title, i) => Math.max(title.length, ...texts.map((row) => (row[i] ?? '').length)))
-  const numeric = head.map((_, i) => texts.every((row) => /^[\d.,-]*$/.test(row[i] ?? '')))
-  const line = (cells: readonly string[]): string =>
-    cells
-      .map((cell, i) => (numeric[i] ? cell.padStart(widths[i] ?? missing()) : cell.padEnd(widths[i] ?? missing())))
-      .join('  ')
-      .trimEnd()
-  return [head, ...texts].map(line)
+  const numeric = head.map((_, i) => texts.every((row) => /^[\d.,+×%-]*$/.test(row[i] ?? '')))
+  const pad = (cell: string, i: number): string => cell[numeric[i] ? 'padStart' : 'padEnd'](widths[i] ?? 0)
+  const line = (cells: readonly string[]): string => cells.map(pad).join('  ').trimEnd()
+  return rows.length === 0 ? [] : [bold(line(head.map(toHeader))), ...texts.map(line)]
 }
 
-/** Formats a whole number with thousands separators. */
-export const whole = (value: number): string => Math.round(value).toLocaleString('en-US')
+/** Joins blocks of lines, such as tables, with a blank line between them. Empty blocks are skipped. */
+export const joinBlocks = (...blocks: readonly (readonly string[])[]): readonly string[] =>
+  blocks.flatMap((lines) => (lines.length > 0 ? ['', ...lines] : [])).slice(1)
 
 const width = 16
 const everyPlainMs = 5000

@@ -13,7 +13,7 @@ interface TokenFlags {
   readonly publish: readonly string[]
   readonly subscribe: readonly string[]
   readonly tenants?: readonly string[]
-  readonly admin: boolean
+  readonly admin?: true
   readonly patterns?: true
   readonly sender?: true
   readonly info?: object
@@ -25,22 +25,14 @@ interface TokenFlags {
   readonly expires: number
 }
 
-const secretIn = async (file: string): Promise<string> => {
+/** Reads the secret or the private key that signs the token. */
+const keyFor = async ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject> => {
+  if (!secretFile === !keyFile) throw new CommandError(2, 'specify either --secret-file or --key-file')
+  const file = secretFile || keyFile || ''
   const text = await readGivenFile(file)
-  if (text.trim() === '') throw new CommandError(1, `there is no secret in ${file}`)
-  return text
-}
-
-const keyIn = async (file: string): Promise<KeyObject> => {
-  const key = privateKeyIn(await readGivenFile(file))
-  if (!key) throw new CommandError(1, `${file} holds no private key as PEM`)
+  const key = secretFile ? text.trim() && text : privateKeyIn(text)
+  if (!key) throw new CommandError(1, `${file} contains no ${secretFile ? 'secret' : 'private key in PEM format'}`)
   return key
-}
-
-const keyFor = ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject> => {
-  if (secretFile !== undefined && keyFile === undefined) return secretIn(secretFile)
-  if (keyFile !== undefined && secretFile === undefined) return keyIn(keyFile)
-  throw new CommandError(2, 'give either --secret-file or --key-file')
 }
 
 /** Prints a signed token, for trials. Production systems sign tokens in their own backend. */
@@ -51,17 +43,17 @@ const token = async (flags: TokenFlags): Promise<void> => {
     publish,
     subscribe,
     ...(tenants && { tenants: tenants.flatMap((list) => list.split(',')) }),
-    ...(admin ? { admin } : {}),
-    ...(user === undefined ? {} : { sub: user }),
+    ...(admin && { admin }),
     ...(patterns && { patterns }),
     ...(info && { info }),
     ...(flags.sender && { sender: true }),
+    ...(user !== undefined && { sub: user }),
     jti: flags.id,
     iss: issuer,
     aud: audience,
   }
   if (publish.length + subscribe.length === 0 && !admin)
-    say('carillon: this token allows nothing: add --publish, --subscribe or --admin')
+    say('carillon: this token has no permissions: add --publish, --subscribe or --admin')
   await print(await signToken(claims, key, { expiresIn: expires, keyId }))
 }
 
@@ -71,19 +63,19 @@ export const command = (): Command =>
     `CARILLON_TOKEN=$(carillon token --secret-file jwt-secret --subscribe hello) carillon subscribe hello`,
     'carillon token --key-file private.pem --admin --expires 300',
   ])
-    .description('Sign a token for nodes with --auth jwt, to try them. In a pattern, * matches any characters.')
-    .option('--secret-file <file>', 'file with the secret that signs the token (HS256)')
-    .option('--key-file <file>', 'file with the private key (PEM) that signs the token (RS256, ES256)')
-    .option('--key-id <text>', 'id of that key (kid)')
+    .description('Sign a JWT for testing. The nodes must run with --auth jwt. In a pattern, * is a wildcard.')
+    .option('--secret-file <file>', 'file with the signing secret (HS256)')
+    .option('--key-file <file>', 'PEM file with the private signing key (RS256, ES256)')
+    .option('--key-id <text>', 'key ID (kid)')
     .option('--publish <pattern...>', 'channels that the token may publish to', [])
     .option('--subscribe <pattern...>', 'channels that the token may subscribe to', [])
-    .option('--patterns', 'the token may subscribe to patterns that --subscribe covers')
-    .option('--tenants <pattern...>', 'tenants of the token; default: main')
-    .option('--admin', 'the token may see the state of the nodes', false)
-    .option('--user <text>', 'user of the token (sub)')
-    .option('--sender', 'subscribers see the user as the sender of its messages')
-    .option('--info <json>', 'what others see of the user in a room', objectFrom)
-    .option('--id <text>', 'id by which the token can be revoked (jti)')
+    .option('--patterns', 'allow pattern subscriptions within --subscribe')
+    .option('--tenants <pattern...>', 'tenants that the token may access (default: main)')
+    .option('--admin', 'grant the admin permission')
+    .option('--user <text>', 'user ID (sub)')
+    .option('--sender', 'show the user ID to subscribers as the sender')
+    .option('--info <json>', 'profile that other members of a room see', objectFrom)
+    .option('--id <text>', 'token ID, for revocation (jti)')
     .option('--issuer <text>', 'issuer (iss)')
     .option('--audience <text>', 'audience (aud)')
     .option('--expires <seconds>', 'lifetime of the token', secondsFrom(1, 31_536_000), 3600)

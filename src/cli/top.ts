@@ -4,7 +4,7 @@ import { type Command, Option } from 'commander'
 import { describeMissing, topTable } from '../admin/page/tables.js'
 import { rowLimits, type Top, topKinds, topOrders } from '../core/inspection.js'
 import { numberFrom } from './flags.js'
-import { checkCoverage, createSurveyCommand, type InspectFlags, inspect, tableLines } from './inspect.js'
+import { checkCoverage, createSurveyCommand, formatTables, type InspectFlags, inspect } from './inspect.js'
 import { CommandError, print, showScreen } from './terminal.js'
 
 interface TopFlags extends InspectFlags {
@@ -13,8 +13,8 @@ interface TopFlags extends InspectFlags {
 }
 
 const linesOf = (top: Top): readonly string[] => {
-  const lines = topKinds.flatMap((kind) => tableLines(topTable(top, kind)))
-  return lines.length > 0 ? lines.slice(0, -1) : ['No matching channel has messages or subscribers.']
+  const lines = formatTables(...topKinds.map((kind) => topTable(top, kind)))
+  return lines.length > 0 ? lines : ['No matching channels with messages or subscribers.']
 }
 
 const top = async (flags: TopFlags): Promise<void> => {
@@ -25,7 +25,8 @@ const top = async (flags: TopFlags): Promise<void> => {
     return checkCoverage(first)
   }
   for (let answer = first, problem = '', pauseMs = 0; ; ) {
-    await showScreen([problem || describeMissing(answer) || `By ${flags.sort}. Ctrl-C ends.`, '', ...linesOf(answer)])
+    const title = problem || describeMissing(answer) || `Sorted by ${flags.sort}. Press Ctrl-C to quit.`
+    await showScreen([title, '', ...linesOf(answer)])
     await sleep(pauseMs)
     const startMs = performance.now()
     try {
@@ -33,7 +34,7 @@ const top = async (flags: TopFlags): Promise<void> => {
       problem = ''
     } catch (error) {
       if (!(error instanceof CommandError)) throw error
-      problem = `These figures are old: ${error.message}`
+      problem = `Showing stale data: ${error.message}`
     }
     // Pause for as long as the answer took, so that a large cluster does not spend all its time on counting.
     pauseMs = Math.max(1000, performance.now() - startMs)
@@ -42,8 +43,8 @@ const top = async (flags: TopFlags): Promise<void> => {
 
 export const command = (): Command =>
   createSurveyCommand('top', ['carillon top', 'carillon top --sort bytes', 'carillon top --channel user:42 --once'])
-    .description('Show the busiest channels, tenants and users. Needs admin rights. Refreshes on a terminal.')
-    .addOption(new Option('--sort <figure>', 'what to rank by').choices(topOrders).default('rate'))
-    .option('--limit <number>', 'the most rows of each table', numberFrom(1, rowLimits.top[1], true), rowLimits.top[0])
-    .option('--once', 'print once, as into a pipe', false)
+    .description('Show the busiest channels, tenants and users. Requires the admin permission.')
+    .addOption(new Option('--sort <column>', 'column to sort by').choices(topOrders).default('rate'))
+    .option('--limit <number>', 'maximum rows per table', numberFrom(1, rowLimits.top[1], true), rowLimits.top[0])
+    .option('--once', 'print once instead of refreshing (the default in a pipe)', false)
     .action(top)

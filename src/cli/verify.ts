@@ -2,6 +2,7 @@
 // recorded history keeps Carillon's guarantees. The run and the checker are in `src/verify`; this file holds the flags
 // and the output.
 import { type Command, InvalidArgumentError, Option } from 'commander'
+import { whole } from '../admin/page/format.js'
 import { RefusedError } from '../client/index.js'
 import { splitList } from '../config/validate.js'
 import { readHistory } from '../verify/checker/history.js'
@@ -14,7 +15,7 @@ import { probe, type RunProgress, type VerifyOptions, verify as verifyNodes } fr
 import { tokenOfUser } from './client.js'
 import { createCommand, numberFrom, parseServers, readGivenFile, secondsFrom, tenantOption } from './flags.js'
 import { placementsFor, plansFor } from './local-nodes.js'
-import { bar, CommandError, formatTable, ProgressLine, print, say, whole, wrapped } from './terminal.js'
+import { bar, CommandError, formatTable, joinBlocks, ProgressLine, print, say, wrapped } from './terminal.js'
 
 /**
  * The options of the nodes under test. Retention is so generous that nothing is evicted, so every missing message is a
@@ -79,36 +80,21 @@ const progressText = ({ phase, share, published, delivered, faults }: RunProgres
 const aboutLoad = ({ counts }: Verdict): readonly string[] => {
   const count = (name: string): string => whole(counts[name] ?? 0)
   return [
-    `published: ${count('messages')} messages in ${count('tries')} tries; ${count('acknowledged')} acknowledged, ${count('refused')} refused; ` +
-      `${count('unknown')} tries with unknown outcome, ${count('duplicates')} recognised as repeats`,
-    `delivered: ${count('deliveries')} to ${count('subscribers')} subscribers, which changed nodes ${count('hops')} times; ` +
-      `${count('late')} late, ${count('gaps')} gaps reported`,
-    `${count('byPattern')} subscribers had a pattern; ${count('shared')} messages had two channels, and ${count('numbered')} a sequence number`,
+    `Published: ${count('messages')} messages (${count('acknowledged')} acknowledged, ${count('refused')} refused, ${count('shared')} to two channels, ${count('numbered')} with a sequence number)`,
+    `Publish attempts: ${count('tries')} (${count('unknown')} with unknown outcome, ${count('duplicates')} deduplicated)`,
+    `Delivered: ${count('deliveries')} messages (${count('late')} late, ${count('gaps')} gaps reported)`,
+    `Subscribers: ${count('subscribers')} (${count('byPattern')} with a pattern, ${count('hops')} node changes)`,
     counts['lists']
-      ? `presence: ${count('lists')} lists; members connected ${count('memberConnections')} times, and ${count('leaves')} left`
-      : 'presence: not checked, because that needs nodes with known options',
+      ? `Presence: ${count('lists')} member lists, ${count('memberConnections')} connections, ${count('leaves')} leaves`
+      : 'Presence: not checked, because the options of the nodes are unknown',
   ]
 }
 
-const checks = ({ rows }: Verdict): readonly string[] =>
-  formatTable(
-    ['check', 'found', ''],
-    rows.map(({ kind, found }) => [kind, whole(found), meanings[kind]]),
-  )
-
-const evidence = ({ rows }: Verdict): readonly string[] =>
-  rows.flatMap(({ kind, found, examples }) => {
-    if (found === 0) return []
-    const head = `${kind}: ${whole(found)}${found > examples.length ? `, of which the first ${examples.length}` : ''}`
-    const lines = examples.flatMap(({ what, evidence }) => [`- ${what}`, ...evidence.map((line) => `    ${line}`)])
-    return ['', head, ...lines]
-  })
-
-const waits = (verdict: Verdict): readonly string[] =>
-  formatTable(
-    ['until all had a message, ms', 'times', 'median', 'longest'],
-    verdict.waits.map(({ during, count, median, most }) => [during, whole(count), whole(median), whole(most)]),
-  )
+const formatEvidence = ({ kind, found, examples }: Verdict['rows'][number]): readonly string[] => {
+  const head = `${kind}: ${whole(found)}${found > examples.length ? ` (showing the first ${examples.length})` : ''}`
+  const lines = examples.flatMap(({ what, evidence }) => [`- ${what}`, ...evidence.map((line) => `    ${line}`)])
+  return found === 0 ? [] : [head, ...lines]
+}
 
 /** Formats the verdict, including the recorded events that prove each violation. */
 export const verdictLines = (verdict: Verdict): readonly string[] => {
@@ -116,12 +102,19 @@ export const verdictLines = (verdict: Verdict): readonly string[] => {
   const [split, disturbed] = [excusedShares.split, excusedShares.disturbed].map((share) => Math.ceil(share * 100))
   const done = Object.keys(faults).length > 0 ? listed(faults) : 'none'
   const head = [
-    `seed ${seed}, ${seconds.toFixed(1)} s, faults: ${done}${complete ? '' : '; interrupted, so only events until then were checked'}`,
+    `Run: seed ${seed}, ${seconds.toFixed(1)} s, faults: ${done}${complete ? '' : '; interrupted, so the check is partial'}`,
     ...aboutLoad(verdict),
-    `excused: ${split}% of the run as a possible split; in ${disturbed}%, a fault or view change gave presence more time`,
-    ...(Object.keys(excused).length > 0 ? [`not promised, and so not counted: ${listed(excused)}`] : []),
+    `Relaxed checks: ${split}% of the run for a possible network partition, ${disturbed}% for presence after a fault or a membership change`,
+    ...(Object.keys(excused).length > 0 ? [`Allowed by the guarantees: ${listed(excused)}`] : []),
   ]
-  return [...head.map(wrapped), '', ...checks(verdict), '', ...waits(verdict), ...evidence(verdict)]
+  const checks = verdict.rows.map(({ kind, found }) => [kind, whole(found), meanings[kind]])
+  const waits = verdict.waits.map(({ during, count, median, most }) => [during, ...[count, median, most].map(whole)])
+  return joinBlocks(
+    head.map(wrapped),
+    formatTable(['check', 'found', 'meaning'], checks),
+    formatTable(['delivery latency during', 'samples', 'median ms', 'max ms'], waits),
+    ...verdict.rows.map(formatEvidence),
+  )
 }
 
 /** Summarizes the violations in one line, with a count for each kind. */
@@ -149,7 +142,7 @@ const judgeFile = async (path: string): Promise<Verdict> => {
     return judge(readHistory(await readGivenFile(path)))
   } catch (error) {
     if (error instanceof SyntaxError)
-      throw new CommandError(2, `${path} is not a history: ${error.message}`, { cause: error })
+      throw new CommandError(2, `${path} is not a valid history file: ${error.message}`, { cause: error })
     throw error
   }
 }
@@ -161,10 +154,10 @@ const nodesFor = async (
 ): Promise<VerifyOptions['nodes']> => {
   const { server, nodes, observers = 0, faults, tenant, quorum = 1, jetstream } = flags
   if (!server && quorum > nodes) throw new CommandError(2, '--quorum must not exceed --nodes')
-  if (nodes < 2 && faults.includes('cut')) throw new CommandError(2, '--faults cut needs at least 2 nodes')
+  if (nodes < 2 && faults.includes('cut')) throw new CommandError(2, '--faults cut requires at least 2 nodes')
   const areCut = faults.includes('cut')
   if (jetstream && (areCut || observers > 0 || quorum > 1))
-    throw new CommandError(2, 'nodes on JetStream have no links, observers or --quorum: use --faults kill,pause')
+    throw new CommandError(2, '--jetstream cannot be used with --observers, --quorum or --faults cut')
   if (!server) return ownNodes({ members: nodes, observers, quorum, areCut, jetstream }, program)
   if (faults.length > 0) throw new CommandError(2, '--faults cannot be used with --server')
   return { targets: await probe(server, tenant, token) }
@@ -185,7 +178,7 @@ const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): 
   const line = new ProgressLine()
   try {
     const nodes = await nodesFor(flags, token, program)
-    say(`carillon: verifying, with the seed ${seed}`)
+    say(`carillon: verifying with seed ${seed}`)
     const onProgress = (progress: RunProgress): void => line.update(progressText(progress))
     return await verifyNodes({ ...flags, nodes, token, seed, signal, durationMs: flags.duration * 1000, onProgress })
   } catch (error) {
@@ -212,8 +205,8 @@ export const verify = async (flags: VerifyFlags, program?: Program): Promise<voi
   const { signal } = aborting()
   const verdict = check === undefined ? await run(flags, signal, program) : await judgeFile(check)
   await print(json ? JSON.stringify(verdict) : verdictLines(verdict).join('\n'))
-  if (history !== undefined) say(`carillon: the history is in ${history}; check it again with --check`)
-  if (!verdict.ok) throw new CommandError(signal.aborted ? 130 : 1, `guarantees were broken: ${summary(verdict)}`)
+  if (history !== undefined) say(`carillon: history saved to ${history}; use --check to check it again`)
+  if (!verdict.ok) throw new CommandError(signal.aborted ? 130 : 1, `violations found: ${summary(verdict)}`)
   say(`carillon: no violations found${verdict.complete ? '' : ' before the interruption'}`)
   if (signal.aborted) process.exitCode = 130
 }
@@ -223,37 +216,30 @@ const faultsFrom = (text: string): readonly FaultKind[] => {
   const names = new Set(text === 'all' ? faultKinds : splitList(text))
   const faults = faultKinds.filter((kind) => names.has(kind))
   if (faults.length === names.size && faults.length > 0) return faults
-  throw new InvalidArgumentError(`There are ${faultKinds.join(', ')}, and all.`)
+  throw new InvalidArgumentError(`Allowed choices are ${faultKinds.join(', ')}, all.`)
 }
 
 export const command = (): Command =>
   createCommand('verify', [
     'carillon verify',
     'carillon verify --faults all --duration 60',
-    'carillon verify --observers 4 --faults kill',
     'carillon verify --nodes 5 --faults kill,cut --seed 7 --history history.ndjson',
     'carillon verify --server http://10.0.0.1:7400,http://10.0.0.2:7400,http://10.0.0.3:7400',
     'carillon verify --check history.ndjson',
   ])
-    .description(
-      'Test a cluster under load and faults: report messages that were lost, repeated, reordered or changed, and wrong lists of members. Exit status 1 if there are any.',
-    )
+    .description('Test the delivery guarantees under load and faults. Exits with 1 if a guarantee is violated.')
     .addOption(tenantOption)
     .option('--nodes <number>', 'nodes to start', numberFrom(1, 15, true), 3)
-    .option(
-      '--quorum <number>',
-      'passed to the nodes; with a majority, the guarantees must hold in a network split, too',
-      numberFrom(1, 15, true),
-    )
+    .option('--quorum <number>', 'passed to the nodes; a majority makes the checks stricter', numberFrom(1, 15, true))
     .option('--observers <number>', 'observers to start', numberFrom(0, 15, true), 0)
     .addOption(
-      new Option('--server <url,…>', 'URLs of all nodes of a running cluster to test instead')
+      new Option('--server <url,…>', 'test a running cluster instead; list the URLs of all its nodes')
         .argParser(parseServers)
         .conflicts(['nodes', 'jetstream']),
     )
     .option('--jetstream <url,…>', 'start the nodes on these NATS servers, with streams named carillon-verify_…')
     .addOption(
-      new Option('--faults <kill,pause,cut>', 'faults to inject, or all; only without --server')
+      new Option('--faults <kill,pause,cut>', 'faults to inject, or all; cut is a network partition')
         .default([], 'none')
         .argParser(faultsFrom),
     )
@@ -262,7 +248,7 @@ export const command = (): Command =>
     .option('--channels <number>', 'number of channels', numberFrom(1, 900, true), 6)
     .option('--subscribers <number>', 'number of subscribers', numberFrom(1, 1000, true), 8)
     .option('--publishers <number>', 'number of publishers', numberFrom(1, 1000, true), 4)
-    .option('--seed <text>', 'repeat the load and faults of an earlier run; their timing may differ')
+    .option('--seed <text>', 'replay the load and faults of an earlier run; timing may differ')
     .option('--history <file>', 'write all events to this file, one JSON object per line')
     .addOption(
       new Option('--check <file>', 'check a recorded history instead').conflicts(['server', 'faults', 'history']),

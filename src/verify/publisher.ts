@@ -175,7 +175,7 @@ const bySocket = async (context: RunContext, { url }: VerifiedNode, body: string
   let isSent = false
   const outcome = await new Promise<AttemptOutcome>((resolve) => {
     const lost = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
-    const timer = setTimeout(() => lost('no answer in time'), attemptTimeoutMs)
+    const timer = setTimeout(() => lost('timed out'), attemptTimeoutMs)
     socket.onopen = () => {
       isSent = true
       socket.send(`{"type":"publish","id":1,${body.slice(1)}`)

@@ -49,7 +49,7 @@ export interface VerifyOptions {
 }
 
 export interface RunProgress {
-  readonly phase: 'starting' | 'running' | 'reading to the end'
+  readonly phase: 'starting' | 'running' | 'draining'
   /** Progress of the phase `running`, from 0 to 1. */
   readonly share: number
   readonly published: number
@@ -194,7 +194,7 @@ class Verification {
     if (signal.aborted) this.#load.halt()
     await this.#load.stop()
     if (!signal.aborted) await striking
-    this.#phase = 'reading to the end'
+    this.#phase = 'draining'
     if (signal.aborted) return undefined
     const apart = await this.#viewMonitor.waitForOneView(this.#cluster ? formMs : durationMs, signal)
     const unread = await this.#load.end(signal)

@@ -52,7 +52,7 @@ export class ViewMonitor {
       const why = broken()
       if (why !== undefined) return why
       if (performance.now() > fromMs + withinMs)
-        return `the nodes are not in one view after ${withinMs / 1000} s: ${this.#description}`
+        return `the nodes still disagree on membership after ${withinMs / 1000} s: ${this.#description}`
       await sleep(everyMs / 3)
     }
     return undefined
@@ -62,7 +62,7 @@ export class ViewMonitor {
     return this.context.targets
       .map(({ name }) => {
         const { view, members, ready } = this.#reported.get(name) ?? silent
-        return `${name} ${view === '' ? 'does not answer' : `${ready ? 'is' : 'is not'} ready, with ${members.join(', ')}`}`
+        return `${name} ${view === '' ? 'is unreachable' : `${ready ? 'is' : 'is not'} ready, with ${members.join(', ')}`}`
       })
       .join('; ')
   }

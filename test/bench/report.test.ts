@@ -64,21 +64,21 @@ const report: BenchReport = { format: reportFormat, machine: readMachine(), vari
 test('the sentence says how much, how fast, and what the limit was', (t) => {
   t.equal(
     summarize(baseline),
-    "3 nodes delivered 20,000 messages a second at p50 5 ms and p99 30 ms; the limit was this machine's 2 cores.",
+    "3 nodes delivered 20,000 messages per second at p50 5 ms and p99 30 ms; the limit was this machine's 2 cores.",
   )
   const tooSlow = createRun([createStep(31, { overload: 'p99 too high' })])
-  t.match(summarize({ settings, runs: [tooSlow] }), /^No rate was good enough/)
+  t.match(summarize({ settings, runs: [tooSlow] }), /^Every step failed \(p99 too high\)/)
   const given = (steps: readonly Step[]): string =>
     summarize({ settings: { ...settings, rate: steps.map(({ rate }) => rate) }, runs: [createRun(steps)] })
-  t.match(given([createStep(100)]), /100 messages a second at p50 5 ms and p99 30 ms\.$/, 'no limit was reached')
+  t.match(given([createStep(100)]), /100 messages per second at p50 5 ms and p99 30 ms\.$/, 'no limit was reached')
   t.match(given([createStep(100), createStep(900, { overload: 'backlog' })]), /100 messages.*900.*growing backlog/)
   t.end()
 })
 
 test('the workload connect counts users, not messages', (t) => {
   const text = formatResult(compare({ ...baseline, settings: { ...settings, workload: 'connect' } }, baseline), report)
-  t.match(text, /rate\/s +users\/s/)
-  t.notMatch(text, 'messages/s')
+  t.match(text, /TARGET\/S +USERS\/S/)
+  t.notMatch(text, /messages\/s/i)
   t.end()
 })
 
@@ -99,6 +99,25 @@ const createGiven = (...steps: readonly Partial<Step>[]): Judged => ({
   runs: steps.map((step) => createRun([createStep(100, step)])),
   baseline: undefined,
   comparisons: [],
+})
+
+test('if every step has failed, the headline says so, and the page colours it and the failed steps', (t) => {
+  const failed = createGiven({ overload: 'backlog' })
+  t.match(formatResult(failed, report), /\n\nEvery step failed \(backlog\)\. [^\n]*\n[^\n]*$/)
+  t.match(renderPage([failed], report), /<h2 class="bad">Every step failed.*<tr class="bad">.*backlog/)
+  const mostly = createGiven({}, { overload: 'backlog' }, { overload: 'backlog' })
+  t.match(summarize(mostly), /^Every step of the median run failed/)
+  const search = renderPage([{ ...createGiven(), ...createSearch([1000]) }], report)
+  t.strictSame(search.match(/<\w+ class="bad">/g), ['<tr class="bad">'])
+  for (const good of [createGiven({}, {}), createGiven({ killMs: 1500 })])
+    t.notMatch(renderPage([good], report), /class="bad"|step failed/)
+  t.end()
+})
+
+test('the result repeats no steps that were printed during the run', (t) => {
+  t.notMatch(formatResult(createGiven({}), report), 'TARGET/S')
+  t.match(formatResult(createGiven({}, {}), report), /TARGET\/S.*over 2 runs/s, 'the medians are new')
+  t.end()
 })
 
 test('a wide spread does not let a regression through', (t) => {
@@ -124,7 +143,8 @@ test('a wide spread does not let a regression through', (t) => {
 
 test('the report says what was observed besides the figures', (t) => {
   const notes = (step: Partial<Step>): string => listNotes(createGiven(step)).join(' ')
-  t.notMatch(notes({}), /busy|generator|died|kill/)
+  t.notMatch(notes({}), /busy|throttled|crashed|kill/)
+  t.match(notes({}), "The load generator used 30% of the benchmark's CPU time.")
   t.match(notes({}), 'confirmed 3 replicas of each message')
   t.match(notes({ replicas: [3, 2] }), 'confirmed 2 to 3 replicas')
   t.notMatch(notes({ replicas: [] }), 'confirmed')
@@ -146,11 +166,8 @@ test('a kill is not blamed for earlier pauses, and the chart marks it', (t) => {
 test('the report says how long the subscribers of a killed node needed to come back', (t) => {
   const notes = (disconnected: number, longestMs: number): string =>
     listNotes(createGiven({ killMs: 1500, reconnects: { disconnected, medianMs: 120, longestMs } })).join(' ')
-  t.match(
-    notes(333, 1400),
-    'disconnected 333 subscribers. Time until subscribed again: median 120 ms, longest 1,400 ms',
-  )
-  t.match(notes(333, Number.POSITIVE_INFINITY), 'longest unknown (not back)')
+  t.match(notes(333, 1400), 'disconnected 333 subscribers. Time to resubscribe: median 120 ms, longest 1,400 ms')
+  t.match(notes(333, Number.POSITIVE_INFINITY), 'longest unknown (not reconnected)')
   t.notMatch(notes(0, 0), 'disconnected')
   t.end()
 })
@@ -165,10 +182,10 @@ test('terminal and page say what an overload really offered, and whether the nod
   for (const text of render({})) {
     t.match(text, 'offered 300/s (300%), sent to the nodes 120/s (120%). The goodput was 90/s (90%).')
     t.match(text, /not sent: 0, rejected: 4,200, with unknown outcome: 1\. .* shed 7 requests\. Recovery took 1.50 s/)
-    t.notMatch(text, 'generator was the limit')
+    t.notMatch(text, 'generator could not offer')
   }
-  for (const text of [{ skipped: 1 }, { offered: 250 }].flatMap(render)) t.match(text, 'generator was the limit')
-  for (const text of render({ recoveryMs: null })) t.match(text, 'There was no recovery')
+  for (const text of [{ skipped: 1 }, { offered: 250 }].flatMap(render)) t.match(text, 'generator could not offer')
+  for (const text of render({ recoveryMs: null })) t.match(text, 'The nodes did not recover')
   t.end()
 })
 
@@ -185,8 +202,8 @@ test('a baseline with other settings or without a spread is refused', (t) => {
 
 test('the check claims nothing about messages that nobody read', (t) => {
   const check = (more: Partial<Run>): string => describeCheck({ settings, runs: [createRun([], more)] })
-  t.equal(check({}), 'Read back 1,000 messages: none lost, repeated or out of order.')
-  t.equal(check({ checked: 0, unchecked: 379 }), 'No message was read back, so nothing is known about losses.')
+  t.equal(check({}), 'Checked 1,000 messages: none lost, duplicated or out of order.')
+  t.equal(check({ checked: 0, unchecked: 379 }), 'No messages were received, so message loss was not checked.')
   t.match(check({ unchecked: 5 }), /5 messages had no subscriber/)
   t.match(check({ faults: { ...noFaults(), evicted: 7 } }), /none lost silently.* gaps for 7 evicted/)
   t.end()
@@ -199,16 +216,17 @@ test('terminal and page name every setting, the spread and the baseline', (t) =>
   for (const output of [text, page]) {
     for (const part of [
       '3 started for this benchmark',
-      'transport=ws',
+      'transport ws',
+      '3 connected to 3 nodes',
       '1.2.3+abcdef0',
-      'max-p99=50',
-      'workers=0',
+      'p99 limit 50 ms',
+      '0 workers each',
       '±3%',
       'faster than',
     ])
       t.match(output, part)
   }
-  t.match(page, /<h2[^>]*>3 nodes delivered.*Latency over rate.*baseline p99.*Distribution of latency.*>max</s)
+  t.match(page, /<h2[^>]*>3 nodes delivered.*Latency by rate.*baseline p99.*Latency distribution.*>max</s)
   t.notMatch(page, /(src|href)=|NaN|undefined/)
   t.end()
 })

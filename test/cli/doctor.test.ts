@@ -48,60 +48,60 @@ const examine = async (t: Test, trouble: Trouble): Promise<string[]> => {
 test('a healthy cluster is called healthy', async (t) => {
   t.strictSame(await examine(t, {}), [
     'ok Both nodes are ready and connected',
-    'ok Version 1 runs on a, b',
-    'ok Events arrive without delay through URL',
+    'ok Version 1 is running on a, b',
+    'ok SSE works through URL',
   ])
   t.equal((await examine(t, { listed: { state: 'left' } }))[0], 'ok The node is ready')
   t.notMatch((await examine(t, { b: { unready: 'why' } })).join(), /are ready/)
 })
 
-const hidden = 'check The state of the cluster is hidden at some addresses, so it was not checked there'
-const cutOff = 'wrong b runs, but is cut off from the others'
+const hidden = 'warning Some nodes were not checked, because they show their status only to admins'
+const cutOff = 'error b is running, but disconnected from the cluster'
 const refusals = [{ address: 'b:7500', reason: 'another secret' }]
-const refused = "wrong a can't connect to the node at b:7500: another secret"
+const refused = 'error a cannot connect to the peer at b:7500: another secret'
 const respond = (status: number, body = ''): Trouble => ({ events: (response) => response.writeHead(status).end(body) })
 
 const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
-  'a dead node': [{ listed: { state: 'down', url: '' } }, 'wrong b is down'],
-  'a silent node': [{ listed: { state: 'suspect', url: '' } }, 'wrong b is silent'],
-  'a separated node': [{ listed: { state: 'partitioned', url: '' } }, 'wrong b is separated from the others'],
+  'a dead node': [{ listed: { state: 'down', url: '' } }, 'error b is down'],
+  'a silent node': [{ listed: { state: 'suspect', url: '' } }, 'error b is not responding'],
+  'a separated node': [{ listed: { state: 'partitioned', url: '' } }, 'error b is partitioned from the cluster'],
   'a node without a client port': [{ listed: { url: '' } }],
-  'an unready node without a client port': [{ listed: { url: '', ready: false } }, 'wrong b is not ready'],
+  'an unready node without a client port': [{ listed: { url: '', ready: false } }, 'error b is not ready'],
   'a node that refuses the token': [{ b: 401 }, hidden],
   'a node that forbids the token': [{ b: 403 }, hidden],
   'a node that is thought dead': [{ listed: { state: 'down' } }, cutOff],
   'a hidden node that is thought dead': [{ b: 403, listed: { state: 'down' } }, cutOff, hidden],
   'a member that has become an observer': [{ b: { observer: {} }, listed: { state: 'down' } }],
-  'a warning that explains a cut': [{ b: { warnings: ['why'] }, listed: { state: 'down' } }, 'wrong b: why'],
+  'a warning that explains a cut': [{ b: { warnings: ['why'] }, listed: { state: 'down' } }, 'error b: why'],
   'a refusal that explains all else': [
     { a: { refusals, unready: 'alone', alone: true }, listed: { state: 'down' } },
     refused,
   ],
-  'a single node': [{ a: { alone: true } }, 'check There is only one node'],
+  'a single node': [{ a: { alone: true } }, 'warning There is only one node'],
   'a joining node, which is no second cluster': [
     { b: { ready: false, oldest: 'b', unready: 'joining' } },
-    'wrong b is not ready: joining',
+    'error b is not ready: joining',
   ],
   'two clusters': [
     { b: { oldest: 'b', alone: true, view: { members: ['b'] } } },
-    'wrong These are 2 separate clusters, which do not share messages: (a, b) (b)',
+    'error These are 2 separate clusters, which do not share messages: (a, b) (b)',
   ],
   'a node that names no oldest member': [{ b: { oldest: undefined } }],
-  'a slow clock': [{ b: { clock_ahead_seconds: -9 } }, 'wrong The clock of b is 9 s behind'],
-  'a link that works one way': [{ listed: { unheard: ['a'] } }, 'wrong b hears nothing from a'],
-  'an unfinished upgrade': [{ b: { version: '2' } }, 'wrong The nodes run different versions (a 1, b 2)'],
+  'a slow clock': [{ b: { clock_ahead_seconds: -9 } }, 'error The clock of b is 9 s behind'],
+  'a link that works one way': [{ listed: { unheard: ['a'] } }, 'error b receives no heartbeats from a'],
+  'an unfinished upgrade': [{ b: { version: '2' } }, 'error The nodes run different versions (a 1, b 2)'],
   'an unfinished rotation': [
     { a: { secret_fingerprint: 'x' }, b: { secret_fingerprint: 'y' } },
-    'wrong The nodes use different secrets (a x, b y)',
+    'error The nodes use different secrets (a x, b y)',
   ],
-  'uneven load, which all nodes report': [{ a: { skew: 'Uneven' }, b: { skew: 'Very uneven' } }, 'check Uneven'],
-  'streams that need a token': [respond(401), 'check Event streams are refused (401)'],
-  'streams that need a right': [respond(403), 'check Event streams are refused (403)'],
+  'uneven load, which all nodes report': [{ a: { skew: 'Uneven' }, b: { skew: 'Very uneven' } }, 'warning Uneven'],
+  'streams that need a token': [respond(401), 'warning SSE was not checked (HTTP 401)'],
+  'streams that need a right': [respond(403), 'warning SSE was not checked (HTTP 403)'],
   'an admin port': [respond(404, '{"error":{"code":"not_found"}}')],
-  'a proxy without the route': [respond(404), 'wrong URL refuses event streams with status 404'],
+  'a proxy without the route': [respond(404), 'error URL refuses SSE connections with HTTP 404'],
   'a proxy that drops streams': [
     { events: (response) => response.destroy() },
-    'wrong No event stream opens through URL: other side closed',
+    'error Cannot open an SSE connection to URL: other side closed',
   ],
 }
 

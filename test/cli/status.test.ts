@@ -90,7 +90,7 @@ const figures = '1.2.3|2 h|3|1,500|20|http://127.0.0.1:2'
 test('a healthy node shows no warning and no empty table', (t) => {
   t.strictSame(show({}), [
     'node-1 at http://a is ready: 1 node',
-    'NAME|STATE|VERSION|UP|SUBSCRIBERS|IN/s|OUT/s|URL',
+    'NAME|STATE|VERSION|UPTIME|SUBSCRIBERS|MSG IN/S|MSG OUT/S|URL',
     `node-1 *|ready|${figures}`,
   ])
   t.equal(show({ view: { members: ['a', 'b'] } }).length, 3, 'without --quorum, no majority is expected')
@@ -99,11 +99,11 @@ test('a healthy node shows no warning and no empty table', (t) => {
 
 test('each state of a member has its word, and only a running member has figures', (t) => {
   const rows = [
-    [{ state: 'partitioned' }, `separated|${figures}`],
+    [{ state: 'partitioned' }, `partitioned|${figures}`],
     [{ state: 'partitioned', ready: false }, `joining|${figures}`],
     [{ ready: false }, `not ready|${figures}`],
     [{ in_view: false }, `not ready|${figures}`],
-    [{ state: 'down', heard_ms: 5000 }, `down 5 s|${own.url}`],
+    [{ state: 'down', heard_ms: 5000 }, `down for 5 s|${own.url}`],
     [{ state: 'left' }, `left|${own.url}`],
     [{ uptime_seconds: 0 }, `ready|${figures.replace('2 h', '1 s')}`],
   ] as const
@@ -114,11 +114,11 @@ test('each state of a member has its word, and only a running member has figures
 test('an observer names its source, and is listed once', (t) => {
   const observers = [own, { ...other, name: 'observer-2', ready: false }]
   t.strictSame(show({ observer: { source: 'node-2' }, members: [own, other], observers }), [
-    'node-1 at http://a is ready: an observer that follows node-2',
-    'NAME|STATE|VERSION|UP|SUBSCRIBERS|IN/s|OUT/s|URL',
+    'node-1 at http://a is ready: observer following node-2',
+    'NAME|STATE|VERSION|UPTIME|SUBSCRIBERS|MSG IN/S|MSG OUT/S|URL',
     `node-1 *|observer|${figures}`,
     `node-2|ready|${figures}`,
-    'OBSERVER|STATE|VERSION|UP|SUBSCRIBERS|IN/s|OUT/s|URL',
+    'OBSERVER|STATE|VERSION|UPTIME|SUBSCRIBERS|MSG IN/S|MSG OUT/S|URL',
     `observer-2|not ready|${figures}`,
   ])
   t.equal(
@@ -135,7 +135,7 @@ test('workers, streams and the databases of Tryton have a table each', (t) => {
   t.equal(show({ feeds: [feed] }).at(-1), 'erp|listening|1|2|3|4 (reset)')
   const streams = [{ tenant: 'main', stream: 'S', state: 'lost', committed: 1, lag: 2, messages: 3, replicas: 5 }]
   t.strictSame(show({ log: { kind: 'jetstream', state: 'away', reason: 'why', streams } }).slice(3), [
-    'log: JetStream, away: why',
+    'JetStream: disconnected (why)',
     'TENANT|STREAM|STATE|COMMITTED|LAG|MESSAGES|REPLICAS',
     'main|S|lost|1|2|3|5',
   ])

@@ -74,7 +74,7 @@ test('other settings do not cost a node its clients', async (t) => {
 test('the doctor says why a node gets nobody, and the last node takes clients whatever its settings', async (t) => {
   const { older, newer } = await startPair(t, { jwtSecret: otherSecret })
   const { stdout } = await run(['doctor', '--server', older.url], '', { CARILLON_TOKEN: token })
-  t.match(stdout, /^wrong +newer: it gets no new clients/m)
+  t.match(stdout, /^error +newer: it gets no new clients/m)
   await older.close()
   await until('it takes clients', async () => (await statusAt(newer)) === 200)
 })
@@ -117,12 +117,9 @@ test('a full node steps aside only while the others have capacity for its subscr
   for (let i = 0; i < 9; i++) await small.events('channel=a').events.first(1)
   await until('it is full', () => ownInfo(small.node)?.weight === 0)
   const { stdout } = await run(['doctor', '--server', small.url])
-  t.match(
-    stdout,
-    /^wrong .*: it is full at its limit of streaming_connections, .* raise --max-streaming-connections\.$/m,
-  )
-  t.match(stdout, /^wrong +http\S+ is full at its limit of streaming_connections/m)
-  t.notMatch(stdout, /not ready|no capacity for about/)
+  t.match(stdout, /^error .*: it is full at its limit of streaming_connections, .* raise --max-streaming-connections\.$/m)
+  t.match(stdout, /^error +http\S+ has reached its streaming_connections limit/m)
+  t.notMatch(stdout, /not ready|lack capacity for about/)
   t.equal(await statusAt(small.node), 200, 'alone')
   t.equal((await fetch(`${small.url}/main/bus/events?channel=a`)).headers.get('connection'), 'close')
   const other = await StreamingNode.set(t, { secret, limits, maxStreamingConnections: 11, join: [small.node.address] })
@@ -132,7 +129,10 @@ test('a full node steps aside only while the others have capacity for its subscr
   t.equal(small.node.monitor.shortfall, 0)
   for (let i = 0; i < 3; i++) other.events('channel=a')
   await until('neither may fail', () => small.node.monitor.shortfall === 3 && other.node.monitor.shortfall === 4)
-  t.match((await run(['doctor', '--server', small.url])).stdout, /^check +If \S+ fails, .* no capacity for about 4 of/m)
+  t.match(
+    (await run(['doctor', '--server', small.url])).stdout,
+    /^warning +If \S+ fails, .* lack capacity for about 4 of/m,
+  )
   const { text } = await askAnew(small.node.http.port, '/metrics')
   for (const line of ['limit{limit="streaming_connections"} 10', 'subscriber_capacity_remaining 0'])
     t.match(text, `\ncarillon_${line}\n`)

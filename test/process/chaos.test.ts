@@ -39,7 +39,7 @@ test(`real processes killed, paused and cut off: every promise is kept (seed ${s
     'and all features were used',
   )
   t.strictSame(judge(readHistory(await readFile(history, 'utf8'))), verdict, 'its history says the same')
-  t.match(progress.at(-1), { phase: 'reading to the end', share: 1 })
+  t.match(progress.at(-1), { phase: 'draining', share: 1 })
   t.comment(told)
 })
 

@@ -59,6 +59,6 @@ for (const trial of trials)
     const load = ['--subscribers', '100', '--rate', '500', '--duration', '1']
     const { code, stdout, stderr } = await run(['-n', '5', ...bench, ...load], '', {}, '/usr/bin/nice')
     t.equal(code, 0, stderr)
-    t.match(unwrap(stdout), 'messages: none lost, repeated or out of order')
+    t.match(unwrap(stdout), 'messages: none lost, duplicated or out of order')
     t.match(unwrap(stdout), 'The machine was busy')
   })

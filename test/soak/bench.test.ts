@@ -11,7 +11,7 @@ tap.setTimeout(300_000)
 test('a lost message is caught even if no later one follows it', async (t) => {
   const dropper = await startDropper(t, (await startNode(t)).url, (n) => n === 50)
   const ended = await run(['bench', '--server', dropper, '--rate', '100', ...brief])
-  t.match(ended, { code: 1, stdout: /Read back 49 messages: 1 lost/ })
+  t.match(ended, { code: 1, stdout: /Checked 49 messages: 1 lost/ })
 })
 
 test('a subscriber that cannot get through proves no loss', async (t) => {
@@ -19,7 +19,7 @@ test('a subscriber that cannot get through proves no loss', async (t) => {
   const proxy = await startProxy(t, (await startNode(t)).url, (text) => (text.includes('"timeout":20') ? '' : text))
   const ended = await run(['bench', 'channels', '--transport', 'poll', '--server', proxy, '--rate', '100', ...brief])
   t.equal(ended.code, 1)
-  t.match(unwrap(ended.stderr), 'although the nodes hold its messages')
+  t.match(unwrap(ended.stderr), 'messages that the nodes still retain')
   t.notMatch(ended.stdout + ended.stderr, 'lost')
 })
 
@@ -31,8 +31,8 @@ test('a search repeats a step with one short pause, but only once', async (t) =>
   const load = ['fan-out', '--subscribers', '100', '--warmup', '0', '--max-p99', '300', '--allow-overload']
   const cli = new Cli(['bench', ...load, '--server', proxy])
   t.teardown(() => cli.kill())
-  const [steps] = await cli.shows(/(^ +\d.*\n){2}/m, 'stderr')
-  t.match(steps, /^ +20 .* one pause\n +20 .* p99 too high\n$/)
+  const [steps] = await cli.shows(/(^ +\d.*\n){2}/m)
+  t.match(steps, /^ +20 .* brief stall\n +20 .* p99 too high\n$/)
 })
 
 test('clients leave a node that stays frozen, and give up if all nodes do', async (t) => {
@@ -46,7 +46,7 @@ test('clients leave a node that stays frozen, and give up if all nodes do', asyn
     // More subscribers than may connect concurrently.
     const load = [...brief, '--subscribers', '150', '--rate', '100,100,100', '--duration', '1']
     const cli = new Cli(['bench', workload, '--server', cluster.urls.join(), ...load])
-    await cli.shows(/^ +100 /m, 'stderr')
+    await cli.shows(/^ +100 /m)
     for (const node of cluster.nodes.slice(0, frozen)) node.pause()
     const expected =
       frozen === 1 ? { code: 0, stdout: /300 messages: none lost/ } : { code: 1, stderr: /not responded for 20 s/ }

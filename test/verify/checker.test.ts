@@ -37,9 +37,9 @@ test('lost: acknowledged and never delivered', (t) => {
   const [example] = story.judge().rows[0]?.examples ?? []
   t.match(
     example?.what,
-    /^r never received m, acknowledged by node-1 at 0\.\d+ s \(3 replicas\), and was not told of a gap$/,
+    /^r never received m, acknowledged by node-1 at 0\.\d+ s \(3 replicas\), and no gap was reported$/,
   )
-  t.match(example?.evidence, [/p publishes m to a at node-1 by http: acknowledged .* id of m/])
+  t.match(example?.evidence, [/p publishes m to a at node-1 via http: acknowledged .* id of m/])
   t.end()
 })
 
@@ -54,12 +54,12 @@ test('lost: messages without a promise do not count', (t) => {
   t.end()
 })
 
-test('unsignalled gap: one has it, the other went past it', (t) => {
+test('unreported gap: one has it, the other went past it', (t) => {
   const story = (): Story => two().publish('m').give('r', 'm').publish('n').give('r', 'n').give('s', 'n')
-  t.strictSame(story().end('r', 's').found, { 'unsignalled gap': 1 })
-  t.strictSame(story().add({ type: 'end', complete: false }).found, { 'unsignalled gap': 1 }, 'also before the end')
+  t.strictSame(story().end('r', 's').found, { 'unreported gap': 1 })
+  t.strictSame(story().add({ type: 'end', complete: false }).found, { 'unreported gap': 1 }, 'also before the end')
   const shown = two().publish('m', { outcome: 'unknown' }).give('r', 'm').end('r', 's')
-  t.strictSame(shown.found, { 'unsignalled gap': 1 }, 'what was shown to one is for all, acknowledged or not')
+  t.strictSame(shown.found, { 'unreported gap': 1 }, 'what was shown to one is for all, acknowledged or not')
   t.end()
 })
 
@@ -70,7 +70,7 @@ test('dozens of restarts excuse old messages only for a subscriber that begins a
     story.add({ type: 'subscribe', subscriber: 'all', channels: ['a'], from: 'earliest' }).publish('n')
     return story.give('r', 'n').give('s', 'n').give('all', 'n').end('r', 's', 'all').found
   }
-  t.strictSame([62, 63].map(foundAfter), [{ 'unsignalled gap': 2 }, { 'unsignalled gap': 1 }])
+  t.strictSame([62, 63].map(foundAfter), [{ 'unreported gap': 2 }, { 'unreported gap': 1 }])
   t.end()
 })
 
@@ -80,7 +80,7 @@ test('a reported gap excuses exactly the messages in it', (t) => {
   const told = missing().gap('s').give('s', 'n').end('r', 's')
   t.strictSame(told.found, {})
   t.strictSame(told.judge().excused, { 'missing, but a gap was reported': 1 })
-  t.strictSame(missing().give('s', 'n').gap('s').end('r', 's').found, { 'unsignalled gap': 1 }, 'not what came before')
+  t.strictSame(missing().give('s', 'n').gap('s').end('r', 's').found, { 'unreported gap': 1 }, 'not what came before')
   const after = missing().gap('s').give('s', 'm').give('s', 'n').publish('o').end('r', 's')
   t.strictSame(after.found, { lost: 2 }, 'nor what was published later')
   t.end()
@@ -113,7 +113,7 @@ test('after all nodes died together, subscribers that miss a message must receiv
   t.strictSame(gone().gap('r').gap('s').end('r', 's').found, {})
   t.strictSame(gone().gap('r').end('r', 's').found, { lost: 1 })
   const read = two().publish('m').give('s', 'm').publish('n').give('s', 'n').give('r', 'n').view('less', 'node-1')
-  t.strictSame(wiped(read).end('r', 's').found, { 'unsignalled gap': 1 })
+  t.strictSame(wiped(read).end('r', 's').found, { 'unreported gap': 1 })
   t.end()
 })
 
@@ -130,7 +130,7 @@ test('a node that answers a poll without a message must not lack an old one', (t
     return two().publish('m').give('s', 'm').wait(afterMs).add(end).give('r', 'm').end('r', 's')
   }
   t.strictSame(told(10_000).found, {})
-  t.strictSame(told(20_000).found, { 'ready and deaf': 1 })
+  t.strictSame(told(20_000).found, { 'stale read': 1 })
   t.end()
 })
 
@@ -146,8 +146,8 @@ test('with a majority, a split excuses no late message and no loss', (t) => {
   t.end()
 })
 
-test('doubled', (t) => {
-  t.strictSame(two().publish('m').give('r', 'm').give('s', 'm').give('r', 'm').end('r', 's').found, { doubled: 1 })
+test('duplicated', (t) => {
+  t.strictSame(two().publish('m').give('r', 'm').give('s', 'm').give('r', 'm').end('r', 's').found, { duplicated: 1 })
   const split = (): Story => two().fault('cut', 'node-1', 'begin').publish('m', { outcome: 'unknown' })
   const other = { id: 'other', node: 'node-2', replicas: 2, try: 1 } as const
   const twice = split().publish('m', other).fault('cut', 'node-1', 'end').whole()
@@ -156,7 +156,7 @@ test('doubled', (t) => {
   t.strictSame(twice.end('r', 's').found, {}, 'a key can be taken on both sides of a split')
   const united = two().publish('m', { outcome: 'unknown' }).publish('m', other)
   for (const subscriber of ['r', 's']) united.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm')
-  t.match(united.end('r', 's').found, { doubled: 2, 'another id': 1 }, 'but not without one')
+  t.match(united.end('r', 's').found, { duplicated: 2, 'id mismatch': 1 }, 'but not without one')
   t.end()
 })
 
@@ -239,7 +239,10 @@ test('the verdict says which share of the run was excused', (t) => {
   const paused = begun().fault('pause', 'node-1', 'begin').view('less', 'node-2', 'node-3').wait(20_000)
   paused.fault('pause', 'node-1', 'end').whole().view('election', 'node-1').wait(10_000).whole().wait(10_000)
   t.strictSame(percentOf(paused), [20, 30], 'periods that overlap count once')
-  t.match(verdictLines(paused.judge()).join(' '), /excused: 2[01]% of the run as a possible split; in 3[01]%/)
+  t.match(
+    verdictLines(paused.judge()).join(' '),
+    /Relaxed checks: 2[01]% of the run for a possible network partition,\s+3[01]%/,
+  )
   t.end()
 })
 
@@ -267,10 +270,10 @@ test('phantom', (t) => {
 test('altered, and under another id', (t) => {
   const one = (given: object): Story => two().publish('m').give('r', 'm', given).give('s', 'm').end('r', 's')
   t.strictSame(one({ sum: 'other' }).found, { altered: 1 })
-  t.strictSame(one({ id: 'other' }).found, { 'another id': 1 })
+  t.strictSame(one({ id: 'other' }).found, { 'id mismatch': 1 })
   const shared = two().publish('m').publish('n', { id: 'id of m' })
   for (const subscriber of ['r', 's']) shared.give(subscriber, 'm').give(subscriber, 'n', { id: 'id of m' })
-  t.match(shared.end('r', 's').found, { 'another id': 1 })
+  t.match(shared.end('r', 's').found, { 'id mismatch': 1 })
   t.end()
 })
 
@@ -284,7 +287,7 @@ test('wrong outcome: the results of repeated keys', (t) => {
     )
   t.strictSame(again({ duplicate: true }).found, {})
   t.strictSame(again({}).found, { 'wrong outcome': 1 }, 'it was there before')
-  t.match(again({ duplicate: true, id: 'other' }).found, { 'another id': 1 })
+  t.match(again({ duplicate: true, id: 'other' }).found, { 'id mismatch': 1 })
   t.strictSame(read(two().publish('m', { duplicate: true })).found, { 'wrong outcome': 1 }, 'it was not there before')
   const unknown = two().publish('m', { outcome: 'unknown' }).publish('m', { try: 1, duplicate: true })
   t.strictSame(read(unknown).found, {}, 'an unknown originStatus is decided')
@@ -317,7 +320,7 @@ test('waits are measured', (t) => {
   story.fault('kill', 'node-1', 'begin').publish('n').wait(400).give('r', 'n').give('s', 'n')
   story.fault('kill', 'node-1', 'end').whole().end('r', 's')
   t.match(story.judge().waits, [
-    { during: 'quiet', count: 1, most: 330 },
+    { during: 'no fault', count: 1, most: 330 },
     { during: 'kill', count: 1, median: 430, most: 430 },
   ])
   t.end()
@@ -331,8 +334,8 @@ test('a history is read strictly, but for a last line that was cut short', (t) =
   const { length } = readHistory(text)
   t.equal(readHistory(`${text}\n{"at":1,"ty`).length, length)
   t.throws(() => readHistory(`${text}\n{"at":1,"ty\n`), { message: /line \d+ is not a history record/ })
-  t.throws(() => readHistory('{"at":0,"type":"end"}\n'), { message: /this is not a history/ })
-  t.throws(() => readHistory(''), { message: /this is not a history/ })
+  t.throws(() => readHistory('{"at":0,"type":"end"}\n'), { message: /the first record must have the type start/ })
+  t.throws(() => readHistory(''), { message: /the first record must have the type start/ })
   t.end()
 })
 
@@ -359,7 +362,7 @@ test('a message on two channels is due to the subscribers of each, under the nam
     new Story().whole().subscriber('r', 'b').subscriber('s', 'a', 'b').publish('m', { also: 'b' })
   const both = { channels: ['a', 'b'] }
   t.strictSame(shared().give('r', 'm', { channel: 'b' }).give('s', 'm', both).end('r', 's').found, {})
-  t.strictSame(shared().give('s', 'm', both).end('r', 's').found, { 'unsignalled gap': 1 })
+  t.strictSame(shared().give('s', 'm', both).end('r', 's').found, { 'unreported gap': 1 })
   const revealing = shared().give('r', 'm', { channel: 'b', ...both })
   t.strictSame(revealing.give('s', 'm').end('r', 's').found, { phantom: 2 })
   t.end()
@@ -373,24 +376,24 @@ test('a member that has left must vanish in time', (t) => {
     story.member('ann', 'left', transport).wait(ms).list().end().found
   const killed = (story: Story) => story.fault('kill', 'node-1', 'begin').fault('kill', 'node-1', 'end').whole()
   t.strictSame(left(room(), 16_000), {})
-  t.strictSame(left(room(), 18_000), { ghost: 1 })
+  t.strictSame(left(room(), 18_000), { 'stale member': 1 })
   t.strictSame(left(room(), 66_000, 'poll'), {})
-  t.strictSame(left(room(), 68_000, 'poll'), { ghost: 1 })
+  t.strictSame(left(room(), 68_000, 'poll'), { 'stale member': 1 })
   t.strictSame(left(killed(room()), 66_000), {})
-  t.strictSame(left(killed(room()), 68_000), { ghost: 1 })
+  t.strictSame(left(killed(room()), 68_000), { 'stale member': 1 })
   const late = (ms: number) => killed(room().member('ann', 'left').wait(10_000)).wait(ms).end().found
   t.strictSame(late(17_000), {}, 'a new announcer waits')
-  t.strictSame(late(19_000), { ghost: 1 }, 'a new announcer waits')
+  t.strictSame(late(19_000), { 'stale member': 1 }, 'a new announcer waits')
   const changed = (ms: number) => room().member('ann', 'left').wait(10_000).whole().wait(ms).end().found
   t.strictSame(changed(17_000), {}, 'also after a change of views without a fault')
-  t.strictSame(changed(19_000), { ghost: 1 }, 'also after a change of views without a fault')
+  t.strictSame(changed(19_000), { 'stale member': 1 }, 'also after a change of views without a fault')
   const stuttering = room().member('ann', 'left')
   for (let i = 0; i < 14; i++)
     stuttering.wait(7300).fault('pause', 'node-1', 'begin').wait(1700).fault('pause', 'node-1', 'end')
-  t.strictSame(stuttering.end().found, { ghost: 1 }, 'pauses in a row are no excuse')
+  t.strictSame(stuttering.end().found, { 'stale member': 1 }, 'pauses in a row are no excuse')
   t.strictSame(
     room().member('ann', 'left').list().wait(60_000).list('ann').end().found,
-    { ghost: 1 },
+    { 'stale member': 1 },
     'and must not return',
   )
   t.end()
@@ -402,10 +405,10 @@ test('a leave must be seen sooner than a close, and only a fault of its own node
     story.member('ann', 'left', transport, more).wait(ms).list().end().found
   const leave = { sendsLeave: true }
   t.strictSame(left(room(), 6000, leave, 'poll'), {})
-  t.strictSame(left(room(), 8000, leave, 'poll'), { ghost: 1 })
+  t.strictSame(left(room(), 8000, leave, 'poll'), { 'stale member': 1 })
   t.strictSame(left(killed(), 60_000, leave, 'poll'), {}, 'a fault may lose a leave')
   const closedAt = (node: string) => left(killed(), 30_000, { node })
-  t.strictSame(['node-1', 'node-2', 'observer-1'].map(closedAt), [{}, { ghost: 1 }, {}])
+  t.strictSame(['node-1', 'node-2', 'observer-1'].map(closedAt), [{}, { 'stale member': 1 }, {}])
   const changesTabs = (story: Story) =>
     story.member('ann', 'closed', 'ws', leave).member('ann', 'connected').list().wait(1000).list('ann').end().found
   t.strictSame([room(), killed()].map(changesTabs), [{ 'false leave': 1 }, {}], 'only a fault may hold up the next tab')

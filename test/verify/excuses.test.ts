@@ -37,7 +37,7 @@ test('a retry during a split excuses a second id, but not the same id twice', (t
 })
 
 test('the id of a delivery may differ only around a split', (t) => {
-  t.strictSame(one().publish('m').give('r', 'm', { id: 'other' }).found, { 'another id': 1 })
+  t.strictSame(one().publish('m').give('r', 'm', { id: 'other' }).found, { 'id mismatch': 1 })
   t.strictSame(split().publish('m').give('r', 'm', { id: 'other' }).found, {})
   t.strictSame(one().publish('m').give('r', 'm', { id: 'other', late: true }).found, { 'out of order': 1 })
   t.end()
@@ -137,7 +137,7 @@ test('a node is deaf only if it says, long after a publish and without a split, 
       .add({ type: 'position', ...at, cursor: 'c', ...more })
       .wait(20_000)
       .give('r', 'm').found
-  t.strictSame(answered(one(), 20_000), { 'ready and deaf': 1 })
+  t.strictSame(answered(one(), 20_000), { 'stale read': 1 })
   t.strictSame(answered(one(), 1000), {})
   t.strictSame(answered(one(), 20_000, {}), {})
   t.strictSame(answered(split(), 20_000), {})
@@ -150,7 +150,7 @@ test('a file that is no history of this format is refused', (t) => {
   t.strictSame(readHistory(`${first}\n\n \n`), [start])
   for (const line of ['null', '7', '{"at":1}', '{"type":"end","at":"1"}', '{"type":"other","at":1}'])
     t.throws(() => readHistory(`${first}\n${line}\n`), /line 2 is not a history record/)
-  t.throws(() => readHistory(JSON.stringify({ ...start, format: 2 })), /not a history/)
+  t.throws(() => readHistory(JSON.stringify({ ...start, format: 2 })), /the first record must/)
   t.end()
 })
 

@@ -9,11 +9,9 @@ import type { Followed } from './tail.js'
 /** The table is filtered once the user has stopped typing for this long, because each question reaches all nodes. */
 const typingMs = 300
 
-/**
- * The status page's table of channels. Its text field filters the table, and also names a channel or pattern to follow.
- */
+/** The status page's table of channels. A click on a name shows the channel's live messages. */
 export class ChannelTable {
-  readonly #field = elementById<HTMLInputElement>('channel')
+  readonly #field = elementById<HTMLInputElement>('filter')
   readonly #news = elementById('channel-news')
   readonly #sort = elementById<HTMLSelectElement>('sort')
   #requests = 0
@@ -28,11 +26,6 @@ export class ChannelTable {
       this.#typing = setTimeout(() => void this.refresh(), typingMs)
     })
     this.#sort.addEventListener('change', () => void this.refresh())
-    elementById('follow-form').addEventListener('submit', (event) => {
-      event.preventDefault()
-      const name = this.#field.value
-      follow({ tenant: elementById<HTMLInputElement>('tenant').value, name, isPattern: name.includes('*') })
-    })
   }
 
   async refresh(): Promise<void> {
@@ -43,7 +36,7 @@ export class ChannelTable {
     const isFailure = typeof top === 'string'
     const { channels = [] } = isFailure ? {} : top
     const problem = isFailure ? top : describeMissing(top)
-    const hint = channel === '*' ? 'A channel appears with its first message.' : 'No such channel. Try * in the name.'
+    const hint = channel === '*' ? 'No active channels yet.' : 'No matching channels. Use * as a wildcard.'
     setMessage(this.#news, problem || (channels.length > 0 ? '' : hint), problem === '' ? '' : 'bad')
     elementById('channel-table').hidden = channels.length === 0
     const rows = channels.map((row) => this.#drawRow(row))
@@ -55,7 +48,7 @@ export class ChannelTable {
 
   #drawRow(row: TopRow): Element {
     const { tenant, name: channel } = row
-    const button = el('button', { type: 'button', title: 'Follow this channel' }, el('bdi', {}, visible(channel)))
+    const button = el('button', { type: 'button', title: 'Show live messages' }, el('bdi', {}, visible(channel)))
     if (tenant !== 'main') button.append(el('span', { class: 'hint' }, ' in ', el('bdi', {}, visible(tenant))))
     button.addEventListener('click', () => this.follow({ tenant, name: channel, isPattern: false }))
     const cells = figuresOf(row).map((text, i) => el('td', { 'data-title': figureTitles[i] }, text))

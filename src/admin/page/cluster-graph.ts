@@ -18,7 +18,7 @@ const glyphs: { readonly [S in NodePhase]: string } = {
   left: 'M-4.5 0H4.5',
 }
 
-const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number): Element => {
+const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number, height: number): Element => {
   const { name, label, phase, isObserver } = node
   const { is, tone } = phases[phase]
   const classes = `node ${phase} ${tone}${isObserver ? ' observer' : ''}`
@@ -26,14 +26,16 @@ const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number
   const letters = Math.floor(Math.min(150, width / 3.2) / 7.4)
   const [state = ''] = is.split(':')
   const role = isObserver ? 'observer' : ''
+  // Links run through the middle of the picture, so a label goes on the side of its node that faces outwards.
+  const [nameY, noteY] = y < height / 2 - 1 ? [-radius - 8, -radius - 23] : [radius + 17, radius + 32]
   return svg(
     'g',
     { 'data-key': name, class: classes, transform: `translate(${x} ${y})` },
     svg('title', {}, `${name}: ${is}`),
     svg('circle', { class: 'disc', r: radius }),
     svg('path', { class: 'glyph', d: glyphs[phase], transform: `scale(${radius / 11})` }),
-    svg('text', { class: 'name', y: radius + 19 }, isSmall ? '' : shortened(label, letters)),
-    svg('text', { class: 'note', y: radius + 34 }, isSmall ? '' : phase === 'ready' ? role : state),
+    svg('text', { class: 'name', y: nameY }, isSmall ? '' : shortened(label, letters)),
+    svg('text', { class: 'note', y: noteY }, isSmall ? '' : phase === 'ready' ? role : state),
   )
 }
 
@@ -69,6 +71,6 @@ export const showGraph = ({ nodes, links }: Model): void => {
     svg('title', { id: 'picture-title' }, title),
     // The links come before the nodes, so that nodes are drawn on top of links.
     svg('g', {}, ...links.map((link) => drawLink(link, namesOf(link), endsOf(link)))),
-    svg('g', {}, ...nodes.map((node, i) => drawNode(node, spotOf(i), radius, width))),
+    svg('g', {}, ...nodes.map((node, i) => drawNode(node, spotOf(i), radius, width, height))),
   ])
 }

@@ -22,7 +22,7 @@ const token = storedToken()
 const stopNode = async (name: string): Promise<void> => {
   const path = `${home}/example/stop?node=${encodeURIComponent(name)}`
   const response = await fetch(path, { method: 'POST' }).catch(() => undefined)
-  if (!response) throw new Error('The node that served this page is starting again. Try again in a moment.')
+  if (!response) throw new Error('The node that served this page is restarting. Try again in a moment.')
   if (!response.ok) throw new Error((await response.json()).error.message)
 }
 const isTrial = document.querySelector('main.trial') !== null
@@ -111,7 +111,7 @@ class Person {
   constructor(name: string, server: string) {
     this.#name = name
     this.#messages = el('ol', { class: 'messages', tabindex: 0, 'aria-label': `Messages that ${name} sees` })
-    const text = el('input', { 'aria-label': `Message from ${name}`, placeholder: `Write as ${name}`, maxlength: 2000 })
+    const text = el('input', { 'aria-label': `Message from ${name}`, placeholder: `Type as ${name}`, maxlength: 2000 })
     text.autocomplete = 'off'
     text.className = 'grow'
     const form = el('form', { class: 'writing' }, text, el('button', { class: 'main' }, 'Send'))
@@ -147,7 +147,7 @@ class Person {
 
   #receive(event: BusEvent): void {
     if (event.type === 'gap') {
-      this.#note(`Messages are missing here: ${event.reason}`)
+      this.#note(`Gap: messages were missed (${event.reason})`)
       return
     }
     const { name, text } = event.message as { readonly name?: unknown; readonly text?: unknown }
@@ -164,7 +164,7 @@ class Person {
     const name = poller.nameOf(status.server)
     if (status.type === 'waiting') {
       this.#lostAtMs ??= performance.now()
-      setMessage(this.#state, `${name} does not respond. Trying another node…`, 'warn')
+      setMessage(this.#state, `${name} is not responding. Trying another node…`, 'warn')
       return
     }
     const left = this.#server
@@ -179,8 +179,8 @@ class Person {
 
   #showMove(from: string, to: string): void {
     const ms = this.#lostAtMs === undefined ? 0 : performance.now() - this.#lostAtMs
-    setMessage(this.#state, `Continued at ${to}${ms > 0 ? ` after ${duration(ms)}` : ''}`, 'good')
-    this.#note(`${from} → ${to}`)
+    setMessage(this.#state, `Reconnected to ${to}${ms > 0 ? ` in ${duration(ms)}` : ''}`, 'good')
+    this.#note(`Switched from ${from} to ${to}`)
   }
 
   async #stopNode(): Promise<void> {
@@ -294,7 +294,7 @@ const source = `<!doctype html>
   }, { from: 'earliest' })
   form.onsubmit = (event) => {
     event.preventDefault()
-    bus.publish('${escaped(channel)}', { name: 'My page', text: input.value })
+    bus.publish('${escaped(channel)}', { name: 'My page', text: input.value }).catch(alert)
     input.value = ''
   }
 </script>

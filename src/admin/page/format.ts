@@ -75,11 +75,11 @@ export const describePhase = (
 
 export const phases: { readonly [S in NodePhase]: { readonly is: string; readonly tone: Tone } } = {
   ready: { is: 'ready', tone: 'good' },
-  changing: { is: 'updating its members', tone: 'warn' },
+  changing: { is: 'updating membership', tone: 'warn' },
   joining: { is: 'joining', tone: 'warn' },
   draining: { is: 'stopping', tone: 'warn' },
   suspect: { is: 'suspect: no recent heartbeat', tone: 'bad' },
-  partitioned: { is: 'separated from the others', tone: 'bad' },
+  partitioned: { is: 'partitioned', tone: 'bad' },
   down: { is: 'down', tone: 'bad' },
   left: { is: 'left', tone: '' },
 }
@@ -108,7 +108,7 @@ export const sentence = (all: readonly NodeSummary[]): Sentence => {
   // Leave out the nodes that were stopped cleanly, because a clean stop is not a fault.
   const nodes = all.filter(({ phase }) => phase !== 'left')
   // The list is empty if the page is behind a proxy without an admin token, because the node then hides its peers.
-  if (nodes.length === 0) return { text: 'The node responds.', tone: 'good' }
+  if (nodes.length === 0) return { text: 'The node is reachable.', tone: 'good' }
   const said: string[] = []
   let tone: Tone = 'good'
   for (const [phase, { is, tone: its }] of Object.entries(phases)) {
@@ -147,9 +147,9 @@ export const describeTally = ({ sent, received }: ExchangeTally): Sentence => {
   if (missing > 0)
     return { text: `${formatCount(sent.length, 'message')} sent, ${missing} not yet received by both.`, tone: 'warn' }
   if (!lists.every((ids) => isEqual(ids, lists[0] ?? [])))
-    return { text: 'Ann and Ben received different orders.', tone: 'bad' }
+    return { text: 'Ann and Ben received the messages in a different order.', tone: 'bad' }
   return {
-    text: `${formatCount(sent.length, 'message')} sent. Ann and Ben have all of them, once and in the same order.`,
+    text: `${formatCount(sent.length, 'message')} sent. Ann and Ben received each one exactly once, in the same order.`,
     tone: 'good',
   }
 }

@@ -6,10 +6,8 @@ export interface Spot {
   readonly y: number
 }
 
-/** The space in pixels that is kept free below a node, for its name and note. */
-const below = 42
-/** The space in pixels that is kept free above a node. */
-const above = 8
+/** The space in pixels that is kept free above and below the nodes, for their labels. */
+const labelHeight = 38
 
 /**
  * Scales the values linearly so that they fill the range from `from` to `to`. If all are equal, they are placed in the
@@ -30,7 +28,7 @@ export const layout = (count: number, width: number, height: number): { spots: r
   const angles = Array.from({ length: count }, (_, i) => turn + (2 * Math.PI * i) / count)
   const side = isNarrow ? 52 : Math.max(90, width * 0.13)
   const xs = stretch(angles.map(Math.cos), side, width - side)
-  const ys = stretch(angles.map(Math.sin), radius + above, height - radius - below)
+  const ys = stretch(angles.map(Math.sin), radius + labelHeight, height - radius - labelHeight)
   return { spots: angles.map((_, i) => ({ x: xs[i] ?? missing(), y: ys[i] ?? missing() })), radius }
 }
 

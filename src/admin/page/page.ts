@@ -34,15 +34,15 @@ const channels = new ChannelTable(poller, (followed) => tail.follow(followed))
 
 const headlineFor = ({ nodes }: Model): Sentence => {
   const { report, refused, silence } = poller.listening
-  if (refused) return { text: 'This node needs a token to show its state.', tone: 'warn' }
+  if (refused) return { text: 'Enter a token to see the status of this node.', tone: 'warn' }
   if (poller.isDisconnected) {
     const isLost = report !== undefined || silence !== undefined
-    return isLost ? { text: 'No node responds. Retrying…', tone: 'bad' } : { text: 'Connecting…', tone: '' }
+    return isLost ? { text: 'No node is reachable. Retrying…', tone: 'bad' } : { text: 'Connecting…', tone: '' }
   }
   const { unready, warnings: [warning] = [], skew } = report?.status ?? {}
   if (unready) return { text: `This node is not ready: ${unready}.`, tone: 'bad' }
   const state = sentence(nodes.map((node) => ({ ...node, name: node.label })))
-  const remark = skew ?? (warning && `A warning from this node: ${warning}.`)
+  const remark = skew ?? (warning && `Warning: ${warning}.`)
   return remark && state.tone === 'good' ? { text: `${state.text} ${remark}`, tone: 'warn' } : state
 }
 
@@ -69,7 +69,7 @@ const showSources = ({ nodes }: Model): void => {
   setMessage(elementById('jetstream'), jetstreamState(report.status), isAway ? 'bad' : '')
   const ready = nodes.filter(({ phase }) => phase === 'ready')
   const reached = ready.filter(({ own }) => own).length
-  const note = `Rates and latency cover ${reached} of ${ready.length} nodes: a proxy or CORS hides the others from this page.`
+  const note = `Rates and latency cover ${reached} of ${ready.length} nodes. A proxy or CORS blocks access to the others.`
   setText(elementById('coverage'), reached > 0 && ready.some(({ isHidden }) => isHidden) ? note : '')
 }
 

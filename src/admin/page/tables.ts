@@ -13,33 +13,32 @@ const createTable = (head: PageTable['head'], rows: PageTable['rows']): PageTabl
   rows: rows.map((row) => row.map((cell) => visible(cell).replace(/[\t\n]/g, ' '))),
 })
 
-const toSecond = (time = '-'): string => time.replace(/\.\d+Z$/, 'Z')
+/** Formats an ISO time in the reader's time zone, such as "5 Jan 2030, 14:03:09". */
+const formatTime = (time: string | undefined): string =>
+  time ? new Date(time).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' }) : '-'
 
 const noChannels = '(none: unsubscribed, or paused by a slow handler)'
 
-export const clientTable = ({ clients }: ClientList): PageTable =>
-  createTable(
-    ['Node', 'User', 'Address', 'Tenant', 'Transport', 'Since', 'Behind', 'Token ends', 'Channels'],
-    clients.map(
-      ({ node, user = '-', address, tenant, transport, channels, channel_count: channelCount, ...client }) => {
-        const behind = client.behind_bytes > 0 ? bytes(client.behind_bytes) : client.behind ? 'catching up' : 'no'
-        const more = channelCount > channels.length ? ` and ${whole(channelCount - channels.length)} more` : ''
-        const [since, expires] = [toSecond(client.since), toSecond(client.expires)]
-        const names = channels.join(', ') + more || noChannels
-        return [node, user, address, tenant, transport, since, behind, expires, names]
-      },
-    ),
-  )
+export const clientTable = ({ clients }: ClientList): PageTable => {
+  const rows = clients.map(({ node, user = '-', address, tenant, transport, since, expires, channels, ...client }) => {
+    const backlog = client.behind_bytes > 0 ? bytes(client.behind_bytes) : client.behind ? 'catching up' : 'none'
+    const more = client.channel_count - channels.length
+    const names = channels.join(', ') + (more > 0 ? ` and ${whole(more)} more` : '') || noChannels
+    return [node, user, address, tenant, transport, formatTime(since), backlog, formatTime(expires), names]
+  })
+  const head = ['Node', 'User', 'Address', 'Tenant', 'Transport', 'Connected', 'Backlog', 'Token expires', 'Channels']
+  return createTable(head, rows)
+}
 
 export const eventTable = ({ events }: ClientList): PageTable =>
   createTable(
     ['Time', 'Node', 'User', 'Address', 'Tenant', 'Event', 'Count', 'Reason'],
     events.map(({ time, node, user = '(unknown)', address, tenant, type, count, reason }) => {
-      return [toSecond(time), node, user, address, tenant || '-', type, whole(count), reason]
+      return [formatTime(time), node, user, address, tenant || '-', type, whole(count), reason]
     }),
   )
 
-export const figureTitles = ['Per second', 'Messages', 'Size', 'Subscribers']
+export const figureTitles = ['Messages/s', 'Retained', 'Size', 'Subscribers']
 
 export const figuresOf = (row: TopRow): readonly string[] => [
   whole(row.rate),
@@ -59,4 +58,4 @@ export const describeTotal = ({ total, clients }: ClientList): string =>
 
 /** Returns a warning if an answer is incomplete, and otherwise the empty string. */
 export const describeMissing = ({ missing }: Coverage): string =>
-  missing.length === 0 ? '' : `No answer from ${missing.join(', ')}, so this may be incomplete.`
+  missing.length === 0 ? '' : `No response from ${missing.join(', ')}, so the results may be incomplete.`

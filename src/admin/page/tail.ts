@@ -1,7 +1,7 @@
 // The part of the status page that shows the messages of a channel as they arrive.
 import { type Client, connect, RefusedError } from '../../client/browser.js'
 import type { BusEvent, SubscriptionStatus } from '../../client/public.js'
-import { el, elementById, setMessage, setText } from './dom.js'
+import { el, elementById, setMessage } from './dom.js'
 import { bytes, visible } from './format.js'
 import type { Poller } from './poller.js'
 import type { TokenBox } from './token.js'
@@ -33,7 +33,7 @@ const formatContent = (text: string, id: string): string =>
     .replace(/,\s*\}$/, '}')
 
 const renderLine = (event: BusEvent, withChannel: boolean): HTMLElement => {
-  if (event.type === 'gap') return el('li', { class: 'warn' }, `Messages are missing here (${event.reason}).`)
+  if (event.type === 'gap') return el('li', { class: 'warn' }, `Gap: messages were missed (${event.reason}).`)
   const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
   const text = visible(cut(`${names}${formatContent(event.text ?? '', event.id)}`))
   const time = el('time', {}, new Date().toLocaleTimeString('en-GB'))
@@ -42,7 +42,9 @@ const renderLine = (event: BusEvent, withChannel: boolean): HTMLElement => {
 
 /** Follows a channel or a pattern, and shows its messages, newest first. The client library does the failover. */
 export class Tail {
-  readonly #card = elementById('tail-card')
+  readonly #name = elementById<HTMLInputElement>('channel')
+  readonly #tenant = elementById<HTMLInputElement>('tenant')
+  readonly #stop = elementById('stop')
   readonly #list = elementById('tail')
   readonly #news = elementById('follow-news')
   #client: Client | undefined
@@ -52,7 +54,11 @@ export class Tail {
     private readonly poller: Poller,
     private readonly token: TokenBox,
   ) {
-    elementById('stop').addEventListener('click', () => this.stop())
+    this.#stop.addEventListener('click', () => this.stop())
+    elementById('follow-form').addEventListener('submit', (event) => {
+      event.preventDefault()
+      this.follow({ tenant: this.#tenant.value, name: this.#name.value, isPattern: this.#name.value.includes('*') })
+    })
   }
 
   /**
@@ -61,9 +67,10 @@ export class Tail {
    */
   follow({ tenant, name, isPattern }: Followed): void {
     this.stop()
-    this.#card.hidden = false
-    this.#card.scrollIntoView({ block: 'nearest' })
-    setText(elementById('tail-head'), visible(name))
+    this.#name.value = name
+    this.#tenant.value = tenant
+    this.#list.hidden = this.#stop.hidden = false
+    this.#list.scrollIntoView({ block: 'nearest' })
     setMessage(this.#news, 'Connecting…')
     const token = this.token.value
     try {
@@ -84,7 +91,8 @@ export class Tail {
     this.#client = undefined
     this.#waiting = []
     this.#list.replaceChildren()
-    this.#card.hidden = true
+    this.#list.hidden = this.#stop.hidden = true
+    setMessage(this.#news, '')
   }
 
   #add(event: BusEvent, withChannel: boolean): void {
@@ -116,6 +124,6 @@ export class Tail {
     // client port.
     const { report, url } = this.poller.listening
     const bus = report?.status.members.find(({ self }) => self)?.url ?? url
-    return `this address only shows the status; open the page at ${bus} for this.`
+    return `the admin port does not serve messages. Open this page at ${bus} instead.`
   }
 }

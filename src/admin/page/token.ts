@@ -71,7 +71,7 @@ export class TokenBox {
 
   #mark(): void {
     setText(this.#button, this.#token === '' ? 'Token' : 'Token ✓')
-    this.#button.setAttribute('aria-label', this.#token === '' ? 'Token: none is sent' : 'Token: one is sent')
+    this.#button.setAttribute('aria-label', this.#token === '' ? 'Token: not set' : 'Token: set')
     elementById('forget').hidden = this.#token === ''
   }
 }

@@ -10,12 +10,12 @@ export const enableUserSearch = (poller: Poller): void => {
   elementById('user-form').addEventListener('submit', async (event) => {
     event.preventDefault()
     const request = ++requests
-    setMessage(news, 'Asking all nodes…')
+    setMessage(news, 'Searching…')
     tables.replaceChildren()
     const list = await poller.inspect<ClientList>('/clients', { user: elementById<HTMLInputElement>('user').value })
     if (request !== requests) return
     if (typeof list === 'string') return setMessage(news, list, 'bad')
     setMessage(news, `${describeTotal(list)} ${describeMissing(list)}`.trim(), list.missing.length > 0 ? 'bad' : '')
-    tables.append(drawTable('Connections', clientTable(list)), drawTable('Latest events', eventTable(list)))
+    tables.append(drawTable('Connections', clientTable(list)), drawTable('Recent events', eventTable(list)))
   })
 }

@@ -2,12 +2,9 @@
 import { parseJson } from '../../client/core/failure.js'
 import { Trytond } from './trytond-client.js'
 
-/**
- * One result of the doctor. `missing` and `wrong` need a correction; `check` asks the operator to verify something that
- * is not visible from outside.
- */
+/** One result of the doctor. An `error` must be fixed. A `warning` is a risk, or something that could not be checked. */
 export interface DoctorFinding {
-  readonly state: 'ok' | 'missing' | 'wrong' | 'check'
+  readonly state: 'ok' | 'warning' | 'error'
   readonly text: string
 }
 
@@ -46,7 +43,7 @@ const askAt =
       return { status: response.status, location: response.headers.get('location'), json }
     } catch (error) {
       const { cause, message } = error as Error
-      throw new NoAnswerError(`${url} does not answer: ${cause instanceof Error ? cause.message : message}`)
+      throw new NoAnswerError(`${url} is unreachable: ${cause instanceof Error ? cause.message : message}`)
     }
   }
 
@@ -82,15 +79,13 @@ const namesBus = ({ version }: ProbedServer): boolean => {
 const checkBus = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
   const { status, json } = await ask(path)
   const code = json?.error?.code
-  if (code === 'method_not_allowed') return ok(`The proxy sends ${path} to a node.`)
-  if (typeof code === 'string') return missing(`A node answers at ${path}, but with the error ${code}. See its log.`)
+  if (code === 'method_not_allowed') return ok(`The proxy routes ${path} to Carillon.`)
+  if (typeof code === 'string') return failure(`Carillon returns the error ${code} at ${path}. Check its log.`)
   if (status >= 502 && status <= 504)
-    return missing(
-      `The proxy answers ${status} at ${path}: it reaches no node. Start the nodes, or correct their addresses.`,
+    return failure(
+      `The proxy cannot reach a node (HTTP ${status} at ${path}). Start the nodes, or fix their addresses.`,
     )
-  return missing(
-    `No node answers at ${path}, but something else, probably trytond. The proxy must send this path to the nodes.`,
-  )
+  return failure(`${path} does not reach Carillon. Configure the proxy to route this path to the nodes.`)
 }
 
 /**
@@ -99,9 +94,9 @@ const checkBus = async (ask: SendProbe, path: string): Promise<DoctorFinding> =>
  */
 const checkAccess = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
   const { status } = await ask(path, '{')
-  if (status === 401) return ok('The nodes ask for a session.')
-  if (status === 400) return missing('The nodes let everybody read. Start them with --auth trytond=URL.')
-  return missing(`The nodes answer ${status} to a client without a session, in place of 401. See their logs.`)
+  if (status === 401) return ok('The nodes require a Tryton session.')
+  if (status === 400) return failure('The nodes allow anonymous access. Start them with --auth trytond=URL.')
+  return failure(`A request without a session gets HTTP ${status} instead of 401. Check the logs of the nodes.`)
 }
 
 /**
@@ -118,21 +113,17 @@ const checkProxies = async (ask: SendProbe, url: string, path: string): Promise<
   const marked = (await ask(path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
   const { location } = await ask(path, '{}')
   if (marked === null || location === null)
-    return [check('Set num_proxies in [web] of trytond.conf to the number of proxies. This trytond does not show it.')]
+    return [warning('Cannot detect num_proxies. Set it to the number of proxies, under [web] in trytond.conf.')]
   const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(marked)?.[1] ?? 0)
   if (count === 0)
-    return [
-      missing('Set num_proxies = 1 in [web] of trytond.conf. Otherwise trytond mistakes the proxy for the client.'),
-    ]
+    return [failure('Set num_proxies = 1 under [web] in trytond.conf, so that trytond sees client addresses.')]
   const [own, given] = [new URL(location, url), new URL(url)]
   const scheme = new Array(count).fill(given.protocol.slice(0, -1)).join(', ')
-  const found = [ok(`trytond.conf has num_proxies = ${count}. This must be the number of proxies before trytond.`)]
+  const found = [ok(`trytond.conf has num_proxies = ${count}. It must equal the actual number of proxies.`)]
   if (own.protocol !== given.protocol)
-    found.push(
-      missing(`trytond takes its address for ${own.origin}. The header X-Forwarded-Proto must be "${scheme}".`),
-    )
+    found.push(failure(`trytond sees its URL as ${own.origin}. Set X-Forwarded-Proto to "${scheme}".`))
   else if (own.host !== given.host)
-    found.push(missing(`trytond takes its address for ${own.origin}. The proxy must pass on the header Host.`))
+    found.push(failure(`trytond sees its URL as ${own.origin}. The proxy must forward the Host header.`))
   return found
 }
 
@@ -147,13 +138,13 @@ const checkDatabase = async (
   { calls }: ProbedServer,
   { tryton, database, timeout }: TrytonFlags,
 ): Promise<DoctorFinding> => {
-  const unusable = missing(`trytond can't use the database ${database}. Check its name, and whether PostgreSQL runs.`)
+  const unusable = failure(`trytond cannot open the database ${database}. Check the name, and that PostgreSQL is up.`)
   const trytond = new Trytond(tryton)
   try {
     const listed = (await ask(`${calls}/`, listCall)).json?.result
     if (Array.isArray(listed) && !listed.includes(database)) return unusable
     const canUse = await trytond.canUse(database, AbortSignal.timeout(timeout * 1000))
-    return canUse ? ok(`trytond can use the database ${database}.`) : unusable
+    return canUse ? ok(`trytond can open the database ${database}.`) : unusable
   } catch {
     // Treat a timeout as an unusable database too, because Tryton 8 keeps trying to connect to such a database for 30
     // s.
@@ -165,11 +156,8 @@ const checkDatabase = async (
 
 const explainNoTrytond = async (ask: SendProbe, url: string): Promise<DoctorFinding> => {
   const { status, location } = await ask('/', versionCall)
-  if (location !== null)
-    return missing(`${url} redirects to ${location}. Clients, and this command, must use that address.`)
-  return missing(
-    `No trytond answers at ${url}, but status ${status}. The proxy must send everything but the bus to trytond.`,
-  )
+  if (location !== null) return failure(`${url} redirects to ${location}. Use that URL here and in your clients.`)
+  return failure(`${url} does not reach trytond (HTTP ${status}). Route all paths except the bus to trytond.`)
 }
 
 /** Checks a Tryton site from outside, without a session. */
@@ -179,16 +167,16 @@ export const examine = async (flags: TrytonFlags): Promise<readonly DoctorFindin
   if (!server) return [await explainNoTrytond(ask, flags.tryton)]
   const database = `/${encodeURIComponent(flags.database)}`
   const bus = await checkBus(ask, `${database}/bus`)
-  const found = [ok(`trytond ${server.version} answers.`), await checkDatabase(ask, server, flags), bus]
+  const found = [ok(`trytond ${server.version} is reachable.`), await checkDatabase(ask, server, flags), bus]
   if (bus.state === 'ok') found.push(await checkAccess(ask, `${database}/bus`))
   if (!namesBus(server)) return [...found, await checkBus(ask, `${database}//bus`)]
   found.push(...(await checkProxies(ask, flags.tryton, database + server.calls)))
-  const login = 'Only a login shows whether [bus] of trytond.conf has allow_subscribe = True. This version needs it.'
-  return [...found, check(`${login} After a change, users must log out and in again.`)]
+  const login = 'This version needs allow_subscribe = True under [bus] in trytond.conf, which cannot be checked.'
+  return [...found, warning(`${login} After you change it, users must log in again.`)]
 }
 
 export const ok = (text: string): DoctorFinding => ({ state: 'ok', text })
 
-const missing = (text: string): DoctorFinding => ({ state: 'missing', text })
+export const failure = (text: string): DoctorFinding => ({ state: 'error', text })
 
-export const check = (text: string): DoctorFinding => ({ state: 'check', text })
+export const warning = (text: string): DoctorFinding => ({ state: 'warning', text })

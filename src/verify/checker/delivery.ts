@@ -63,9 +63,9 @@ export const doubles = (index: HistoryIndex): Finding => {
       const isOneId = new Set(deliveries.map(({ id }) => id)).size < deliveries.length
       const how = `${deliveries.length} times, ${isOneId ? '' : 'under several ids, '}first at ${formatSeconds(first.at)}`
       if (!isOneId && message && index.mayHaveTwoIds(message)) twice++
-      else violations.push(found('doubled', last, how))
+      else violations.push(found('duplicated', last, how))
     }
-  return { checked, violations, excused: { 'accepted on both sides of a split': twice } }
+  return { checked, violations, excused: { 'accepted on both sides of a partition': twice } }
 }
 
 /** The ids of one message and the time at which each was first seen. */
@@ -86,7 +86,7 @@ export const identities = (index: HistoryIndex): Finding => {
   const owners = new Map<string, string>()
   const violations: Violation[] = []
   const add = (at: number, messages: readonly string[], what: string): void => {
-    violations.push({ kind: 'another id', at, messages, what })
+    violations.push({ kind: 'id mismatch', at, messages, what })
   }
   let twice = 0
   for (const [name, known] of ids) {
@@ -103,7 +103,7 @@ export const identities = (index: HistoryIndex): Finding => {
       owners.set(id, name)
     }
   }
-  return { checked: ids.size, violations, excused: { 'with two ids after a split': twice } }
+  return { checked: ids.size, violations, excused: { 'with two IDs after a partition': twice } }
 }
 
 /**

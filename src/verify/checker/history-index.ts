@@ -233,7 +233,7 @@ export class HistoryIndex {
 
   constructor(lines: readonly HistoryRecord[]) {
     const [start] = lines
-    if (start?.type !== 'start') throw new SyntaxError('a history begins with its start')
+    if (start?.type !== 'start') throw new SyntaxError('the first record must have the type start')
     this.start = start
     this.end = lines.find((line) => line.type === 'end')
     this.presenceLines = lines.filter((line) => line.type === 'member' || line.type === 'members')

@@ -238,6 +238,6 @@ export const readHistory = (text: string): readonly HistoryRecord[] => {
   })
   const [first] = lines
   if (first?.type !== 'start' || first.format !== 1)
-    throw new SyntaxError('this is not a history: its first line must have the type start')
+    throw new SyntaxError('the first record must have the type start and the format 1')
   return lines
 }

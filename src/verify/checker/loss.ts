@@ -124,9 +124,9 @@ const describeLoss = (
     ? `, acknowledged by ${attempt.sent.node} at ${formatSeconds(attempt.result.at)} (${attempt.result.replicas} replicas)`
     : ''
   return {
-    kind: first ? 'unsignalled gap' : 'lost',
+    kind: first ? 'unreported gap' : 'lost',
     at: first?.at ?? attempt?.result.at ?? message.sentAt,
-    what: `${name} never received ${message.name}${acknowledged}${others}, and was not told of a gap`,
+    what: `${name} never received ${message.name}${acknowledged}${others}, and no gap was reported`,
     messages: [message.name],
     subscriber: name,
   }
@@ -193,8 +193,8 @@ export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Find
       const end = at > acknowledgedAt + deafMs ? ends.findLast((each) => each.at < at) : undefined
       checked++
       if (!end || end.at <= acknowledgedAt + deafMs || !periods.isConnected(sentAt, end.at)) continue
-      const what = `${end.node} told ${subscriber} at ${formatSeconds(end.at)} that it has nothing more, and lacked ${name}`
-      violations.push({ kind: 'ready and deaf', at: end.at, what, messages: [name], subscriber })
+      const what = `${end.node} told ${subscriber} at ${formatSeconds(end.at)} that it was up to date, but was missing ${name}`
+      violations.push({ kind: 'stale read', at: end.at, what, messages: [name], subscriber })
     }
   return { checked, violations }
 }

@@ -59,7 +59,7 @@ const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly
     const { subscriber, message, late, at } = delivery
     const sentAt = messages.get(message)?.sentAt
     if (!late || sentAt === undefined || !periods.isConnected(sentAt - 1000, at)) return []
-    return [disorder(delivery, delivery, `${subscriber} received ${message} marked as late, without a split`)]
+    return [disorder(delivery, delivery, `${subscriber} received ${message} marked as late, without a partition`)]
   })
 
 /**

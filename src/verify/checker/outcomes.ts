@@ -25,13 +25,13 @@ const wrongIn = (
   if (replicas < (sent.minReplicas ?? 1)) return `with ${replicas} replicas, though ${sent.minReplicas} were requested`
   if (id === undefined) return 'without an id'
   const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
-  if (duplicate && others.length === 0) return 'as a duplicate, though its key or number was new'
+  if (duplicate && others.length === 0) return 'as a duplicate, though its key or sequence number was new'
   if (duplicate || takenAt > sent.at) return undefined
   // Tolerate a retry that was not reported as a duplicate if the cluster may have been split, or if all nodes that knew
   // the message were killed.
   const isWiped = index.periods.wipes.some(({ from }) => from >= takenAt && from <= sent.at)
   if (isWiped || !index.periods.isConnected(message.sentAt, result.at) || diedWithAll(index, message)) return undefined
-  return 'as new, though its key or number was used before'
+  return 'as new, though its key or sequence number was used before'
 }
 
 /**
@@ -63,7 +63,7 @@ export const ends = ({ subscribers, periods, end }: HistoryIndex): Finding => {
   )
   const stuck = [...subscribers.values()]
     .filter(({ complete }) => !complete)
-    .map(({ name }) => `${name} did not receive the last messages, published after all nodes were in one view`)
+    .map(({ name }) => `${name} did not receive the last messages, published after the cluster had recovered`)
   const all = end?.stuck === undefined ? stuck : [end.stuck]
   const unfinished = end?.complete
     ? all.map((what): Violation => ({ kind: 'stuck', at: end.at, messages: [], what }))

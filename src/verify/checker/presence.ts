@@ -1,5 +1,5 @@
 // Checks the presence member lists in a history for three errors: a member that is still listed after it has left (a
-// ghost), a member that is dropped although it is present (a false leave), and a member that never appears.
+// stale member), a member that is dropped although it is present (a false leave), and a member that never appears.
 import { missing } from '../../core/log/missing.js'
 import type { ConnectedPeriods, Span } from './connected-periods.js'
 import type { MemberChange, MemberList } from './history.js'
@@ -103,14 +103,14 @@ class RoomHistory {
 
   /**
    * Checks a member list that a watcher saw unchanged until `at`. The list must not include a member that left long ago
-   * (a ghost), nor lack a member that joined long ago.
+   * (a stale member), nor lack a member that joined long ago.
    */
   #checkUntil({ watcher, members, at: since }: MemberList, at: number): void {
     this.checked++
     for (const member of members) {
       const closed = this.#closed.get(member)
       if (closed?.phase === 'left' && this.#isOverdue(this.#goneAt.get(member) ?? missing(), at))
-        this.#report('ghost', at, watcher, member, `as present, although it left at ${formatSeconds(closed.at)}`)
+        this.#report('stale member', at, watcher, member, `as present, although it left at ${formatSeconds(closed.at)}`)
     }
     for (const [member, joinedAt] of this.#present)
       if (!members.includes(member) && this.#isOverdue(Math.max(since, joinedAt) + presenceTimes.join, at))
@@ -160,5 +160,5 @@ export const presence = ({ presenceLines, periods, end }: HistoryIndex): Finding
   }
   if (end?.complete) rooms.end(end.at)
   const { violations, checked, excused } = rooms
-  return { violations, checked, excused: { 'leaves around a split, or a late reconnect or join': excused } }
+  return { violations, checked, excused: { 'leaves during a partition, or a late reconnect or join': excused } }
 }

@@ -11,14 +11,14 @@ import { collectEvidence, type Finding, meanings, type Violation, type Violation
 
 /** Times from the first attempt to publish until delivery, in milliseconds. */
 interface Wait {
-  /** The kind of fault during which the delays were measured, or `quiet` for the periods without a fault. */
-  readonly during: FaultName | 'quiet'
+  /** The kind of fault during which the delays were measured, or `no fault` for the periods without a fault. */
+  readonly during: FaultName | 'no fault'
   /**
-   * The number of samples: one per fault of this kind or, for `quiet` (the periods without a fault), one per message.
+   * The number of samples: one per fault of this kind or, for `no fault` (the periods without a fault), one per message.
    */
   readonly count: number
   /**
-   * The median of the samples. For a kind of fault, each sample is the longest delay during one such fault. For `quiet`
+   * The median of the samples. For a kind of fault, each sample is the longest delay during one such fault. For `no fault`
    * (the periods without a fault), each sample is one message's delay.
    */
   readonly median: number
@@ -53,7 +53,7 @@ const stalls = (index: HistoryIndex): readonly Wait[] => {
   const isIn = ({ from, to }: Span, { message: { sentAt }, ms }: (typeof waits)[number]): boolean =>
     sentAt <= Math.min(to, endAt) && sentAt + ms >= from
   const quiet = waits.filter((wait) => !faults.some(({ outage }) => isIn(outage, wait))).map(({ ms }) => ms)
-  const samples = new Map<Wait['during'], readonly number[]>([['quiet', quiet]])
+  const samples = new Map<Wait['during'], readonly number[]>([['no fault', quiet]])
   for (const { begin, outage } of faults) {
     const most = longest(waits.filter((wait) => isIn(outage, wait)).map(({ ms }) => ms))
     samples.set(begin.fault, [...(samples.get(begin.fault) ?? []), most])

@@ -4,16 +4,16 @@ import type { HistoryIndex, PublishAttempt } from './history-index.js'
 
 /** The kinds of violations and what each means, as the result table of `carillon verify` lists them. */
 export const meanings = {
-  lost: 'acknowledged, never delivered, and no gap reported',
-  'unsignalled gap': 'only others received it, and no gap reported',
-  doubled: 'delivered more than once',
+  lost: 'acknowledged but never delivered, with no gap reported',
+  'unreported gap': 'delivered only to others, with no gap reported',
+  duplicated: 'delivered more than once',
   'out of order': 'subscribers or the publisher disagree on the order',
   phantom: 'delivered although refused or never published',
   altered: 'content differs from the published message',
-  'another id': 'ids differ between subscribers',
-  'wrong outcome': 'a repeat was not recognised, or too few replicas',
-  'ready and deaf': 'a node served polls, but lacked an old message',
-  ghost: 'a room member was listed long after it had left',
+  'id mismatch': 'message IDs differ between subscribers',
+  'wrong outcome': 'a retry was not deduplicated, or too few replicas',
+  'stale read': 'a ready node was missing an old message',
+  'stale member': 'a room member was listed long after it had left',
   'false leave': 'a room member was present, but missing from a list',
   'node failed': 'a node crashed',
   stuck: 'the cluster or a subscriber did not recover',
@@ -55,11 +55,11 @@ const describeOutcome = ({ result }: PublishAttempt): string => {
 
 const attemptText = (attempt: PublishAttempt): string => {
   const { sent } = attempt
-  return `${formatSeconds(sent.at)}  ${sent.publisher} publishes ${sent.message} to ${sent.channel} at ${sent.node} by ${sent.by}: ${describeOutcome(attempt)}`
+  return `${formatSeconds(sent.at)}  ${sent.publisher} publishes ${sent.message} to ${sent.channel} at ${sent.node} via ${sent.by}: ${describeOutcome(attempt)}`
 }
 
 const deliveryText = ({ at, subscriber, message, node, transport, id, late }: Deliver): string =>
-  `${formatSeconds(at)}  ${subscriber} gets ${message} from ${node} by ${transport}${late ? ', late' : ''}, id ${id}`
+  `${formatSeconds(at)}  ${subscriber} receives ${message} from ${node} via ${transport}${late ? ', late' : ''}, id ${id}`
 
 /** Returns the events around a violation: publishes, deliveries and faults. */
 export const collectEvidence = (index: HistoryIndex, violation: Violation): readonly string[] => {

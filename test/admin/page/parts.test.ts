@@ -89,7 +89,7 @@ test('how a node is, and how the cluster is', (t) => {
   const observed = [false, false, true].map((isObserver) => ({ name: 'a', phase: 'ready', isObserver }) as const)
   t.equal(sentence(observed).text, 'All 2 nodes and 1 observer are ready.')
   t.equal(told('ready', 'down', 'joining'), 'n3 is joining; n2 is down.')
-  t.equal(told('partitioned', 'ready', 'partitioned', 'partitioned'), 'n1, n3 and n4 are separated from the others.')
+  t.equal(told('partitioned', 'ready', 'partitioned', 'partitioned'), 'n1, n3 and n4 are partitioned.')
   t.equal(told(...Array<NodePhase>(9).fill('draining')), '9 nodes are stopping.')
   t.equal(jetstreamState({ log: { kind: 'mesh' } }), '')
   t.equal(jetstreamState({ log: { kind: 'jetstream', state: 'connected', streams: [] } }), 'on JetStream')
@@ -125,7 +125,7 @@ test('all nodes have a place in the picture, and room for their names', (t) => {
       t.equal(spots.length, count)
       for (const { x, y } of spots) {
         t.ok(x >= radius && x <= width - radius, `${count} in ${width}: ${x}`)
-        t.ok(y >= radius && y <= height - radius - 34, `${count} in ${height}: ${y}`)
+        t.ok(y >= radius + 34 && y <= height - radius - 34, `${count} in ${height}: ${y}`)
       }
       t.equal(new Set(spots.map(({ x, y }) => `${x} ${y}`)).size, count, 'each its own')
     }
@@ -140,10 +140,10 @@ test('the example compares what both people received with what was sent', (t) =>
   const tally = (sent: string, ...received: readonly string[]): string =>
     describeTally({ sent: [...sent], received: received.map((ids) => [...ids]) }).text
   t.equal(tally('', 'x', 'x'), '')
-  t.equal(tally('a', 'xa', 'a'), '1 message sent. Ann and Ben have all of them, once and in the same order.')
-  t.match(tally('abc', 'bac', 'bac'), /all of them/)
+  t.equal(tally('a', 'xa', 'a'), '1 message sent. Ann and Ben received each one exactly once, in the same order.')
+  t.match(tally('abc', 'bac', 'bac'), /exactly once/)
   t.equal(tally('abc', 'abc', 'a'), '3 messages sent, 2 not yet received by both.')
-  t.equal(tally('ab', 'ab', 'ba'), 'Ann and Ben received different orders.')
+  t.equal(tally('ab', 'ab', 'ba'), 'Ann and Ben received the messages in a different order.')
   t.equal(tally('ab', 'aab', 'ab'), 'A message arrived twice.')
   t.end()
 })

@@ -84,7 +84,7 @@ test('the worst node sets the tone', (t) => {
     { name: 'b', phase: 'down' },
   ] as const
   t.strictSame(sentence(nodes), { text: 'a is joining; b is down.', tone: 'bad' })
-  t.equal(sentence([]).text, 'The node responds.')
+  t.equal(sentence([]).text, 'The node is reachable.')
   for (const ready of [true, false])
     t.equal(describePhase({ state: 'alive', ready, in_view: !ready }, 'ready'), 'joining')
   t.end()

@@ -20,7 +20,7 @@ const open = async (t: Test) => {
 test('the form for a token keeps the focus in place, and never leaves the token on the screen', async (t) => {
   const { page } = await open(t)
   const focused = () => page.evaluate('document.activeElement.id')
-  t.equal(await page.getAttribute('#token-button', 'aria-label'), 'Token: none is sent')
+  t.equal(await page.getAttribute('#token-button', 'aria-label'), 'Token: not set')
   await page.click('#token-button')
   t.equal(await page.getAttribute('#token-button', 'aria-expanded'), 'true')
   t.equal(await focused(), 'token')
@@ -28,21 +28,24 @@ test('the form for a token keeps the focus in place, and never leaves the token 
   t.equal(await page.isVisible('#token-form'), false)
   t.equal(await page.inputValue('#token'), '')
   t.equal(await focused(), 'token-button')
-  t.equal(await page.getAttribute('#token-button', 'aria-label'), 'Token: one is sent')
+  t.equal(await page.getAttribute('#token-button', 'aria-label'), 'Token: set')
 })
 
-test('the list of channels has figures, follows the search, and says why it is empty', async (t) => {
+test('the list of channels has figures, follows the filter, and says why it is empty', async (t) => {
   const { node, view, page } = await open(t)
-  await view.shows('#channel-news:not(.bad)', /^A channel appears with its first message\.$/)
+  await view.shows('#channel-news:not(.bad)', /^No active channels yet\.$/)
   for (const channel of ['a', 'a', 'b']) await publish(node, channel, { channel })
-  await view.shows('#channel-rows [data-title=Messages]', /^2$/)
-  await view.follow('a')
+  await view.shows('#channel-rows [data-title=Retained]', /^2$/)
+  await page.fill('#filter', 'a')
+  await page.press('#filter', 'Enter')
   await view.shows('#top-tables', /Top tenants on a/)
+  t.equal(await page.isVisible('#tail'), false, 'the filter opens no live messages')
+  await view.follow('a')
   await view.follow('b')
   await view.shows('#tail bdi', /^\{"channel":"b"\}$/)
   t.equal(await page.locator('#tail li').count(), 1, 'the former channel is gone')
-  await page.fill('#channel', 'nothing')
-  await view.shows('#channel-news', /^No such channel/)
+  await page.fill('#filter', 'nothing')
+  await view.shows('#channel-news', /^No matching channels/)
 })
 
 test('a channel keeps the focus and its button while the figures change', async (t) => {
@@ -52,10 +55,10 @@ test('a channel keeps the focus and its button while the figures change', async 
   await page.focus('#channel-rows button:has-text("b")')
   await publish(node, 'b', {})
   await publish(node, 'c', { text: 'x'.repeat(999) })
-  await view.shows('#channel-rows [data-title=Messages]', /^2$/)
+  await view.shows('#channel-rows [data-title=Retained]', /^2$/)
   await view.shows('#channel-rows tr:first-child button', /^c$/)
   await page.keyboard.press('Enter')
-  t.equal(await page.textContent('#tail-head'), 'b')
+  t.equal(await page.inputValue('#channel'), 'b')
 })
 
 test('the list of channels asks less often while answers are slow, but not after a single stall', async (t) => {
@@ -96,7 +99,7 @@ test('the page shows warnings, workers, broken links and the loss of all nodes',
     page.route('**/cluster', (route) => route.fulfill({ json: { ...status, ...changes } }))
 
   await report({ warnings: ['it is full'], workers: [{ ready: true }, { ready: false }] })
-  await view.shows('#sentence.warn', /^The node is ready\. A warning from this node: it is full\.$/)
+  await view.shows('#sentence.warn', /^The node is ready\. Warning: it is full\.$/)
   await view.shows('#node-rows [data-title=Workers]', /^1 of 2$/)
 
   const [own] = status.members
@@ -108,6 +111,8 @@ test('the page shows warnings, workers, broken links and the loss of all nodes',
   t.match(await page.textContent('#picture-title'), 'Broken links: 1.')
   t.strictSame(await page.locator('#picture .name').allTextContents(), ['node-1', 'node-2', 'node-3'])
   t.strictSame(await page.locator('#picture .note').allTextContents(), ['', '', 'down'])
+  const labelYs = await Promise.all((await page.locator('#picture .name').all()).map((each) => each.getAttribute('y')))
+  t.strictSame(labelYs.map(Number).map(Math.sign), [-1, 1, 1], 'labels face away from the links')
   const placed = ['[viewBox]', ' .disc[r]', ' .glyph[d]', ' .name[y]', ' .note[y]', ' .wire[x1]', ' .cut[transform]']
   for (const part of placed) t.not(await page.locator(`#picture${part}`).count(), 0, part)
 
@@ -116,6 +121,6 @@ test('the page shows warnings, workers, broken links and the loss of all nodes',
   await view.shows('#jetstream.bad', /^JetStream is disconnected$/)
 
   await page.route('**/cluster', (route) => route.abort())
-  await view.shows('.lost #sentence.bad', /^No node responds/)
+  await view.shows('.lost #sentence.bad', /^No node is reachable/)
   t.equal(await page.title(), 'Carillon')
 })

@@ -157,7 +157,7 @@ test('what clients call their channels and write into messages stays text', asyn
     const seen = name.replace('\u202e', '\\u202e')
     await view.page.locator('#channel-rows button', { hasText: seen }).click()
     await view.page.locator('#tail li', { hasText: '<script>alert(2)</script>' }).waitFor()
-    t.equal(await view.page.textContent('#tail-head'), seen)
+    t.equal(await view.page.inputValue('#channel'), seen)
   }
   await publish(node, 'large', { text: 'x'.repeat(2 ** 20 - 100) })
   await view.follow('large')
@@ -253,7 +253,7 @@ test('at --admin-listen it shows the state, and says where the bus is', async (t
   await publish(node, 'a', {})
   await view.shows('#channel-rows th', /^a$/)
   await view.follow('a')
-  await view.shows('#follow-news', new RegExp(`open the page at ${node.url} for this`))
+  await view.shows('#follow-news', new RegExp(`Open this page at ${node.url} instead`))
   t.strictSame(
     view.errors.filter((error) => !/blocked by CORS policy|^WebSocket connection .* 404$/.test(error)),
     [],

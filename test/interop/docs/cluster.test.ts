@@ -27,7 +27,7 @@ test('the commands of docs/cluster.md work as they are written', (t) => {
   t.match(received, '"order":17')
   t.match(added, /^d +\S+/m)
   t.match(left, /^d +left /m)
-  t.match(removed, 'd is removed')
+  t.match(removed, 'd was removed')
   t.match(restarted, '"order":17', 'the message has survived the restart of every node')
   t.match(examined, 'All 3 nodes are ready and connected.')
   t.notMatch(examined, /^(check|wrong) /m)

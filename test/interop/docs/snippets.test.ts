@@ -144,7 +144,7 @@ test('the configuration for Tryton is valid', async (t) => {
   const folder = t.testdir({ 'carillon.toml': block?.code ?? '' })
   t.match(await runCommand(['config', 'check', '--config', join(folder, 'carillon.toml')]), {
     code: 0,
-    stderr: /is fine/,
+    stderr: /is valid/,
   })
 })
 

@@ -47,7 +47,7 @@ test('a cluster on JetStream, from the command line', async (t) => {
 
   await t.test('verify has no links to cut there', async (t) => {
     const refused = await run(['verify', '--jetstream', server?.url ?? '', '--faults', 'all'])
-    t.match(refused, { code: 2, stderr: /use --faults kill,pause/ })
+    t.match(refused, { code: 2, stderr: /--jetstream cannot be used with/ })
   })
 
   await t.test('bench and verify find nothing wrong', async (t) => {

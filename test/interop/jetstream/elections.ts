@@ -46,6 +46,6 @@ export const verifyUnderElections = async (t: Test, seconds: number, flags: read
   const { code, stdout, stderr } = await cli.ended
   t.comment(`${kills} leaders were killed\n${stdout}`)
   t.equal(code, 0, stderr.trim().split('\n').at(-1) ?? '')
-  t.match(stdout, /[1-9]\d* subscribers had a pattern/)
+  t.match(stdout, /[1-9]\d* with a pattern/)
   t.match(stdout, /presence: [1-9][\d,]* lists/)
 }

@@ -45,7 +45,7 @@ test('a server that drops one message in a thousand is caught', async (t) => {
     '1',
   ])
   t.equal(code, 1)
-  t.match(stdout, /Read back 1,998 messages: 2 lost, 0 repeated.*no result/s)
+  t.match(stdout, /Checked 1,998 messages: 2 lost, 0 duplicated.*No result/s)
   t.match(stderr, /messages were lost/)
 })
 
@@ -100,12 +100,15 @@ test('a node with access control needs credentials, and shows its metrics only t
   const args = ['bench', 'mixed', '--server', url, '--rate', '50', ...brief]
   t.match(await run(args), { code: 1, stderr: /CARILLON_TOKEN/ })
   const both = await signToken({ publish: 'bench-*', subscribe: 'bench-*', tenants: 'bench' }, jwtSecret)
-  t.match(await run(args, '', { CARILLON_TOKEN: both }), { code: 0, stdout: /tokens=no.*did not show \/metrics/s })
+  t.match(await run(args, '', { CARILLON_TOKEN: both }), {
+    code: 0,
+    stdout: /without\s+tokens.*Could not read \/metrics/s,
+  })
   const env = {
     CARILLON_TOKEN: await signToken({ publish: 'bench-*', tenants: 'bench' }, jwtSecret),
     CARILLON_JWT_SECRET: jwtSecret,
   }
-  t.match(await run(args, '', env), { code: 0, stdout: /tokens=yes/ })
+  t.match(await run(args, '', env), { code: 0, stdout: /with\s+tokens/ })
   t.match(await run(args, '', { ...env, CARILLON_JWT_SECRET: 'x'.repeat(32) }), { code: 1, stderr: /signature/ })
 })
 

@@ -43,16 +43,20 @@ test('a search shows its steps, and ends with one sentence', async (t) => {
   const load = ['--nodes', '1', '--subscribers', '200', '--duration', '0.5', '--warmup', '0.5', '--max-p99', '1000']
   const { code, stdout, stderr } = await run(['bench', 'fan-out', ...load, '--transport', 'sse', '--html', page])
   t.equal(code, 0, stderr)
-  t.match(stderr, /^ +[\d,.]+ .* ok$/m)
-  t.match(stderr, / (backlog|p99 too high|evicted)$/m)
-  t.match(stdout.replace(/\s+/g, ' '), /1 node delivered [\d,.]+ messages a second at p50 .*; the limit was [^;]+\. $/)
+  t.match(stdout, /^ +[\d,.]+ .* ok$/m)
+  t.equal((stdout + stderr).match(/TARGET\/S/g)?.length, 1, 'no table is printed twice')
+  t.match(stdout, / (backlog|p99 too high|evicted)$/m)
+  t.match(
+    stdout.replace(/\s+/g, ' '),
+    /1 node delivered [\d,.]+ messages per second at p50 .*; the limit was [^;]+\. $/,
+  )
   t.notMatch(stdout + stderr, /.{81}/, 'it fits a terminal')
-  t.match(await readFile(page, 'utf8'), /<h2[^>]*>1 node delivered.*Latency over rate.*<path [^>]*d="M[\d. ]+/)
+  t.match(await readFile(page, 'utf8'), /<h2[^>]*>1 node delivered.*Latency by rate.*<path [^>]*d="M[\d. ]+/)
 })
 
 test('a search that finds no good rate fails', async (t) => {
   const ended = await run(['bench', '--nodes', '1', ...brief, '--max-p99', '0.01'])
-  t.match(ended, { code: 1, stdout: /No rate was good enough/, stderr: /Raise --max-p99/ })
+  t.match(ended, { code: 1, stdout: /^Every step failed/m, stderr: /Raise --max-p99/ })
 })
 
 test('a rate beyond all capacity is reported as a backlog, and its messages do not pile up', async (t) => {
@@ -60,8 +64,8 @@ test('a rate beyond all capacity is reported as a backlog, and its messages do n
   const { code, stdout, stderr } = await run(['bench', ...args])
   t.equal(code, 0, stderr)
   t.match(stdout, /^ ?10,000,000 .* backlog$/m)
-  t.match(stdout, 'No message was read back')
-  t.match(stdout, 'The load generator reached its own limit')
+  t.match(stdout, 'No messages were received')
+  t.match(stdout, 'The load generator reached its limit')
 })
 
 test('a node that is killed costs a pause, and no message', async (t) => {
@@ -82,12 +86,9 @@ test('a node that is killed costs a pause, and no message', async (t) => {
   t.match(stdout, /confirmed ([12] to )?3 replicas/)
   t.match(
     stdout.replace(/\s+/g, ' '),
-    /longest pause .* before the kill, and .* after it\. .* Read back 300 messages: none lost/,
+    /maximum latency .* before the kill, and .* after it\. .* Checked 300 messages: none lost/,
   )
-  t.match(
-    unwrap(stdout),
-    /disconnected [1-6] subscribers?\. Time until subscribed again: median [\d,.]+ ms, longest \d/,
-  )
+  t.match(unwrap(stdout), /disconnected [1-6] subscribers?\. Time to resubscribe: median [\d,.]+ ms, longest \d/)
 })
 
 test('clusters of several sizes, with an observer or workers, published through one node', async (t) => {
@@ -146,12 +147,12 @@ test('a node or a worker that dies is in the report, and fails the benchmark', a
   ]) {
     const cli = new Cli(['bench', ...layout, '--rate', '20,20,20,20,20', ...brief])
     t.teardown(() => cli.kill())
-    await cli.shows(/^ +20 /m, 'stderr')
+    await cli.shows(/^ +20 /m)
     const node = await findFirstChild(cli.pid)
     process.kill(layout.includes('--workers') ? await findFirstChild(node) : node, 'SIGKILL')
     const { code, stdout, stderr } = await cli.ended
     t.equal(code, 1, stderr)
-    t.match(unwrap(stdout), /The node at \S+ died or lost a worker during a run\. A node died/)
+    t.match(unwrap(stdout), /The node at \S+ crashed or lost a worker during a run\. No result: a node crashed/)
   }
 })
 
@@ -170,22 +171,22 @@ test('a generator without file descriptors names its own limit', async (t) => {
 test('bad settings end with status 2 and say what to do', async (t) => {
   const folder = t.testdir({ 'other.json': '{"results":[]}' })
   const cases: readonly (readonly [string, RegExp])[] = [
-    ['nothing', /no workload "nothing"; there are app/],
+    ['nothing', /unknown workload "nothing": choose from app/],
     ['--nodes 1,0', /--nodes/],
     ['--rate 100,0', /--rate/],
     ['--html /nowhere/report.html', /--html/],
-    [`--save ${folder}`, /--save needs a file/],
+    [`--save ${folder}`, /--save requires a file/],
     [`--save ${folder}/a.json --repeat 1`, /--repeat 2/],
     [`--baseline ${folder}/missing.json`, /--save/],
     [`--baseline ${folder}/other.json`, /not a report/],
     ['--kill --nodes 1', /--nodes 2/],
-    ['--kill --server a:1', /--kill is for nodes that this command starts/],
+    ['--kill --server a:1', /--kill cannot be used with --server/],
     ['--server a:1', /--allow-overload/],
     ['--server a:1 --rate 1 --tokens', /CARILLON_JWT_SECRET/],
     ['--server a:1 --rate 1 --overload 3', /--allow-overload/],
     ['--overload 1', /from 1.1 to 20/],
-    ['--overload 3 --kill', /one of them at a time/],
-    ['--overload-duration 5', /needs --overload/],
+    ['--overload 3 --kill', /--kill cannot be used with --overload/],
+    ['--overload-duration 5', /requires --overload/],
     ['--transport bus', /another workload/],
     ['connect --subscribers 0', /--subscribers 1/],
   ]
@@ -203,15 +204,16 @@ test('a refusal by a limit names its option, and leaves no process behind', asyn
   t.equal(code, 1)
   t.match(
     stderr.replace(/\s+/g, ' '),
-    /limit "streaming_connections": too many streams .* raise --max-streaming-connections.* CARILLON_MAX_STREAMING_CONNECTIONS/,
+    /limit "streaming_connections": too many streaming connections .* raise --max-streaming-connections.* CARILLON_MAX_STREAMING_CONNECTIONS/,
   )
-  t.notMatch(stderr, /^carillon.{73}/m)
+  t.match(stderr, /^carillon: .*CARILLON_MAX_STREAMING_CONNECTIONS\.$/m, 'one line, like every other error')
 })
 
 test('Ctrl-C ends the command and all its processes', async (t) => {
   const cli = new Cli(['bench', '--nodes', '2', '--rate', `10${',10'.repeat(100)}`, ...brief], {}, 'detached')
   t.teardown(() => cli.kill())
-  await cli.shows(/^ +10 /m, 'stderr')
+  await cli.shows(/^ +10 /m)
   cli.interrupt()
-  t.match(await cli.ended, { code: 130, stdout: /^$/, stderr: /interrupted/ })
+  t.match(await cli.ended, { code: 130, stderr: /interrupted/ })
+  t.notMatch(cli.stdout, 'Result of')
 })

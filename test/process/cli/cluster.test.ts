@@ -60,7 +60,7 @@ test('a cluster of three, from the command line', async (t) => {
     const killed = cluster.pid('node-2')
     process.kill(killed, 'SIGKILL')
     await publish(2, last)
-    await subscriber.shows(/continuing/, 'stderr')
+    await subscriber.shows(/reconnected/, 'stderr')
     await cluster.cli.shows(/node-2 .*SIGKILL/, 'stderr')
     await until('it is back', () => cluster.pid('node-2') !== killed)
     await cluster.cli.shows(new RegExp(`\\(2 of 3\\)\\n(.*\\n)*ready: ${three}\\n`))
@@ -98,7 +98,7 @@ test('a cluster of three, from the command line', async (t) => {
     cluster.cli.interrupt()
     const { code } = await cluster.ended()
     t.equal(code, 130)
-    t.notMatch(cluster.cli.stderr.split('carillon: stopping the nodes')[1], /ended|starting it again/)
+    t.notMatch(cluster.cli.stderr.split('carillon: stopping the nodes')[1], /exited|restarting it/)
   })
 })
 

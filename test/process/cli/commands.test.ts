@@ -8,6 +8,7 @@ import { parseOption } from '../../../src/config/validate.js'
 import { run } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
+import { wholeProgram } from '../../support/program.js'
 
 // Many processes, on a machine that may be busy.
 tap.setTimeout(120_000)
@@ -47,16 +48,41 @@ const inside = async (args: readonly string[]): Promise<{ code: number; out: str
   return { code, out, talk }
 }
 
-test('help begins with examples that can be copied', async (t) => {
+test('help begins with the description, and ends with examples that can be copied', async (t) => {
   for (const name of ['', ...commands]) {
     const { code, out, talk } = await inside(name === '' ? ['--help'] : [name, '--help'])
-    t.match(out, new RegExp(`^Examples:\n  \\$ (CARILLON_\\S+ )?carillon ${name}`), name)
+    t.match(
+      out,
+      new RegExp(`^Usage: .*\n\n[A-Z][^]*\nOptions:[^]*\n\nExamples:\n  \\$ (CARILLON_\\S+ )?carillon ${name}`),
+      name,
+    )
     t.strictSame({ code, talk }, { code: 0, talk: '' }, name)
   }
 })
 
+test('the main help lists the commands in groups, one line each', (t) => {
+  const groups = wholeProgram.helpInformation().trimEnd().split('\n\n').slice(3)
+  const titles = groups.map((group) => group.split(' ')[0])
+  t.strictSame(titles, ['Server', 'Messaging', 'Monitoring', 'Admin', 'Testing', 'Other'])
+  const lines = groups.flatMap((group) => group.split('\n').slice(1))
+  t.equal(lines.length, wholeProgram.commands.length + 1, 'and one for help')
+  for (const line of lines) t.match(line, /^ {2}[a-z, ]{18}[A-Z].{9,59}$/)
+  t.match(groups.at(-1), /^Other commands:\n {2}completion .*\n {2}version .*\n {2}help .*$/)
+  t.end()
+})
+
+test('help shows defaults, and a size of 0 without a unit', async (t) => {
+  const { out } = await inside(['start', '--help'])
+  t.match(out.replace(/\s+/g, ' '), /--max-memory <bytes> [^<]* heap limit\. \(default: 0\)/)
+})
+
+test('version is a command, too', async (t) => {
+  const [command, flag] = await Promise.all([run(['version']), run(['--version'])])
+  t.strictSame(command, flag)
+})
+
 test('short forms and times with units', async (t) => {
-  t.match(await inside(['-h']), { code: 0, out: /^Examples:/ })
+  t.match(await inside(['-h']), { code: 0, out: /^Usage: carillon / })
   t.match(await inside(['pub', '-h']), { code: 0, out: /carillon publish/ })
   t.match(await inside(['sub', '-h']), { code: 0, out: /carillon subscribe/ })
   for (const [time, seconds] of [
@@ -99,7 +125,7 @@ test('plain text becomes a message', async (t) => {
 test('the process prints the same text, without colours outside of a terminal', async (t) => {
   const args = [['publish', '--help'], ['--version'], ['publish'], ['start', '--tethered']]
   const [help, version, wrong, loose] = await Promise.all(args.map((each) => run(each)))
-  t.match(help, { code: 0, stdout: /^Examples:\n {2}\$ carillon publish/, stderr: '' })
+  t.match(help, { code: 0, stdout: /\nExamples:\n {2}\$ carillon publish/, stderr: '' })
   t.notMatch(help?.stdout, '\u001b')
   t.match(version, { code: 0, stdout: /^\d+\.\d+\.\d+(-rc\.\d+)?(\+[0-9a-f]{7,}(-dirty)?)?\n$/ })
   t.match(wrong, { code: 2, stdout: '', stderr: /channel/ })
@@ -108,10 +134,10 @@ test('the process prints the same text, without colours outside of a terminal', 
 
 test('wrong usage ends with status 2 and prints nothing on standard output', async (t) => {
   const table: readonly (readonly [args: readonly string[], words: RegExp])[] = [
-    [[], /^Examples:/],
+    [[], /^Usage: carillon /],
     [['ring'], /ring/],
     [['publish'], /channel/],
-    [['publish', 'a', '{"b":1}', 'c'], /arguments/],
+    [['publish', 'a', '{"b":1}', 'c'], /2 arguments/],
     [['publish', 'a', '[1]'], /JSON/],
     [['publish', 'a', '{text:', 'hi}'], /quotes/],
     [['publish', 'a', '{'], /JSON/],
@@ -144,6 +170,7 @@ test('wrong usage ends with status 2 and prints nothing on standard output', asy
     const { code, out, talk } = await inside(args)
     t.strictSame({ code, out }, { code: 2, out: '' }, args.join(' '))
     t.match(talk, words)
+    if (args.length > 0) t.match(talk, /^carillon: /)
   }
 })
 
@@ -158,7 +185,8 @@ test('status 3 where no server is reached, and the others are named', async (t) 
   for (const args of [...asking.map((each) => [...each, '--timeout', '1.5']), ['status']]) {
     const { code, out, talk } = await inside([...args, ...server])
     t.strictSame({ code, out }, { code: 3, out: '' }, args.join(' '))
-    t.match(talk, /npm start/)
+    t.match(talk, /`carillon cluster`/)
+    t.notMatch(talk, 'npm')
     for (const port of [2, 3]) t.match(talk, `http://127.0.0.1:${port}`)
   }
 })
@@ -261,8 +289,10 @@ test('status explains an answer for clients without admin rights', async (t) => 
   for (const flags of [[], ['--json']]) {
     const { code, out, talk } = await inside(['status', '--server', server.url, ...flags])
     t.strictSame({ code, out }, { code: 1, out: '' })
-    t.match(talk, /CARILLON_TOKEN/)
+    t.match(talk, /set CARILLON_TOKEN/)
   }
+  const withKey = await run(['status', '--server', server.url], '', { CARILLON_TOKEN: 'a-key-without-admin' })
+  t.match(withKey, { code: 1, stderr: /CARILLON_TOKEN lacks the admin permission/ })
 })
 
 test('publish sends lines of standard input in batches and prints the ids in order', async (t) => {
@@ -288,11 +318,11 @@ test('publish sends lines of standard input in batches and prints the ids in ord
   t.match(await run(args, ''), { code: 0, stdout: '' })
 })
 
-test('a table is as wide as it needs to be', (t) => {
+test('a table is as wide as it needs to be, and has its header in upper case', (t) => {
   const rows = [
     ['node-1', '5', ''],
     ['n', '12', 'x'],
   ]
-  t.strictSame(formatTable(['NAME', 'N', 'URL'], rows), ['NAME     N  URL', 'node-1   5', 'n       12  x'])
+  t.strictSame(formatTable(['Name', 'n', 'URL'], rows), ['NAME     N  URL', 'node-1   5', 'n       12  x'])
   t.end()
 })

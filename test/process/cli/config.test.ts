@@ -105,7 +105,7 @@ test('flags before variables before the file before defaults, and each value kno
   const text = effectiveConfig({ ...defaults, ...given }, sources)
   t.match(text, /^retention-count = 10 # --retention-count$/m)
   t.match(text, /^max-channels = 1000000$/m)
-  t.match(text, /^# secret: given, CARILLON_SECRET$/m)
+  t.match(text, /^# secret: set, CARILLON_SECRET$/m)
   t.notMatch(text, '0123456789abcdef0123456789abcdef')
   t.match(parse(text), { 'max-streaming-connections': 30 })
   t.end()

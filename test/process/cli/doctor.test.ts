@@ -37,7 +37,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   const node = await startNode(t, { name: 'a', secret })
   const healthy = await run(['doctor', '--server', node.url])
   t.match(healthy, { code: 0, stderr: '' })
-  t.match(healthy.stdout, /^ok .*\nok +Version \d\S+ runs on a\.\ncheck .*only one.*\nok .*Events/)
+  t.match(healthy.stdout, /^ok .*\nok +Version \d\S+ is running on a\.\nwarning .*only one.*\nok .*SSE/)
 
   const report: DoctorReport = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
   const [member] = report.members
@@ -66,13 +66,13 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
     /c is down/,
     /f .*clients/,
     /b .*from a/,
-    /d .*separated/,
+    /d .*partitioned/,
     /versions.*0\.2\.0/,
     /nowhere\.invalid/,
     /secrets.*abcdef/,
     /proxy/,
   ])
-    t.match(found, new RegExp(`^wrong: .*${text.source}`, 'm'))
+    t.match(found, new RegExp(`^error: .*${text.source}`, 'm'))
   t.match(found, /secrets.*replace/)
   for (const text of ['e is down', 'b before is down']) t.notMatch(found, text)
 })
@@ -97,7 +97,7 @@ test('the doctor needs an admin token to see more than the node that it asks', a
   await agreed([first, second, third].filter((node) => node !== undefined))
   const doctor = (env: NodeJS.ProcessEnv) => run(['doctor', '--server', `http://${options.adminListen}`], '', env)
   const anonymous = await doctor({})
-  t.match(anonymous, { code: 0, stdout: /^ok .*\nok +Version .* on node-3\.\ncheck .*CARILLON_TOKEN/ })
+  t.match(anonymous, { code: 0, stdout: /^ok .*\nok +Version .* on node-3\.\nwarning .*CARILLON_TOKEN/ })
   t.equal(anonymous.stdout.split('\n').length, 4, anonymous.stdout)
   const admin = await doctor({ CARILLON_TOKEN: key('admins') })
   t.match(admin, { code: 0, stdout: /^ok .*3.*\nok +Version .* node-1, node-2, node-3\.\n$/ })
@@ -119,13 +119,13 @@ test('a node that hides its state is not called well if the others lost it', asy
     }))
     return textOf(await examine(url))
   }
-  t.match(await examineAs({ state: 'down' }), /wrong: b .*cut off/)
-  t.match(await examineAs({ ready: false }), /wrong: b .*not ready/)
+  t.match(await examineAs({ state: 'down' }), /error: b .*disconnected/)
+  t.match(await examineAs({ ready: false }), /error: b .*not ready/)
 })
 
 test('without the rights of an admin, the doctor says what it needs', async (t) => {
   const url = await serve(t, {} as DoctorReport, () => ({ ready: true, members: [] }))
-  t.match(textOf(await examine(url)), /^check: .*CARILLON_TOKEN/m)
+  t.match(textOf(await examine(url)), /^warning: .*CARILLON_TOKEN/m)
 })
 
 test('a node that answers nobody is not said to run', async (t) => {
@@ -135,8 +135,8 @@ test('a node that answers nobody is not said to run', async (t) => {
   const silent = { ...member, self: false, id: 'b', name: 'b', url: 'http://127.0.0.1:2', state: 'suspect' }
   const url = await serve(t, report, (own) => ({ members: [{ ...member, url: own }, silent] }))
   const found = textOf(await examine(url))
-  t.match(found, /wrong: b is silent.*carillon remove b/)
-  t.notMatch(found, 'b runs')
+  t.match(found, /error: b is not responding.*carillon remove b/)
+  t.notMatch(found, 'b is running')
 })
 
 test('a token that came by HTTPS is not sent to a member without TLS', async (t) => {
@@ -151,7 +151,7 @@ test('a token that came by HTTPS is not sent to a member without TLS', async (t)
   const other = await startNode(t, { ...tls, url: member.url, name: 'other', join: [node.address] })
   await agreed([node, other])
   const env = { CARILLON_TOKEN: token, NODE_EXTRA_CA_CERTS: authority.file }
-  t.match((await run(['doctor', '--server', server], '', env)).stdout, /^check +Nodes without TLS were not asked/m)
+  t.match((await run(['doctor', '--server', server], '', env)).stdout, /^warning +Nodes without TLS were skipped/m)
   t.strictSame(member.asked, [])
 })
 
@@ -164,9 +164,9 @@ test('the doctor asks every URL, and reports separate clusters and settings that
   )
   const { code, stdout } = await run(['doctor', '--server', [a.url, alone.url, 'http://127.0.0.1:2'].join()])
   t.equal(code, 1)
-  t.match(stdout, /^wrong +These are 2 separate clusters, .*\(a, b\) \(c\)/m)
-  t.match(stdout, /^wrong +b: its settings differ from those of a in --retention-seconds/m, 'a named b')
-  t.match(stdout, /^wrong .*127\.0\.0\.1:2.*refused/m)
+  t.match(stdout, /^error +These are 2 separate clusters, .*\(a, b\) \(c\)/m)
+  t.match(stdout, /^error +b: its settings differ from those of a in --retention-seconds/m, 'a named b')
+  t.match(stdout, /^error .*127\.0\.0\.1:2.*refused/m)
   t.notMatch(stdout, /are ready/)
 })
 
@@ -197,6 +197,6 @@ test('the empty stream with which a proxy hides a refusal does not count as even
   await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
   t.teardown(() => proxy.close())
   const url = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`
-  t.match(textOf(await examine(url)), /^wrong: .* refuses subscribers: its nodes are not ready/m)
-  t.match(textOf(await examine(node.url)), /^ok: Events arrive without delay/m)
+  t.match(textOf(await examine(url)), /^error: .* refuses subscribers: its nodes are not ready/m)
+  t.match(textOf(await examine(node.url)), /^ok: SSE works/m)
 })

@@ -22,7 +22,7 @@ test('only the node on this machine, found by its own options, needs no valid ce
   t.equal((await run(['health', '--timeout', '60'], '', env)).code, 0)
   t.match(await run(['health', '--server', url, '--timeout', '60']), {
     code: 1,
-    stderr: /does not answer.*certificate/,
+    stderr: /is unreachable.*certificate/,
   })
 })
 

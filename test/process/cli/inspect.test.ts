@@ -54,7 +54,7 @@ test('a misspelt channel, seen from a member, an observer and a worker', slow, a
   t.notMatch(JSON.stringify(list), /eyJ/, 'no token')
   t.match(
     (await carillon(observer, 'clients', '--user', '42')).stdout,
-    /worker \d +42 +127\S+ +main +ws .* no .*Z +user:42\n/,
+    /worker \d +42 +127\S+ +main +ws .* none +\d+ \w+ \d{4}, \d\d:\d\d:\d\d +user:42\n/,
   )
   const { stdout } = await carillon(workers, 'top', '--channel', '*42*')
   t.match(stdout, /\nuser:42 +main +0 +0 +0 bytes +[6-9]\n/, 'a polling client may be between two polls')
@@ -113,7 +113,7 @@ test('history prints all pages, and says that the beginning is lost', slow, asyn
     lines.map(({ message }) => message.n),
     messages.slice(50).map(({ message }) => message.n),
   )
-  t.match((await carillon(node, 'history', 'a')).stdout, /^The beginning is lost/)
+  t.match((await carillon(node, 'history', 'a')).stdout, /^Gap: earlier messages were evicted/)
 })
 
 test('a node that hangs is named', slow, async (t) => {
@@ -123,6 +123,6 @@ test('a node that hangs is named', slow, async (t) => {
   hung.cli.process.kill('SIGSTOP')
   const { code, stderr } = await carillon(node, 'clients')
   t.equal(code, 1)
-  t.match(stderr, /No answer from hung/)
+  t.match(stderr, /No response from hung/)
   t.strictSame((await get<Top>(node, '/top')).missing, ['hung'])
 })

@@ -37,7 +37,7 @@ test('subscribe continues at a node that it has discovered', async (t) => {
   const { code, stdout, stderr } = await cli.ended
   t.equal(code, 0)
   t.strictSame(numbersIn(stdout), [0, 1])
-  t.match(stderr, `continuing at ${second?.url}`)
+  t.match(stderr, `reconnected to ${second?.url}`)
 })
 
 test('after Ctrl-C, the cursor continues behind the last line, also if the reader of the pipe is slow', async (t) => {

@@ -44,7 +44,8 @@ test('a node joins the trial cluster by the command that the cluster prints', as
 
 test('all help fits 80 columns', async (t) => {
   const { stdout } = await run(['--help'])
-  const commands = [...stdout.slice(stdout.indexOf('Commands:')).matchAll(/^ {2}(\w+)/gm)].map(([, name = '']) => name)
+  const commands = [...stdout.slice(stdout.indexOf('commands:')).matchAll(/^ {2}(\w+)/gm)].map(([, name = '']) => name)
+  t.ok(commands.includes('start') && commands.includes('bench'))
   const calls = [...commands.map((name) => `${name} --help`), 'start --help-all', 'cluster --help-all']
   for (const call of [...calls, 'config check --help', 'config show --help', 'config default --help']) {
     const lines = (await run(call.split(' '))).stdout.split('\n')

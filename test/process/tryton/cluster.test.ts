@@ -41,6 +41,6 @@ test('the commands come in with a token', async (t) => {
   const token = 'a-token-of-the-tests'
   const node = await startNode(t, { auth: 'trytond=http://127.0.0.1:1', apiKey: token })
   const publish = ['publish', 'a', '{"n":1}', '--server', node.url, '--timeout', '5']
-  t.match(await run(publish), { code: 1, stderr: /a token is needed/ })
+  t.match(await run(publish), { code: 1, stderr: /authentication is required/ })
   t.match(await run(publish, '', { CARILLON_TOKEN: token }), { code: 0 })
 })

@@ -23,7 +23,7 @@ const siteOf = async (t: Test, version: Version, scheme: 'http' | 'https' = 'htt
 /** All findings in one text. */
 const missingAt = async (tryton: string, database = 'main'): Promise<string> =>
   (await examine({ ...flags, tryton, database }))
-    .filter(({ state }) => state === 'missing')
+    .filter(({ state }) => state === 'error')
     .map(({ text }) => text)
     .join('\n')
 
@@ -31,13 +31,13 @@ test('nothing is missing on a site as the documents have it, and no login is tri
   for (const version of allVersions) {
     const { trytond, url } = await siteOf(t, version)
     const found = await examine({ ...flags, tryton: url })
-    t.match(found[0], { state: 'ok', text: `trytond ${version.toFixed(1)}.5 answers.` })
+    t.match(found[0], { state: 'ok', text: `trytond ${version.toFixed(1)}.5 is reachable.` })
     t.strictSame(
-      found.filter(({ state }) => state === 'missing'),
+      found.filter(({ state }) => state === 'error'),
       [],
     )
     t.equal(
-      found.some(({ state, text }) => state === 'check' && text.includes('allow_subscribe = True')),
+      found.some(({ state, text }) => state === 'warning' && text.includes('allow_subscribe = True')),
       version >= 7.8,
       'only new versions need allow_subscribe',
     )
@@ -57,7 +57,7 @@ test('num_proxies: needed since 7.8', async (t) => {
 
 test('X-Forwarded-Proto has another scheme, or too few entries', async (t) => {
   const { trytond, url } = await siteOf(t, 8, 'https')
-  t.match(await missingAt(url), /^trytond takes its address for https:.* X-Forwarded-Proto must be "http"\.$/)
+  t.match(await missingAt(url), /^trytond sees its URL as https:.* Set X-Forwarded-Proto to "http"\.$/)
   trytond.numProxies = 2
   t.equal(await missingAt(url), '', 'trytond falls back to http')
 })
@@ -66,18 +66,18 @@ test('the proxy sends the bus to trytond, or to nodes that do not run', async (t
   const { trytond, url, node } = await siteOf(t, 8)
   t.match(
     await missingAt(trytond.url),
-    /^No node answers at \/main\/bus, .*The proxy must send this path to the nodes\.$/,
+    /^\/main\/bus does not reach Carillon\. Configure the proxy to route this path to the nodes\.$/,
   )
   const away = await FakeServer.listen(() => ({ status: 502, body: '<html>' }))
   t.teardown(() => away.close())
-  t.match(await missingAt(await startProxy(t, { trytond: trytond.url, node: away.url })), /reaches no node/)
-  t.match(await missingAt(node), /^No trytond answers/)
+  t.match(await missingAt(await startProxy(t, { trytond: trytond.url, node: away.url })), /cannot reach a node/)
+  t.match(await missingAt(node), /^\S+ does not reach trytond/)
   trytond.databases = new Set(['main'])
-  t.match(await missingAt(url, 'other'), /^trytond can't use the database other\./)
+  t.match(await missingAt(url, 'other'), /^trytond cannot open the database other\./)
   trytond.isSlow = ({ path }) => path.startsWith('/avatar/')
   trytond.listsDatabases = false
   const found = await examine({ tryton: url, database: 'other', timeout: 0.5 })
-  t.match(found[1]?.text, /^trytond can't use the database other\./, 'version 8 may wait for a connection to it')
+  t.match(found[1]?.text, /^trytond cannot open the database other\./, 'version 8 may wait for a connection to it')
 })
 
 test('reports nodes that let everyone read', async (t) => {
@@ -85,25 +85,25 @@ test('reports nodes that let everyone read', async (t) => {
   const open = await startNode(t)
   t.match(
     await missingAt(await startProxy(t, { trytond: trytond.url, node: open.url })),
-    /^The nodes let everybody read/,
+    /^The nodes allow anonymous access/,
   )
 })
 
 test('the address redirects to another one', async (t) => {
   const old = await FakeServer.listen(() => ({ status: 301, headers: { Location: 'https://tryton.test/' }, body: '' }))
   t.teardown(() => old.close())
-  t.match(await missingAt(old.url), /redirects to https:\/\/tryton\.test\/\. Clients/)
+  t.match(await missingAt(old.url), /redirects to https:\/\/tryton\.test\/\. Use that URL/)
 })
 
 test('the command: a line for each finding, and a status', async (t) => {
   const { trytond, url } = await siteOf(t, 8)
   const args = ['doctor', '--tenant', 'main', '--tryton']
-  t.match(await run([...args, url]), { code: 0, stdout: /^ok {7}trytond 8\.0\.5 answers\.\n(.*\n)+$/, stderr: '' })
+  t.match(await run([...args, url]), { code: 0, stdout: /^ok {7}trytond 8\.0\.5 is reachable\.\n(.*\n)+$/, stderr: '' })
   trytond.numProxies = 0
   t.match(await run([...args, url]), {
     code: 1,
-    stdout: /^missing {2}Set num_proxies = 1/m,
+    stdout: /^error {4}Set num_proxies = 1/m,
     stderr: /^carillon: .*\n$/,
   })
-  t.match(await run([...args, 'http://127.0.0.1:2']), { code: 3, stdout: '', stderr: /does not answer/ })
+  t.match(await run([...args, 'http://127.0.0.1:2']), { code: 3, stdout: '', stderr: /is unreachable/ })
 })

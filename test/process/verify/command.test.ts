@@ -42,9 +42,9 @@ const start = (args: readonly string[], interruptAt?: RegExp): Promise<Ended> =>
 test('nodes without a rule: status 1, with evidence', async (t) => {
   const { code, stdout, stderr } = await start([plantedVerify, 'ackAll', '{"faults":["kill"],"duration":3}'])
   t.equal(code, 1, stderr)
-  t.match(stdout, /^another id +[1-9]/m)
-  t.match(stdout, /^- p\d-\d+ has the ids .*\n( {4}.*\n)* {4}.* publishes p\d-\d+ to verify-.* at node-\d by /m)
-  t.match(stderr, /another id/)
+  t.match(stdout, /^id mismatch +[1-9]/m)
+  t.match(stdout, /^- p\d-\d+ has the ids .*\n( {4}.*\n)* {4}.* publishes p\d-\d+ to verify-.* at node-\d via /m)
+  t.match(stderr, /id mismatch/)
 })
 
 test('the guarantees hold with observers while processes are killed', async (t) => {
@@ -113,5 +113,5 @@ test('impossible options are explained', async (t) => {
   t.match(both, { code: 2 })
   t.match(single, { code: 2, stderr: /2 nodes/ })
   t.match(nowhere, { code: 1, stderr: /ENOENT/ })
-  t.match(help, { code: 0, stdout: /^Examples:/ })
+  t.match(help, { code: 0, stdout: /^Usage: carillon verify/ })
 })

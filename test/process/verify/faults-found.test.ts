@@ -60,8 +60,8 @@ test('evictions with a reported gap are no fault', async (t) => {
 
 const planted: readonly (readonly [Planted, ViolationKind])[] = [
   ['swallowing', 'lost'],
-  ['skipping', 'unsignalled gap'],
-  ['doubling', 'doubled'],
+  ['skipping', 'unreported gap'],
+  ['doubling', 'duplicated'],
   ['swapping', 'out of order'],
   ['denying', 'phantom'],
   ['altering', 'altered'],
