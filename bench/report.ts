@@ -109,7 +109,7 @@ export const tabulateNodes = (result: BenchResult): Table => {
     version.replace(/-dirty$/, ''),
     ...[subscribers, published, delivered, cores * 100, memoryMiB].map((value) => formatFigure(Math.round(value))),
   ])
-  const titles = ['node', 'version', 'subscribers', 'in/s', 'out/s', 'CPU %', 'RAM MiB']
+  const titles = ['node', 'version', 'clients', 'in/s', 'out/s', 'CPU %', 'RAM MiB']
   return nodes.some(({ memoryMiB }) => memoryMiB > 0) ? [titles, ...rows] : []
 }
 

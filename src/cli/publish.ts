@@ -210,7 +210,7 @@ export const command = (): Command =>
   ])
     .description('Publish a message. Without one, publishes each JSON line of standard input. Prints the IDs.')
     .alias('pub')
-    .argument('<channel>')
+    .argument('<channel>', 'channel to publish to')
     .argument('[message...]', 'a JSON object; other text becomes {"text": …}')
     .option('--also <channel>', 'also publish to this channel; delivered once per subscriber (repeatable)', collect)
     .option('--ttl <seconds>', 'expire the message after this time', secondsFrom(0.001, 31_536_000))

@@ -49,7 +49,7 @@ export const figuresOf = (row: TopRow): readonly string[] => [
 
 export const topTable = (top: TopRows, kind: keyof TopRows): PageTable => {
   const titles = { channels: ['Channel'], users: ['User'], tenants: [] }[kind]
-  const rows = top[kind].map((row) => [...titles.map(() => row.name || '-'), row.tenant, ...figuresOf(row)])
+  const rows = top[kind].map((row) => [...titles.map(() => row.name || '(anonymous)'), row.tenant, ...figuresOf(row)])
   return createTable([...titles, 'Tenant', ...figureTitles], rows)
 }
 

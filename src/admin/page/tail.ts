@@ -67,7 +67,7 @@ export class Tail {
    */
   follow({ tenant, name, isPattern }: Followed): void {
     this.stop()
-    this.#name.value = name
+    this.#name.value = visible(name)
     this.#tenant.value = tenant
     this.#list.hidden = this.#stop.hidden = false
     this.#list.scrollIntoView({ block: 'nearest' })

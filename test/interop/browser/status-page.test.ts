@@ -87,7 +87,7 @@ test('pages of members and of observers show observers as ready', async (t) => {
 test('with tokens it says why something is refused, and takes a token', async (t) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret: signing, name: 'node-1' })
   const view = await View.open(browser, node.url)
-  await view.shows('#sentence', /needs a token/)
+  await view.shows('#sentence', /Enter a token/)
   t.ok(await view.page.isVisible('#token-form'))
   const use = async (token: string): Promise<void> => {
     if (!(await view.page.isVisible('#token-form'))) await view.page.click('#token-button')
@@ -118,7 +118,7 @@ test('with tokens it says why something is refused, and takes a token', async (t
   await view.close()
 
   const away = await View.open(browser, node.url, { extraHTTPHeaders: { 'X-Forwarded-For': '10.0.0.1' } })
-  await away.shows('#sentence', /needs a token/)
+  await away.shows('#sentence', /Enter a token/)
   await away.shows('#token-news', /^401 unauthorized: a token is needed/)
   await away.page.fill('#token', await mint({ subscribe: ['a'] }))
   await away.page.click('#token-form button.main')
@@ -198,7 +198,7 @@ test('on a phone, in the dark, by the keyboard, and to a reader of screens', asy
     const view = await View.open(browser, node.url, { colorScheme, viewport: { width, height: 740 } })
     await view.shows('#sentence', /The node is ready\./)
     const keys = view.page.keyboard
-    for (let i = 0; i < 3; i++) await keys.press('Tab')
+    for (let i = 0; i < 4; i++) await keys.press('Tab')
     t.equal(await view.page.evaluate('document.activeElement.id'), 'channel')
     await keys.type(`keys-${colorScheme}`)
     await keys.press('Enter')
