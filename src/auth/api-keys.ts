@@ -47,9 +47,7 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
       value === undefined ? name === 'admin' || name === 'patterns' : value !== '' && (isList || name === 'name')
     if (name === 'databases') refuse('has the setting databases, which was renamed to tenants')
     if (!isKnown)
-      refuse(
-        'may name tenants=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key, and nothing else',
-      )
+      refuse('may have only tenants=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key')
     if (hiddenSetting.test(setting)) refuse(`has another setting inside ${name}: separate settings by spaces`)
     if (claims[name] !== undefined) refuse(`names ${name} twice`)
     claims[name] = isList ? value?.split(',') : (value ?? true)
@@ -72,13 +70,16 @@ export const readApiKey = (line: string): ApiKey => {
 }
 
 /**
- * Admits trusted backends by their API key. It passes all other requests to the next authenticator, and then refuses
- * the users that an operator has locked out.
+ * Authenticates trusted backends by their API key. It passes all other requests to the next authenticator, and then
+ * refuses revoked and banned users.
  */
 export class ApiKeyAuthenticator implements Authenticator {
   #keys: readonly ApiKey[]
   #revocations: Revocations | undefined
-  /** For each identity that was admitted after a revocation of its user, the time of that revocation. */
+  /**
+   * For each client that authenticated successfully after its user was revoked, the time of that revocation. Only a
+   * later revocation disconnects such a client.
+   */
   readonly #outlivedMs = new WeakMap<Identity, number>()
   #changed = (): void => {}
 
@@ -98,7 +99,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     return key ? key.admit(caller) : this.#admitUser(caller)
   }
 
-  /** Begins to refuse the users in this list, which the core keeps up to date. */
+  /** Starts enforcing this list of revoked and banned users, which the core keeps up to date. */
   enforce(revocations: Revocations): void {
     this.#revocations = revocations
   }
@@ -121,9 +122,9 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   /**
-   * Returns the identity, or throws BusError if its user is locked out. A login session has no time of issue, so
-   * `sessionMs` stands in for that time. A session counts as newly issued when it has just been checked, and as old for
-   * later revocations. A revocation therefore disconnects its user, but only a ban keeps the user out.
+   * Returns the identity, or throws BusError if its user is revoked or banned. Unlike a token, a login session has no
+   * issue time, so `sessionMs` is used instead: a session counts as issued when it was last checked. A revocation
+   * therefore disconnects the user, who can reconnect immediately. Only a ban keeps the user out.
    */
   #refuseRevoked(
     identity: Identity,
@@ -131,7 +132,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     sessionMs = Number.POSITIVE_INFINITY,
   ): Identity {
     if (!this.#isSuspect(identity)) return identity
-    // The right `admin` reaches beyond one tenant, so a revocation in any tenant of the token withdraws it.
+    // The `admin` permission applies across tenants, so a revocation in any of the token's tenants withdraws it.
     const isAdminIn = (name: string): boolean =>
       permission === 'admin' && identity instanceof Permissions && identity.isAdmin && identity.tenants.allow(name)
     const issuedMs =
@@ -156,7 +157,7 @@ export class ApiKeyAuthenticator implements Authenticator {
       this.#refuseRevoked(identity, { tenant, permission: 'connect' }, this.#outlivedMs.get(identity) ?? 0)
       return this.next.confirm?.(identity, tenant)
     }
-    if (!this.#keys.includes(identity)) throw invalidToken('the API key or its rights have changed')
+    if (!this.#keys.includes(identity)) throw invalidToken('the API key or its permissions have changed')
   }
 
   watch(changed: () => void): void {

@@ -53,8 +53,8 @@ export const parseHeader = (token: string): TokenHeader => {
 }
 
 export const wrongAlgorithm = 'the token is signed with an algorithm that is not accepted here'
-const wrongSignature = 'the signature of the token is wrong'
-const wrongClaim = (name: string): string => `the claim ${name} is missing or wrong`
+const wrongSignature = 'the signature of the token is invalid'
+const wrongClaim = (name: string): string => `the claim ${name} is missing or invalid`
 
 /** The message that a client gets for each error code of fast-jwt. */
 const messages: { readonly [code: string]: string } = {
@@ -113,7 +113,8 @@ export class Verifier {
         return { claims: verify(token), key }
       } catch (error) {
         why = messageFor(error as Error)
-        // fast-jwt looks at the claims only after the signature, so the user can be believed.
+        // fast-jwt validates the claims only after the signature, so after a claim error the token's `sub` is authentic
+        // and can be logged.
         if (why === hasExpired || why.startsWith('the claim'))
           throw Object.assign(invalidToken(why), { user: userOf(token) })
         if (why !== wrongSignature) break

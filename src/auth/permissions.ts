@@ -110,13 +110,13 @@ export class Permissions implements Identity {
   }
 
   /**
-   * Returns these permissions if the token is valid for the tenant and has the requested right for at least one
+   * Returns these permissions if the token is valid for the tenant and has the requested permission on at least one
    * channel. Throws BusError `forbidden` otherwise.
    */
   admit({ permission, tenant }: AuthRequest): this {
     if (!this.#has(permission)) {
       const action = permission === 'publish' ? 'publish' : 'subscribe'
-      throw refusing(this, insufficient(`the token has no right to ${action}`))
+      throw refusing(this, insufficient(`the token has no permission to ${action}`))
     }
     if (permission !== 'admin' && !this.tenants.allow(tenant))
       throw refusing(
@@ -127,8 +127,8 @@ export class Permissions implements Identity {
   }
 
   /**
-   * True if the token has this right for at least one channel. `ticket` and `admin` always pass: every token may ask
-   * for a ticket or the list of nodes, and the other admin routes check `isAdmin` themselves.
+   * True if the token has this permission on at least one channel. `ticket` and `admin` always pass: every token may
+   * request a ticket or the list of nodes, and the other admin routes check `isAdmin` themselves.
    */
   #has(permission: Permission): boolean {
     if (permission === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
@@ -143,13 +143,13 @@ export class Permissions implements Identity {
   reads(channels: readonly string[]): readonly string[] {
     for (const channel of channels) {
       const name = plainName(channel)
-      if (!this.subscribe.allow(name)) throw insufficient(`the token has no right to subscribe to ${quoted(name)}`)
+      if (!this.subscribe.allow(name)) throw insufficient(`the token has no permission to subscribe to ${quoted(name)}`)
     }
     return channels
   }
 
   checkPublish(channel: string): void {
-    if (!this.publish.allow(channel)) throw insufficient(`the token has no right to publish to ${quoted(channel)}`)
+    if (!this.publish.allow(channel)) throw insufficient(`the token has no permission to publish to ${quoted(channel)}`)
   }
 }
 
@@ -170,7 +170,7 @@ export interface TokenOptions {
   /** When the token expires, in milliseconds on the monotonic clock, including the tolerance for clock differences. */
   readonly untilMs: number
   readonly source: TokenSource
-  /** The fingerprint of the secret that signed the ticket, if the client came with one. */
+  /** The fingerprint of the secret that signed the ticket, if the client authenticated with a ticket. */
   readonly ticketKey?: string
 }
 

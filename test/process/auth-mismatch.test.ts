@@ -117,7 +117,10 @@ test('a full node steps aside only while the others have capacity for its subscr
   for (let i = 0; i < 9; i++) await small.events('channel=a').events.first(1)
   await until('it is full', () => ownInfo(small.node)?.weight === 0)
   const { stdout } = await run(['doctor', '--server', small.url])
-  t.match(stdout, /^error .*: it is full at its limit of streaming_connections, .* raise --max-streaming-connections\.$/m)
+  t.match(
+    stdout,
+    /^error .*: it has reached its limit of streaming_connections, .* raise --max-streaming-connections\.$/m,
+  )
   t.match(stdout, /^error +http\S+ has reached its streaming_connections limit/m)
   t.notMatch(stdout, /not ready|lack capacity for about/)
   t.equal(await statusAt(small.node), 200, 'alone')

@@ -19,9 +19,9 @@ const isSafeHost = (host: string): boolean => {
 const hostOf = (url: string): string => (URL.canParse(url) ? parseHostName(new URL(url).host) : '')
 
 /**
- * Decides under which host names a node answers requests without a token. In DNS rebinding, a foreign site points its
- * own name at the node, so that browsers treat the node as part of that site. The `Host` header of such requests still
- * names the foreign site.
+ * Decides for which host names a node serves requests without a token. In a DNS rebinding attack, a foreign site points
+ * its own name at the node, so that browsers treat the node as part of that site. The `Host` header of such requests
+ * still names the foreign site.
  */
 export class AllowedHosts {
   constructor(
@@ -67,5 +67,5 @@ export class AllowedHosts {
 export const wrongHost = (host = ''): BusError => {
   const name = parseHostName(host).replace(/[^\w.-]/g, '?')
   const advice = `start it with --allow-host ${name} if this name is yours`
-  return new BusError('wrong_host', `this node does not answer for the host ${name}: ${advice}`)
+  return new BusError('wrong_host', `this node does not serve the host ${name}: ${advice}`)
 }

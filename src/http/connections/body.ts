@@ -22,10 +22,10 @@ export class Inbound {
   }
 
   /**
-   * Returns a function that the caller uses to report how many bytes it currently buffers for this sender. That
-   * function throws BusError if the bytes exceed the sender's quota. Quotas are per tenant, but per address for a
-   * client without a token user, because such a client could name any tenant. `stop` is called if the sender has
-   * to give way to another, and must release the bytes.
+   * Returns a function with which the caller reports how many bytes it currently buffers for this sender. That function
+   * throws BusError if the bytes exceed the sender's quota. Quotas are per tenant, but per address for a client without
+   * a user id, because such a client could name any tenant. `stop` is called if the sender is evicted to free memory
+   * for another client, and must release the bytes.
    */
   openAccount({ tenant, identity, principal }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
     const group = identity.user === undefined ? `\0${principal}` : tenant
@@ -33,7 +33,9 @@ export class Inbound {
     let held = 0
     return (bytes) => {
       if (bytes > held && !this.#admits(group, bytes - held, principal))
-        throw new BusError('overloaded', `too many bodies are being received; ${shareHint}`, { limit: 'inbound_bytes' })
+        throw new BusError('overloaded', `too many request bodies are being received; ${shareHint}`, {
+          limit: 'inbound_bytes',
+        })
       quota.add(group, bytes - held, principal)
       held = bytes
       if (bytes > 0) quota.holdings.hold(principal, stop)

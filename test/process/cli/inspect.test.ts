@@ -1,4 +1,5 @@
-// An operator looks for five planted causes of "user 42 got nothing", as docs/inspect.md describes, and at the top list.
+// An operator looks for five planted causes of "user 42 got nothing", as docs/operations/troubleshooting.md describes,
+// and at the top list.
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import tap, { test } from 'tap'
@@ -70,8 +71,8 @@ test('an expired token, and a missing right', slow, async (t) => {
   const { stdout } = await carillon(member, 'clients', '--user', '43')
   t.match(stdout, /^0 clients connected/)
   t.match(stdout, / 43 .* refusal +1 +unauthorized: the token has expired\n/)
-  t.match(stdout, / 43 .* refusal +1 +forbidden: the token has no right to subscribe to "user:43"\n/)
-  t.match(stdout, /\(unknown\).*the signature of the token is wrong/, 'a forged token names nobody')
+  t.match(stdout, / 43 .* refusal +1 +forbidden: the token has no permission to subscribe to "user:43"\n/)
+  t.match(stdout, /\(unknown\).*the signature of the token is invalid/, 'a forged token names nobody')
 })
 
 test('a slow reader, and a full node', slow, async (t) => {
