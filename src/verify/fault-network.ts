@@ -59,7 +59,7 @@ export interface FaultyNetwork {
   cut(cut: Cut): void
   /** True if this network can also cut observers' links, in addition to one cut between members. */
   readonly cutsObservers?: boolean
-  mend(cut: Cut): Promise<void>
+  heal(cut: Cut): Promise<void>
   /** Called before the process of this node is killed. */
   down(node: string): void
   /** Called when the process of this node runs again. */
@@ -119,7 +119,7 @@ export class ProxyNetwork implements FaultyNetwork {
     }
   }
 
-  async mend(): Promise<void> {
+  async heal(): Promise<void> {
     this.#held.clear()
     this.#delays.clear()
     await this.#closed?.open()

@@ -129,7 +129,7 @@ export class FaultInjector {
     if (cut) {
       network?.cut(cut)
       await sleep(lastsMs)
-      await network?.mend(cut)
+      await network?.heal(cut)
     } else if (kind === 'pause') {
       node.pause()
       await sleep(lastsMs)

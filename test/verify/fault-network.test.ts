@@ -18,7 +18,7 @@ test('a connection that cannot finish closing causes no warning, however many fa
   const closed = once(near.end(`GET / HTTP/1.1\r\n\r\n${'x'.repeat(2 ** 24)}`), 'close')
   const [far] = (await once(server, 'connection')) as [Socket]
   await closed
-  for (let i = 0; i < 20; i++) await network.mend().then(() => nextTurn())
+  for (let i = 0; i < 20; i++) await network.heal().then(() => nextTurn())
   process.off('warning', onWarning)
   far.destroy()
   network.close()

@@ -59,7 +59,7 @@ export class HostNetwork implements FaultyNetwork {
     }
   }
 
-  mend(cut: Cut): Promise<void> {
+  heal(cut: Cut): Promise<void> {
     this.#cuts.delete(cut)
     for (const name of this.#names) this.#filter(name, 'flush chain ip faults input')
     for (const other of this.#cuts) this.cut(other)
