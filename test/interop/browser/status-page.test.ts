@@ -87,7 +87,7 @@ test('pages of members and of observers show observers as ready', async (t) => {
 test('with tokens it says why something is refused, and takes a token', async (t) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret: signing, name: 'node-1' })
   const view = await View.open(browser, node.url)
-  await view.shows('#sentence', /needs a token/)
+  await view.shows('#sentence', /Enter a token/)
   t.ok(await view.page.isVisible('#token-form'))
   const use = async (token: string): Promise<void> => {
     if (!(await view.page.isVisible('#token-form'))) await view.page.click('#token-button')
@@ -118,7 +118,7 @@ test('with tokens it says why something is refused, and takes a token', async (t
   await view.close()
 
   const away = await View.open(browser, node.url, { extraHTTPHeaders: { 'X-Forwarded-For': '10.0.0.1' } })
-  await away.shows('#sentence', /needs a token/)
+  await away.shows('#sentence', /Enter a token/)
   await away.shows('#token-news', /^401 unauthorized: a token is needed/)
   await away.page.fill('#token', await mint({ subscribe: ['a'] }))
   await away.page.click('#token-form button.main')
@@ -157,7 +157,7 @@ test('what clients call their channels and write into messages stays text', asyn
     const seen = name.replace('\u202e', '\\u202e')
     await view.page.locator('#channel-rows button', { hasText: seen }).click()
     await view.page.locator('#tail li', { hasText: '<script>alert(2)</script>' }).waitFor()
-    t.equal(await view.page.textContent('#tail-head'), seen)
+    t.equal(await view.page.inputValue('#channel'), seen)
   }
   await publish(node, 'large', { text: 'x'.repeat(2 ** 20 - 100) })
   await view.follow('large')
@@ -198,7 +198,7 @@ test('on a phone, in the dark, by the keyboard, and to a reader of screens', asy
     const view = await View.open(browser, node.url, { colorScheme, viewport: { width, height: 740 } })
     await view.shows('#sentence', /The node is ready\./)
     const keys = view.page.keyboard
-    for (let i = 0; i < 3; i++) await keys.press('Tab')
+    for (let i = 0; i < 4; i++) await keys.press('Tab')
     t.equal(await view.page.evaluate('document.activeElement.id'), 'channel')
     await keys.type(`keys-${colorScheme}`)
     await keys.press('Enter')
@@ -253,7 +253,7 @@ test('at --admin-listen it shows the state, and says where the bus is', async (t
   await publish(node, 'a', {})
   await view.shows('#channel-rows th', /^a$/)
   await view.follow('a')
-  await view.shows('#follow-news', new RegExp(`open the page at ${node.url} for this`))
+  await view.shows('#follow-news', new RegExp(`Open this page at ${node.url} instead`))
   t.strictSame(
     view.errors.filter((error) => !/blocked by CORS policy|^WebSocket connection .* 404$/.test(error)),
     [],
