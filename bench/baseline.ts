@@ -9,42 +9,46 @@ import { type BenchReport, type BenchResult, collect, type Figure, reportFormat,
 
 /** Compares one measurement, such as p99 at one rate, between the baseline and the new result. */
 export interface Comparison {
-  /** The planned rate of the row. Undefined for the result of a search. */
+  /**
+   * The planned rate at which this measurement was taken, in operations per second. Undefined if the rate was searched.
+   */
   readonly rate: number | undefined
   readonly figure: Figure
   /** Geometric means of the repeated runs. Unlike a median, they do not hide one very bad run. */
   readonly before: number
   readonly now: number
-  /** By how much `now` is larger, as a share of `before`. */
+  /** The relative change from `before` to `now`. For example, 0.1 means that `now` is 10 % larger. */
   readonly change: number
-  /** Chance may make `now` larger or smaller than `before` by up to this factor. */
+  /** The factor by which `now` may differ from `before` through random variation alone. */
   readonly noise: number
   readonly verdict: 'faster' | 'slower' | 'within the noise' | 'too noisy to compare'
 }
 
-/** The fewest runs from which the noise can be estimated. */
+/** The minimum number of runs that is needed to estimate the noise. */
 export const runsMin = 2
 
-/** The limits of a comparison, each as a ratio between a figure of one result and that of the other. */
+/** The thresholds for comparing two results. Each threshold is a ratio between the new measurement and the baseline. */
 const ratios = {
-  /** Even many runs may agree by chance, so the noise is taken to be at least this. */
+  /** The lower bound of the noise factor. A bound is needed because even many runs may agree closely by chance. */
   noiseMin: 1.08,
   /**
-   * If every new run is this much worse than every old run, the result is slower whatever their spread is. This needs
-   * three runs on each side, because two pairs of runs lie apart by chance in one of six comparisons.
+   * If every new run is worse than every baseline run by this factor, the result counts as slower regardless of
+   * variance. This rule needs three runs on each side: with two, the ranges fail to overlap by chance in one of six
+   * comparisons.
    */
   apart: 1.25,
-  /** Runs that could hide a slowdown of this size are too noisy to compare. */
+  /** A result is too noisy to compare if its variance could hide a slowdown by this factor. */
   hiddenMax: 2,
 }
 
 /**
- * The speed of a machine drifts between two commands, which their spreads cannot show. More runs average that out, so
- * the noise is at least this share divided by the number of runs: 25 % for three.
+ * A machine's speed drifts between two invocations of the benchmark, and the variance within each invocation does not
+ * show that. More runs average the drift out, so the noise is at least this fraction divided by the number of runs: 25
+ * % for three runs.
  */
 const drift = 0.75
 
-/** Stands for a rate of 0 messages a second, which has no logarithm. */
+/** The value that replaces a rate of 0 messages per second, because 0 has no logarithm. */
 const stalledRate = 0.001
 
 const average = (values: readonly number[]): number => sum(values) / values.length
@@ -54,11 +58,12 @@ const estimateError = (values: readonly number[]): number =>
   average(values.map((value) => (value - average(values)) ** 2)) / (values.length - 1)
 
 /**
- * Judges the logarithms of a cost, one for each run. Overload is uneven, so a slower build also has a wider spread,
- * which would hide the slowdown in a test on absolute values.
+ * Decides whether a cost, such as latency, has changed significantly. The inputs are logarithms, one per run. With
+ * absolute values, a slower build's larger variance under overload would hide its slowdown.
  *
- * The noise is the slowdown that chance exceeds in about one of a hundred comparisons, as in a t-test. Its factor
- * approximates Student's quantile: it is 3.7 for three runs on each side, and approaches 2.4 with more.
+ * The noise is the slowdown that random variation exceeds in about 1 % of comparisons, as in a t-test. The multiplier
+ * of the standard error approximates Student's quantile: it is 3.7 for three runs on each side, and approaches 2.4 with
+ * more runs.
  */
 const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick<Comparison, 'noise' | 'verdict'> => {
   const rise = average(later) - average(earlier)
@@ -76,7 +81,7 @@ const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick
 /** Compares each row of a result with the same row of the baseline. `threshold` is the accepted slowdown in percent. */
 export const compareResults = (result: BenchResult, baseline: BenchResult, threshold = 0): readonly Comparison[] => {
   const isSearch = result.settings.rate === 'search'
-  // A search always ends near the limit of p99, so its latency says nothing about a change.
+  // Do not compare latencies after a rate search. The search always ends near the p99 limit, however fast the build is.
   const figures: readonly Figure[] = isSearch
     ? ['messages/s', 'CPU µs/msg']
     : ['messages/s', 'CPU µs/msg', 'p50 ms', 'p99 ms']
@@ -84,12 +89,12 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
   return selectRows(result).flatMap((steps, row) =>
     figures.flatMap((figure) => {
       const sign = figure === 'messages/s' ? -1 : 1
-      // A time of 0 was too short to measure, and is left out. A run without throughput must count as very slow.
+      // Skip a time of 0, which was too short to measure. A throughput of 0, however, must count as very slow.
       const toCost = (value: number) => (value > 0 || sign < 0 ? sign * Math.log(value || stalledRate) : [])
       const [earlier = [], later = []] = [earlierRows[row] ?? [], steps].map((each) =>
         collect(each, figure).flatMap(toCost),
       )
-      // The CPU time of given nodes includes their work for real users.
+      // Do not compare the CPU time of external nodes (`--server`), because it includes their work for real users.
       const isForeign = figure === 'CPU µs/msg' && result.settings.server.length > 0
       if (Math.min(earlier.length, later.length) < runsMin || (isSearch && row > 0) || isForeign) return []
       const [before, now] = [Math.exp(sign * average(earlier)), Math.exp(sign * average(later))]
@@ -99,7 +104,7 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
   )
 }
 
-/** Returns the result of the baseline that has these settings. Throws if it has none. */
+/** Returns the baseline's result that was measured with the same settings. Throws if there is no such result. */
 export const findBaseline = ({ results }: BenchReport, settings: Settings): BenchResult => {
   const listDifferences = ({ settings: saved }: BenchResult): readonly string[] =>
     (Object.keys(settings) as (keyof Settings)[])

@@ -1,6 +1,6 @@
 // `carillon bench`: turns the flags into settings, starts the nodes, measures every run and prints the report.
-// bin/carillon.ts adds it to the program. It exits with status 1 if a message was lost, if one of its nodes died, or
-// if a result is worse than the baseline or too noisy to compare with it.
+// bin/carillon.ts adds this command to the program. The exit status is 1 if a message was lost, if a node that the
+// command started has crashed, or if a result is worse than the baseline or too noisy to compare.
 
 import { randomBytes } from 'node:crypto'
 import { access, constants, stat, writeFile } from 'node:fs/promises'
@@ -40,33 +40,39 @@ interface BenchFlags extends Pick<Settings, Defaulted>, Partial<Omit<Settings, D
   readonly repeat?: number
   readonly save?: string
   readonly baseline?: string
-  /** The slowdown against the baseline, in percent, from which the command fails. */
+  /** The slowdown relative to the baseline, in percent, above which the command fails. */
   readonly threshold: number
   readonly json?: true
   readonly html?: string
 }
 
-/** The most generator processes that are started by default. More would take CPU time from the measured nodes. */
+/** The maximum number of load generator processes by default. More would take CPU time from the nodes under test. */
 const generatorsMax = 4
-/** The default duration of a step in seconds: during a search, and at a given rate. */
+/** The default duration of a load step in seconds, for a rate search and for a fixed rate. */
 const stepSeconds = { search: 3, given: 10 }
 /**
- * Defaults with `--overload`. `connect` then lets more users connect at a time, because 100 users who each wait for
- * their response cannot overload a node.
+ * The defaults for `--overload`. The `connect` workload then lets more users connect concurrently, because 100 users
+ * who each wait for their response cannot overload a node.
  */
 const overloadDefaults = { seconds: 20, connecting: 5000 }
 /** Default number of runs with `--save` or `--baseline`. */
 const comparedRuns = 3
-/** How long a given node may take to respond before the benchmark begins. */
+/** The timeout for checking an external node (`--server`) before the benchmark begins. */
 const answerMs = 5000
 
-/** Variables that configure new nodes. Secrets are left out, because this command replaces them. */
+/**
+ * The options that environment variables may set for the nodes that this command starts. Secrets are excluded, because
+ * the command generates its own.
+ */
 const nodeVariables = optionNames.filter((name) => !specOf(name).secret && !clusterOptions.includes(name))
 
-/** With these variables, new nodes work with systems that may have real users. Their values may hold passwords. */
+/**
+ * The environment variables that connect new nodes to external systems, which may have real users. The values of these
+ * variables may contain passwords.
+ */
 const sharedVariables = (['jetstream', 'observe', 'trytonListen'] as const).map(toVariableName)
 
-/** `catch-up` publishes at most this much to given nodes without `--allow-overload`. */
+/** The maximum number of bytes that `catch-up` publishes to external nodes (`--server`) without `--allow-overload`. */
 const historyBytesMax = 2 ** 25
 
 const listVariables = (): readonly string[] =>
@@ -89,7 +95,10 @@ const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
   )
 }
 
-/** Returns the running nodes to measure. A flag for new nodes overrides CARILLON_SERVER, as flags do elsewhere. */
+/**
+ * Returns the URLs of the running nodes to measure. A flag that configures new nodes overrides CARILLON_SERVER, because
+ * flags always take precedence over environment variables.
+ */
 const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly string[] => {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli'
   const own = ['nodes', 'observers', 'workers', 'kill'].find(isGiven)
@@ -150,7 +159,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
   }
 }
 
-/** Fails before the benchmark if its results could not be written afterwards. */
+/** Throws if the output file is not writable, so that the user finds out before the benchmark rather than after it. */
 const checkWritable = async (flag: string, file: string | undefined): Promise<void> => {
   if (file === undefined) return
   const existing = await stat(file).catch(() => undefined)
@@ -159,21 +168,22 @@ const checkWritable = async (flag: string, file: string | undefined): Promise<vo
     refuse(`${flag} requires a file in an existing, writable directory: ${file}`)
 }
 
-/** True if both names lead to one existing file, whether by another spelling or through a link. */
+/** True if both paths refer to the same existing file, even if they are spelled differently or go through a link. */
 const isSameFile = async (...names: readonly (string | undefined)[]): Promise<boolean> => {
   const [a, b] = await Promise.all(names.map((name = '') => stat(name, { bigint: true }).catch(() => undefined)))
   return a !== undefined && a.ino === b?.ino && a.dev === b.dev
 }
 
 /**
- * Fails unless the given nodes are ready and form one cluster. Otherwise the report would count nodes that took no
- * part.
+ * Throws unless the external nodes (`--server`) are ready and form one cluster. Otherwise the report would count nodes
+ * that did not take part in the benchmark.
  */
 const checkServers = async (urls: readonly string[]): Promise<void> => {
   const clusters = new Map<string, string>()
   for (const url of urls) {
     await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: answerMs }))
-    // All nodes of a cluster name the same oldest member. If a proxy hides it, the report still shows the replicas.
+    // All nodes of a cluster report the same oldest member. If a proxy hides `/cluster`, skip this check: the report
+    // still shows how many replicas each message had.
     const { oldest } = JSON.parse((await askCluster([url], answerMs).catch(() => ({ text: '{}' }))).text)
     if (oldest) clusters.set(oldest, url)
   }
@@ -181,29 +191,33 @@ const checkServers = async (urls: readonly string[]): Promise<void> => {
     refuse(`${[...clusters.values()].join(', ')} are separate clusters. Run carillon doctor to find out why.`)
 }
 
-/** Starts new nodes. They and the generators inherit a new secret and a new API key with the environment. */
+/** Starts a local cluster. The nodes and load generators inherit a new secret and API key through the environment. */
 const startNodes = ({ nodes, observers, workers, tokens, kill }: Settings): Promise<LocalCluster> => {
   for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_API_KEY'])
     process.env[name] = tokens ? randomBytes(32).toString('hex') : ''
   process.env['CARILLON_TOKEN'] = process.env['CARILLON_API_KEY']
-  // The survivors of --kill would warn about the dead node in the middle of the table.
+  // With --kill, log only errors. Otherwise the surviving nodes would print warnings in the middle of the table.
   const logLevel = kill ? 'error' : 'warn'
   return startCluster({ nodes, observers }, { workers, auth: tokens ? 'jwt' : 'none', logLevel })
 }
 
-/** Measures all runs, and passes the lines of their tables to `show`. Ends early if a run fails the check. */
+/**
+ * Measures all runs, and passes each line of the result tables to `show`. Stops early if a run fails the delivery
+ * check.
+ */
 const measureAll = async (plans: readonly Settings[], repeat: number, show: (text: string) => unknown) => {
   const results = plans.map((settings) => ({ settings, runs: [] as Run[] }))
   const line = new ProgressLine()
   let cluster: LocalCluster | undefined
-  // The generators, and nodes that are still starting, end when their channel to this process closes.
+  // Load generators and nodes that are still starting need no cleanup: they exit when their IPC channel to this process
+  // closes.
   const interrupt = (signal: NodeJS.Signals): void => {
     cluster?.kill()
     line.end('carillon: interrupted; nothing was saved')
     process.exit(signal === 'SIGINT' ? 130 : 1)
   }
   process.once('SIGINT', interrupt).once('SIGTERM', interrupt)
-  // The workloads take turns, so that a busy minute of the machine does not spoil all runs of one.
+  // Interleave the workloads, so that a temporary load on the machine does not distort all runs of one workload.
   for (let round = 1; round <= repeat; round++)
     for (const { settings, runs } of results) {
       const { server, rate, maxP99 } = settings
@@ -228,7 +242,7 @@ const measureAll = async (plans: readonly Settings[], repeat: number, show: (tex
   return results
 }
 
-/** Returns why a result is not valid, if it is not. */
+/** Returns the reason why a result is invalid, or undefined if the result is valid. */
 const findDefect = (result: BenchResult): string | undefined => {
   const { settings, runs } = result
   if (runs.some(({ faults }) => isFaulty(faults))) return 'messages were lost, duplicated or reordered'
@@ -242,7 +256,7 @@ const findDefect = (result: BenchResult): string | undefined => {
   return undefined
 }
 
-/** Returns why the comparison with the baseline fails, if it does. */
+/** Returns the reason why the comparison with the baseline fails, or undefined if the comparison passes. */
 const findRegression = (comparisons: readonly Comparison[], threshold: number): string | undefined => {
   const worse = comparisons.find(({ verdict, change }) => verdict === 'slower' && Math.abs(change) * 100 > threshold)
   if (worse) return `${worse.figure} has regressed by more than ${threshold}% (--threshold)`

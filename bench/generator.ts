@@ -26,26 +26,35 @@ import {
 
 const limits = {
   /**
-   * The most subscribers that connect at the same time. If a node's accept queue overflowed, each would be delayed by a
-   * second.
+   * The maximum number of subscribers that connect concurrently. If a node's accept queue overflowed, the dropped
+   * connections would be delayed by a second.
    */
   openingMax: 100,
   /**
-   * The most messages, and bytes, that may await their acknowledgement. Further messages wait, and that time counts as
-   * latency. With `--overload` they are skipped instead, or the recovery time would measure the generator's backlog.
+   * The maximum number of unacknowledged messages and bytes. Further messages wait, and that time counts as latency.
+   * With `--overload` they are skipped instead, because the recovery time would otherwise measure the generator's
+   * backlog.
    */
   pendingMax: 20_000,
   pendingBytesMax: 2 ** 24,
-  /** How long after the end of a step its delayed operations may still start. */
+  /** How long after the end of a load step the generator may still start operations that are behind schedule. */
   graceMs: 1000,
-  /** After this long without any progress, minimal subscribers that lack messages leave their node. */
+  /**
+   * After this long without any progress, each `MinimalSubscriber` that is missing messages fails over to another node.
+   */
   stallMs: 5000,
-  /** After this long without any progress, a generator stops waiting. The library leaves a frozen node within 18 s. */
+  /**
+   * After this long without any progress, a generator stops waiting. The client library needs up to 18 s to fail over
+   * from an unresponsive node.
+   */
   waitLimitMs: 20_000,
 }
 
 const checkMs = 10
-/** Time for the history of `catch-up` to reach observers and workers, which acknowledgements do not wait for. */
+/**
+ * How long to wait for the history of the `catch-up` workload to reach observers and workers. A publish is acknowledged
+ * before they have the message.
+ */
 const spreadMs = 500
 
 const send = (reply: GeneratorReply): void => void process.send?.(reply)
@@ -61,7 +70,7 @@ const createTally = (offer: Offer) => ({
   cpu: process.cpuUsage(),
 })
 
-/** Returns the list beginning at the element with this number, so that clients spread evenly over nodes. */
+/** Rotates a list of URLs by `by` positions, so that clients spread evenly over the nodes. */
 const rotate = (urls: readonly string[], by: number): readonly string[] =>
   urls.map((_, i) => urls[(i + by) % urls.length] ?? '')
 
@@ -75,14 +84,19 @@ class LoadGenerator implements Calls {
   #tally = createTally({ rate: 0, seconds: 1, startAt: 0 })
   readonly #faults = noFaults()
   readonly #network = createNetwork((trouble) => this.#noteTrouble(trouble))
-  /** Under overload, counts the messages that really leave the queue of the client library. */
+  /**
+   * Opens connections for the clients. During an overload step, also counts the messages that the client library really
+   * sends rather than queues.
+   */
   readonly #open: Open = (effect, tell) => {
     if (this.#tally.offer.laterRate && effect.type === 'fetch') scanMarks(effect.body ?? '', () => this.#note('sent'))
     return this.#network(effect, tell)
   }
   readonly #subscribers: BenchSubscriber[] = []
   readonly #publishers: Client[] = []
-  /** The lanes that this generator publishes to, and the number of messages in every lane. */
+  /**
+   * The lanes (see `countLanes`) that this generator publishes to, and the number of messages published to each lane.
+   */
   #lanes: readonly number[] = []
   #published: number[] = []
   readonly #failed = new Map<number, Set<number>>()
@@ -118,12 +132,13 @@ class LoadGenerator implements Calls {
     const pendingMax = this.#isVisiting
       ? subscribers / generators
       : Math.min(limits.pendingMax, limits.pendingBytesMax / size)
-    // Generators take turns, so that their operations do not coincide at low rates.
+    // Stagger the generators, so that their operations do not coincide at low rates.
     const phase = index / generators
     const total = Math.ceil(((rate + laterRate) * seconds) / 2 - phase)
     const firstHalf = (rate * seconds) / 2
     const planSeconds = (n: number): number => (n < firstHalf ? n / rate : seconds / 2 + (n - firstHalf) / laterRate)
-    // Timers have whole milliseconds. An operation planned between two would always be late and distort the latency.
+    // Round up to whole milliseconds, which is the resolution of timers. Otherwise operations would always start late
+    // and distort the latency.
     const planTime = (i: number): number => Math.ceil(startAt + planSeconds(i + phase) * 1000)
     this.#tally = createTally(offer)
     let started = 0
@@ -143,7 +158,8 @@ class LoadGenerator implements Calls {
   }
 
   async drain({ published: all, failed, kill }: Parameters<Calls['drain']>[0]): Promise<Counts> {
-    // Subscribers wait for the last confirmed message of each lane, because a failed one may never arrive.
+    // Subscribers wait for the last acknowledged message of each lane, because a message whose publish failed may never
+    // arrive.
     const published = all.map((count, lane) => {
       let last = count
       while (failed.get(lane)?.has(last)) last--
@@ -173,8 +189,8 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Throws unless the nodes really lack messages that this subscriber is waiting for. A subscriber that merely cannot
-   * get through proves no loss, so a new one reads the history of the same channels.
+   * Throws unless the nodes have really lost messages that this subscriber is waiting for. The subscriber may merely
+   * have connection problems, so a new subscriber reads the history of the same channels to confirm the loss.
    */
   async #confirmLoss(waiting: BenchSubscriber, published: readonly number[]): Promise<void> {
     const id = this.#subscribers.indexOf(waiting) * this.#job.generators + this.#job.index
@@ -187,8 +203,8 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Creates a client that knows all nodes, because its node may be killed before it has discovered the others. It
-   * starts at the first of them, because a random choice would make runs differ.
+   * Creates a client that knows all nodes, because its node may be killed before the client has discovered the other
+   * nodes. The client connects to the first node in the list, because a random choice would make runs differ.
    */
   #createClient(servers: readonly string[], token: string | undefined): Client {
     const { tenant, transport } = this.#job
@@ -196,7 +212,10 @@ class LoadGenerator implements Calls {
     return new Client({ ...options, transport: transport === 'bus' ? 'poll' : transport }, this.#open, servers[0])
   }
 
-  /** Creates the subscriber with this number. A probe reads the history of its channels, and counts no faults. */
+  /**
+   * Creates the subscriber with the given index. With `isProbe`, the subscriber reads the history of its channels, and
+   * its delivery errors are not counted.
+   */
   #subscribe(id: number, onMessage: BenchSubscription['onMessage'], isProbe = false): BenchSubscriber {
     const job = this.#job
     const { workload, urls, observers, tenant, prefix } = job
@@ -213,7 +232,10 @@ class LoadGenerator implements Calls {
     return new MinimalSubscriber({ open: this.#open, servers, tenant, transport, token, from }, subscription)
   }
 
-  /** Publishes the next message of the next lane. A failure that overload explains is counted, and others are thrown. */
+  /**
+   * Publishes one message to the next lane. Failures that are caused by overload are counted, and all other failures
+   * are thrown.
+   */
   async #publish(plannedAt: number): Promise<void> {
     const { prefix, channels, publishers, subscribers, size, keys } = this.#job
     const lane = this.#lanes[this.#operations++ % this.#lanes.length] ?? 0
@@ -227,7 +249,7 @@ class LoadGenerator implements Calls {
       if (result) this.#tally.replicas.add(result.replicas)
     } catch (error) {
       const { code } = error as CarillonError
-      // The history of `catch-up` must be complete.
+      // Tolerate no failure while the history for `catch-up` is published, because that history must be complete.
       if (!overloadCodes.test(code) || this.#isVisiting) throw error
       this.#failed.set(lane, (this.#failed.get(lane) ?? new Set<number>()).add(n))
       return this.#note(code === 'outcome_unknown' ? 'unknown' : 'rejected', plannedAt)
@@ -245,7 +267,10 @@ class LoadGenerator implements Calls {
     await sleep(spreadMs)
   }
 
-  /** Connects a new subscriber, which reads up to the present and leaves. In `connect`, that counts as one delivery. */
+  /**
+   * Connects a new subscriber, which disconnects as soon as it has caught up. The `connect` workload counts that as one
+   * delivery.
+   */
   async #visit(plannedAt: number): Promise<void> {
     const { counts } = this.#tally
     let read = 0
@@ -256,8 +281,8 @@ class LoadGenerator implements Calls {
     this.#note('confirmed')
     subscriber.close()
     counts.delivered += read
-    // Count an empty history as evicted. A node reports no gap for a channel whose last message expired several
-    // retention times ago.
+    // Count an empty history as evicted. A node reports no gap for a channel whose last message expired long ago
+    // (several times `--retention-seconds`).
     if (read === 0 && this.#job.workload === 'catch-up') this.#faults.evicted += historyLength
     else subscriber.check.countMissing(this.#published)
     if (this.#job.workload === 'connect') counts.delivered++
@@ -279,7 +304,9 @@ class LoadGenerator implements Calls {
     if (ms > (counts.course[slice] ?? ms)) counts.course[slice] = ms
   }
 
-  /** Counts an event in the timeline of the step. An event from before the step counts in its first interval. */
+  /**
+   * Counts an event in the timeline of the current load step. Events from before the step count in the first interval.
+   */
   #note(event: LoadEvent, at = clock(), count = 1): void {
     const { offer, timeline } = this.#tally
     const i = Math.max(0, Math.min(intervals, Math.floor(((at - offer.startAt) / 1000 / offer.seconds) * intervals)))
@@ -296,9 +323,12 @@ class LoadGenerator implements Calls {
     throw new Error(`the nodes have not responded for ${limits.waitLimitMs / 1000} s: ${this.#lastTrouble}`)
   }
 
-  /** Resolves with false if nothing at all has completed for `quietMs`. A long backlog may take as long as it needs. */
+  /**
+   * Waits until `isDone` returns true. Resolves with false if there is no progress for `quietMs`. There is no total
+   * timeout, because a large backlog may take long to drain.
+   */
   async #waitUntil(isDone: () => boolean, quietMs: number): Promise<boolean> {
-    // Count checks and not time, so that a pause of this process is not blamed on the nodes.
+    // Count the checks rather than the elapsed time, so that a pause of this process is not blamed on the nodes.
     let [progress, checks] = [0, 0]
     while (!isDone()) {
       const now = this.#tally.counts.delivered - this.#pending
@@ -309,27 +339,31 @@ class LoadGenerator implements Calls {
     return true
   }
 
-  /** Ends the benchmark at a refusal. Clients would retry it or change their transport, and so falsify the result. */
+  /**
+   * Aborts the benchmark if a node refuses a request. Otherwise clients would retry or switch transports, which would
+   * distort the result.
+   */
   #noteTrouble({ url, reason, limit, isRefusal, status, code }: Trouble): void {
     const { host, pathname } = new URL(url)
     this.#lastTrouble = `${host}: ${reason}`
     if (/\b(EMFILE|ENFILE)\b/.test(reason)) fail(exhausted.files)
     if (reason.includes('EADDRNOTAVAIL')) fail(exhausted.ports)
-    // The library also asks for /cluster, which a proxy may hide.
+    // Ignore other paths: the client library also requests /cluster, which a proxy may hide.
     if (!/\/bus(\/\w+)?$/.test(pathname)) return
     if (limit === 'queue_delay') this.#note('shed')
     if (limit && !backPressure.test(limit))
       fail(`${host} refused the load at its limit "${limit}": ${reason}. ${adviseOnLimit(limit)}`)
     else if (code === 'unauthorized' || code === 'forbidden')
       fail(`${host} refused the load: ${reason}. ${accessAdvice}`)
-    // An error within a stream has no status. It may only ask the client to reconnect.
+    // Ignore errors without an HTTP status. They arrive on an open streaming connection, and may only ask the client to
+    // reconnect.
     else if (isRefusal && status) fail(`${host} refused the load: ${reason}`)
   }
 }
 
 /**
- * Matches the names of limits with which a busy node applies back-pressure. Clients retry, and the delay shows as
- * latency.
+ * Matches the names of the limits with which a busy node applies backpressure. Clients retry such requests, and the
+ * delay counts as latency.
  */
 const backPressure = /^(queue_delay|publish_queue|request_memory|\w+_bytes)$/
 

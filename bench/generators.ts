@@ -1,4 +1,4 @@
-// Starts the processes that generate load, and defines the messages between them and the command.
+// Starts the load generator processes, and defines the IPC messages between them and `carillon bench`.
 
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
@@ -9,7 +9,10 @@ import type { Timeline } from './overload.js'
 import type { Job } from './plan.js'
 import type { NodeEvent } from './subscriber.js'
 
-/** One step of load: operations per second over all generators, from `startAt` on by the shared clock. */
+/**
+ * One load step: the total operations per second of all generators, starting at `startAt` on the shared monotonic
+ * clock.
+ */
 export interface Offer {
   readonly rate: number
   readonly seconds: number
@@ -18,53 +21,69 @@ export interface Offer {
   readonly laterRate?: number | undefined
 }
 
-/** What was published since the start of the run. `published` is the number of messages by lane, failed or not. */
+/**
+ * What has been published since the start of the run. `published` is the number of messages per lane, including failed
+ * publishes.
+ */
 export type Ledger = { readonly published: readonly number[]; readonly failed: FailedPublishes }
 
-/** What a generator has counted in one step, including the time that it took to drain. */
+/** The measurements of one generator for one load step, including the wait for outstanding messages after the step. */
 export interface Counts {
   published: number
   delivered: number
   readonly timeline: Timeline
-  /** For each subscriber of a killed node, the result of `measureReconnect`. */
+  /** For each subscriber of a killed node, the milliseconds until it was subscribed again (see `measureReconnect`). */
   readonly reconnectMs: readonly number[]
-  /** True if operations had to wait because the generator allows only so many to be unfinished. */
+  /** True if operations were delayed because the generator had reached its limit of operations in flight. */
   wasCapped: boolean
-  /** The distinct numbers of replicas that acknowledgements have confirmed. */
+  /** The distinct replica counts that the nodes have reported in their acknowledgements. */
   readonly replicas: Set<number>
-  /** When the last operation or delivery ended, by the shared clock. */
+  /** The time at which the last operation or delivery finished, on the shared monotonic clock. */
   endedAt: number
-  /** The highest latency in each of `slices` equal parts of the step, by planned time. */
+  /**
+   * The maximum latency in each of `slices` equal intervals of the step. An operation belongs to the interval of its
+   * planned start time.
+   */
   readonly course: number[]
-  /** Packed histograms of the time from the planned start to the delivery, and to the acknowledgement. */
+  /**
+   * Serialized histograms of the latency from a message's planned start time to its delivery, and to its
+   * acknowledgement.
+   */
   readonly latency: string
   readonly acknowledgement: string
   readonly cpuMs: number
-  /** The lost, repeated and reordered messages that the generator has seen since it started. */
+  /** The numbers of lost, duplicated and reordered messages that the generator has seen since it started. */
   readonly faults: DeliveryFaults
 }
 
 export const slices = 50
 
-/** What the command asks of each generator. */
+/** The remote procedures that `carillon bench` calls in each generator process. */
 export interface Calls {
   /** Connects the subscribers. */
   prepare(job: Job): Promise<void>
   /** Generates the load of one step. Resolves with what this generator has published so far. */
   offer(offer: Offer): Promise<Ledger>
-  /** Waits for the messages that all generators have published, and for the subscribers of a killed node. */
+  /**
+   * Waits until all published messages have been delivered, and until the subscribers of a killed node have
+   * reconnected.
+   */
   drain(all: Ledger & { readonly kill: NodeEvent | undefined }): Promise<Counts>
 }
 
-/** A generator answers each call with its result. It may send an error at any time, which ends the benchmark. */
+/**
+ * A generator responds to each call with a result. It may also send an error at any time, which aborts the benchmark.
+ */
 export type GeneratorReply = { readonly result: unknown } | { readonly error: string }
 
 type ResultOf<Name extends keyof Calls> = Awaited<ReturnType<Calls[Name]>>
 
-/** The program of a generator. It is found from the root of the package, because this module is also bundled. */
+/**
+ * The path of the generator's script. It is resolved from the package root, because this module may run from a bundle.
+ */
 const program = join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/bench/generator.js')
 
-/** Controls the generator processes. They end with this process. */
+/** Controls the generator processes, which exit when this process does. */
 export class Generators {
   readonly #processes: readonly SupervisedProcess[]
   readonly #waiting: ((result: unknown) => void)[] = []
@@ -75,7 +94,8 @@ export class Generators {
 
   constructor(count: number) {
     this.#failed.catch(() => {})
-    // With a large young generation, most pending messages are gone before a collection has to copy them.
+    // Use a large young generation, so that most pending messages are already garbage when a collection would copy
+    // them.
     const args = ['--max-semi-space-size=64', ...process.execArgv, program]
     const plan = { name: 'generator', command: process.execPath, args, env: process.env }
     this.#processes = Array.from({ length: count }, (_, i) => {
@@ -93,7 +113,7 @@ export class Generators {
     await Promise.all(this.#processes.map((generator) => generator.start()))
   }
 
-  /** Makes a call in every generator, and resolves with all results. */
+  /** Calls a remote procedure in every generator, and resolves with all results. */
   call<Name extends keyof Calls>(
     name: Name,
     argumentFor: (index: number) => Parameters<Calls[Name]>[0],

@@ -1,4 +1,5 @@
-// Latencies of a benchmark, kept in HDR histograms so that generators can merge theirs without losing the tail.
+// Records benchmark latencies in HDR histograms, so that the results of several generators can be merged without losing
+// the tail latencies.
 
 import { build, type Histogram, decodeFromCompressedBase64 as unpack } from 'hdr-histogram-js'
 
@@ -15,7 +16,7 @@ export const record = (into: Histogram, ms: number): void =>
 
 const percentiles = ['p50', 'p75', 'p90', 'p95', 'p99', 'p99.5', 'p99.9', 'p99.99', 'max'] as const
 
-/** Percentiles in milliseconds, in rising order. */
+/** Latency percentiles in milliseconds, in ascending order. */
 export type Percentiles = { readonly [name in (typeof percentiles)[number]]: number }
 
 /** Merges packed histograms and returns their percentiles, or undefined if they are empty. */
@@ -34,6 +35,6 @@ export const median = (values: readonly number[]): number => {
   return sorted.length % 2 === 1 ? upper : ((sorted[half - 1] ?? 0) + upper) / 2
 }
 
-/** Returns half the range of repeated measurements, as a share of their median: the 0.04 in "± 4 %". */
+/** Returns half the range of repeated measurements, divided by their median. For example, 0.04 is shown as "± 4 %". */
 export const measureSpread = (values: readonly number[]): number =>
   (Math.max(...values) - Math.min(...values)) / 2 / median(values) || 0

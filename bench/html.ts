@@ -22,7 +22,7 @@ import {
 import { type BenchReport, type BenchResult, findHeadline, findTypical, hasCrash, hasFailed } from './result.js'
 import { isFaulty, type Step } from './run.js'
 
-/** Returns the page for all results. */
+/** Renders the HTML report with all results. */
 export const renderPage = (results: readonly Judged[], report: BenchReport): string => {
   const [logo] = /<h1>.*<\/h1>/.exec(readPageFile('page.html')) ?? []
   return `<!doctype html>
@@ -53,7 +53,10 @@ const el = (name: string, attributes: Attributes, ...children: readonly (Html | 
   return { html: `<${name}${list.join('')}>${content.join('')}</${name}>` }
 }
 
-/** Reads a built file. It is found from the root of the package, because this module is also bundled. */
+/**
+ * Reads a file of the build output. The path is resolved from the package root, because this module may run from a
+ * bundle.
+ */
 const readPageFile = (name: string): string =>
   readFileSync(join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/page', name), 'utf8')
 
@@ -93,13 +96,13 @@ interface ReportChart {
   /** Evenly spaced labels of the horizontal axis. */
   readonly labels: readonly string[]
   readonly lines: readonly ChartLine[]
-  /** Where a vertical line marks the kill of a node, from 0 to 1. */
+  /** The horizontal position, from 0 to 1, of the vertical line that marks when a node was killed. */
   readonly killX?: number | undefined
 }
 
 interface ChartLine {
   readonly name: string
-  /** A class of report.css. */
+  /** The name of a CSS class in report.css. */
   readonly style: string
   readonly dots: readonly Dot[]
 }
@@ -151,7 +154,7 @@ const listCharts = (result: Judged): readonly ReportChart[] => {
   return [...(new Set(rates).size > 1 ? [rateChart] : []), distribution, course]
 }
 
-/** Returns nothing for a chart without data. */
+/** Renders a chart. Returns an empty list if there is no data. */
 const renderChart = ({ title, labels, lines: all, killX }: ReportChart): readonly Html[] => {
   const lines = all.filter(({ dots }) => dots.some(({ value }) => value))
   const powers = lines.flatMap(({ dots }) => dots.flatMap(({ value }) => (value ? Math.log10(value) : [])))

@@ -1,15 +1,15 @@
-// The messages of a benchmark, and the check that each of them arrives once and in order.
+// Creates the messages of a benchmark, and checks that each message arrives exactly once and in order.
 
 /**
- * What each message carries: its lane (see `countLanes`), its number within the lane from 1, and the time at which it
- * was planned to be sent, by `clock`.
+ * The header of each benchmark message: its lane (see `countLanes`), its sequence number in that lane starting at 1,
+ * and its planned send time as returned by `clock`.
  */
 export type Mark = readonly [lane: number, n: number, plannedAt: number]
 
-// The first call of `performance.now` loads a module, so it comes first, and the two clocks are read back to back.
+// Call `performance.now` first, because its first call loads a module. The two clocks are then read back to back.
 const clockOffsetMs = -performance.now() + Number(process.hrtime.bigint()) / 1e6
 
-/** Returns milliseconds of a monotonic clock that all processes of the machine share. */
+/** Returns the time in milliseconds on a monotonic clock that all processes of the machine share. */
 export const clock = (): number => performance.now() + clockOffsetMs
 
 /** Creates a message whose JSON has `size` bytes. */
@@ -21,7 +21,10 @@ export const createMessage = (mark: Mark, size: number): object => ({
 const markStart = 'k":['
 const zero = 0x30
 
-/** Finds the marks in a response or a frame. Reading their digits in place is several times cheaper than parsing JSON. */
+/**
+ * Finds the `Mark` of each message in a response or a frame. Scanning the digits is several times faster than parsing
+ * the JSON.
+ */
 export const scanMarks = (text: string, onMark: (mark: Mark) => void): void => {
   let at = 0
   const readNumber = (): number => {
@@ -36,13 +39,13 @@ export const scanMarks = (text: string, onMark: (mark: Mark) => void): void => {
   }
 }
 
-/** Deliveries that went wrong. */
+/** Counters for each kind of delivery error. */
 export interface DeliveryFaults {
-  /** Missing, although the subscriber received no gap. */
+  /** The number of messages that are missing although the subscriber received no gap. */
   lost: number
   repeated: number
   reordered: number
-  /** Missing after a gap: the nodes had evicted these messages, and told the subscriber so. */
+  /** The number of messages that are missing after a gap: the nodes had evicted them, and notified the subscriber. */
   evicted: number
 }
 
@@ -55,16 +58,19 @@ export const sumFaults = (all: readonly DeliveryFaults[]): DeliveryFaults => {
   return total
 }
 
-/** The numbers of the messages whose publish has failed, by lane. Subscribers need not receive these. */
+/** The sequence numbers of the messages whose publish has failed, by lane. These messages may never be delivered. */
 export type FailedPublishes = ReadonlyMap<number, ReadonlySet<number>>
 
-/** Checks what one subscriber receives, and counts what is wrong in `faults`. */
+/** Checks the sequence of messages that one subscriber receives, and counts the delivery errors in `faults`. */
 export class SequenceCheck {
-  /** Set when the subscriber receives a gap. Until `countMissing`, missing messages then count as evicted. */
+  /**
+   * Set when the subscriber receives a gap. Missing messages then count as evicted rather than lost, until the next
+   * call of `countMissing`.
+   */
   hasGap = false
-  /** The highest number received, by lane. */
+  /** The highest sequence number received, by lane. */
   readonly #seen: Map<number, number>
-  /** The ranges of numbers that were counted as missing since the last call of `excuse`. */
+  /** The ranges of sequence numbers that were counted as missing since the last call of `excuse`. */
   readonly #holes: { lane: number; first: number; last: number; fault: 'evicted' | 'lost' }[] = []
 
   constructor(
@@ -86,7 +92,7 @@ export class SequenceCheck {
     return [...this.#seen].every(([lane, last]) => last >= (published[lane] ?? 0))
   }
 
-  /** Gives up on the messages that have not arrived yet, and counts them. */
+  /** Stops waiting for the messages that have not arrived yet, and counts them as missing. */
   countMissing(published: ArrayLike<number>): void {
     for (const [lane, last] of this.#seen) {
       const n = published[lane] ?? 0
@@ -96,15 +102,15 @@ export class SequenceCheck {
   }
 
   /**
-   * Takes back the faults for exactly those missing messages whose publish has failed. That is known only at the end of
-   * a step, because the publisher may run in another process.
+   * Subtracts the messages whose publish has failed from the count of missing messages. Failed publishes are known only
+   * at the end of a load step, because the publisher may run in another process.
    */
   excuse(failed: FailedPublishes): void {
     for (const { lane, first, last, fault } of this.#holes.splice(0))
       for (let n = first; n <= last; n++) if (failed.get(lane)?.has(n)) this.faults[fault]--
   }
 
-  /** Moves a lane to `n`, and counts the messages from `first` to `last` as missing. */
+  /** Advances a lane to the sequence number `n`, and counts the messages from `first` to `last` as missing. */
   #advance(lane: number, n: number, first: number, last: number): void {
     this.#seen.set(lane, n)
     if (last < first) return

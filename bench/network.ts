@@ -1,5 +1,5 @@
-// The sockets of a load generator. They take the place of `fetch` and of the package `ws` below the client library,
-// because those need more CPU time than the nodes under test. The library's batching and failover are unchanged.
+// The sockets of a load generator. The client library uses them instead of `fetch` and the `ws` package, which would
+// need more CPU time than the nodes under test. The library's batching and failover are unchanged.
 
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls, TLSSocket } from 'node:tls'
@@ -7,15 +7,17 @@ import { type Failure, parseErrorFrame, parseErrorReply } from '../src/client/co
 import { type Connect, type FetchEffect, type Io, type Open, subprotocol, type Tell } from '../src/client/io.js'
 import { describeNetworkError } from '../src/client/node-errors.js'
 
-/** A request or stream that has failed. `limit` is set if a node has refused it because of that limit. */
+/**
+ * A failed request or streaming connection. If a node refused it because of a limit, `limit` is the name of that limit.
+ */
 export interface Trouble extends Failure {
   readonly url: string
   readonly limit: string | undefined
 }
 
 /**
- * Creates the network of one generator, which reuses idle connections for requests. `onTrouble` is told about every
- * failure, including those that the library hides by retrying.
+ * Creates the network layer of one generator, which reuses idle connections for requests. `onTrouble` is called for
+ * every failure, including failures that the client library hides by retrying.
  */
 export const createNetwork = (onTrouble: (trouble: Trouble) => void): Open => {
   const pools = new Map<string, LeanConnection[]>()
@@ -34,10 +36,10 @@ export const createNetwork = (onTrouble: (trouble: Trouble) => void): Open => {
 interface OpenRequest {
   readonly effect: FetchEffect | Connect
   readonly tell: Tell
-  /** Empty until the head is complete. */
+  /** The response's status line and headers. Empty until they have been received completely. */
   head: string
   status: number
-  /** Undefined if the body comes in chunks. */
+  /** The length of the response body in bytes, or undefined with chunked transfer encoding. */
   length: number | undefined
   body: string
 }
@@ -47,7 +49,7 @@ const readBuffer = Buffer.allocUnsafe(2 ** 16)
 
 const opcodes = { text: 1, close: 8, ping: 9, pong: 10 }
 
-/** An HTTP/1.1 connection that carries one request at a time, an event stream, or a WebSocket. */
+/** An HTTP/1.1 connection that carries one request at a time, an SSE stream, or a WebSocket. */
 class LeanConnection {
   readonly #socket: Socket
   /** Received bytes that are not processed yet, one character for each byte. */
@@ -67,7 +69,7 @@ class LeanConnection {
     }
     const port = Number(server.port) || (isTls ? 443 : 80)
     const options = { host, port, onread: { buffer: readBuffer, callback } }
-    // A server name must not be an IP address.
+    // The TLS server name (SNI) must not be an IP address.
     this.#socket = isTls
       ? connectTls({ ...options, servername: /^[\d.]+$|:/.test(host) ? '' : host })
       : connect(options)
@@ -97,7 +99,7 @@ class LeanConnection {
     else this.#readBody(exchange)
   }
 
-  /** Returns false if the head is incomplete. */
+  /** Parses the response's status line and headers. Returns false if they are still incomplete. */
   #readHead(exchange: OpenRequest): boolean {
     const end = this.#input.indexOf('\r\n\r\n')
     if (end < 0) return false
@@ -155,20 +157,23 @@ class LeanConnection {
   }
 
   #passFrames(exchange: OpenRequest, texts: readonly string[]): void {
-    // An error ends the only subscription of the connection, so no message follows it.
+    // Only the last frame can be an error, because an error ends the connection's only subscription.
     const last = texts.at(-1)
     if (last?.includes('"error":{')) this.#report(exchange, parseErrorFrame(JSON.parse(last)), last)
     if (last) exchange.tell({ type: 'frames', io: exchange.effect.io, texts })
   }
 
-  /** Sends a frame of less than 64 KiB. Its masking key is zero, which leaves the payload as it is. */
+  /** Sends a WebSocket frame of less than 64 KiB. The masking key is zero, which leaves the payload unchanged. */
   #sendFrame(opcode: number, payload: Buffer): void {
     const { length } = payload
     const size = length < 126 ? [128 | length] : [128 | 126, length >> 8, length & 255]
     this.#socket.write(Buffer.concat([Buffer.from([128 | opcode, ...size, 0, 0, 0, 0]), payload]))
   }
 
-  /** Returns `size` bytes from `start` on, and drops the input up to `trailing` bytes after them. */
+  /**
+   * Returns `size` bytes of the input, starting at `start`. Discards the input up to their end, plus `trailing` more
+   * bytes.
+   */
   #consume(start: number, size: number, trailing = 0): string {
     const part = this.#input.slice(start, start + size)
     this.#input = this.#input.slice(start + size + trailing)
@@ -188,7 +193,10 @@ class LeanConnection {
     exchange.tell({ type: 'failed', io: exchange.effect.io, failure })
   }
 
-  /** Resets the connection if possible, because after a regular close its port would stay in use for a minute. */
+  /**
+   * Closes the connection with a TCP reset if possible. After a regular close, the port would stay in TIME_WAIT for a
+   * minute.
+   */
   #close(): void {
     const socket = this.#socket
     this.#exchange = undefined

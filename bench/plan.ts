@@ -2,7 +2,7 @@
 
 /**
  * The default size of each workload. `operation` is what `--rate` counts: a published message, or a subscriber that
- * connects, reads up to the present and leaves again. For the latter, `subscribers` limits how many do so concurrently.
+ * connects, catches up and disconnects. In the second case, `subscribers` limits the number of concurrent subscribers.
  */
 export const workloads = {
   app: { operation: 'message', subscribers: 1000, channels: undefined, publishers: 3 },
@@ -16,14 +16,20 @@ export const workloads = {
 
 export type Workload = keyof typeof workloads
 
-/** `poll` is long polling with many messages per response. `bus` is the long poll of Tryton's clients, with one. */
+/**
+ * `poll` is long polling with many messages per response. `bus` is the long polling of Tryton's clients, with one
+ * message per response.
+ */
 export const transports = ['ws', 'sse', 'poll', 'bus'] as const
 export type BenchTransport = (typeof transports)[number]
 
-/** Everything that a user can choose about a measurement. Two results are comparable only if all of it is equal. */
+/**
+ * All settings that a user can choose for a measurement. Two results are comparable only if all their settings are
+ * equal.
+ */
 export interface Settings {
   readonly workload: Workload
-  /** URLs of running nodes. Empty if the command starts its own. */
+  /** The URLs of the external nodes to measure. Empty if the command starts its own nodes. */
   readonly server: readonly string[]
   readonly nodes: number
   readonly observers: number
@@ -41,17 +47,20 @@ export interface Settings {
   readonly through: number
   /** Bytes per message. */
   readonly size: number
-  /** Operations per second of each step, or a search for the highest rate. */
+  /** The operations per second for each load step, or 'search' to find the highest sustainable rate. */
   readonly rate: readonly number[] | 'search'
   /** The highest acceptable 99th percentile of the latency, in milliseconds. */
   readonly maxP99: number
-  /** Seconds of each step, and of the unmeasured load before the first. */
+  /** The duration in seconds of each load step, and of the unmeasured warm-up before the first step. */
   readonly duration: number
   readonly warmup: number
   readonly generators: number
   /** True if a node is killed halfway through the last step. */
   readonly kill: boolean
-  /** The multiple of the capacity that is offered after the last step, and for how many seconds. Both may be absent. */
+  /**
+   * The overload that follows the last step: its rate as a multiple of the measured capacity, and its duration in
+   * seconds. Both are optional.
+   */
   readonly overload?: number
   readonly overloadDuration?: number
 }
@@ -60,28 +69,34 @@ export interface Settings {
 export interface Job extends Settings {
   /** The index of this generator process, counted from 0. */
   readonly index: number
-  /** The members, followed by the observers. */
+  /** The URLs of the cluster members, followed by the URLs of the observers. */
   readonly urls: readonly string[]
   /** Prefix of all channel names, which separates this run from other runs and from real users. */
   readonly prefix: string
 }
 
-/** Messages in each channel of `catch-up`. A node keeps this many by default. */
+/**
+ * The number of messages in each channel of the `catch-up` workload. A node retains this many per channel by default.
+ */
 export const historyLength = 1000
 
 export const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 
 export const sum = (values: readonly number[]): number => values.reduce((all, each) => all + each, 0)
 
-/** Returns the channels of the subscriber with this number. In `mixed`, all subscribers also share channel 0. */
+/**
+ * Returns the channels of the subscriber with the given index. In the `mixed` workload, all subscribers also share
+ * channel 0.
+ */
 export const listChannels = ({ workload, channels }: Settings, subscriber: number): readonly number[] => {
   const own = subscriber % channels
   return workload === 'mixed' && own !== 0 ? [0, own] : [own]
 }
 
 /**
- * A lane is one publisher's sequence of messages on one channel, whose order the cluster must preserve. Lane `n` belongs
- * to publisher `n % publishers` and channel `n % channels`, so every publisher and every channel has at least one.
+ * Returns the number of lanes. A lane is one publisher's sequence of messages on one channel, whose order the cluster
+ * must preserve. Lane `n` belongs to publisher `n % publishers` and channel `n % channels`, so every publisher and
+ * every channel has at least one lane.
  */
 export const countLanes = ({ publishers, channels }: Settings): number =>
   publishers === 0 ? 0 : Math.max(publishers, channels)
@@ -89,7 +104,10 @@ export const countLanes = ({ publishers, channels }: Settings): number =>
 export const listLanes = (settings: Settings, channel: number): readonly number[] =>
   upTo(Math.ceil((countLanes(settings) - channel) / settings.channels)).map((i) => channel + i * settings.channels)
 
-/** Deliveries per second with which a search begins. Even new nodes on a small machine keep up with that. */
+/**
+ * The deliveries per second at which a rate search begins. Even freshly started nodes on a small machine sustain this
+ * rate.
+ */
 const firstDeliveries = 2000
 const firstVisits = 50
 

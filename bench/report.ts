@@ -1,5 +1,5 @@
-// Puts the results of a benchmark into words and tables. `command.ts` prints them and `html.ts` renders the same ones,
-// so the terminal and the page never disagree. The text claims only what the run has checked.
+// Formats the results of a benchmark as sentences and tables. The terminal output (`command.ts`) and the HTML report
+// (`html.ts`) both use them, so the two never disagree. The text states only what the run has checked.
 
 import { formatCount, whole } from '../src/admin/page/format.js'
 import { bold, formatTable, joinBlocks, red, toHeader, wrapped } from '../src/cli/terminal.js'
@@ -31,7 +31,7 @@ export interface Judged extends BenchResult {
   readonly comparisons: readonly Comparison[]
 }
 
-/** The first row holds the titles. */
+/** The rows of a table. The first row holds the column titles. */
 export type Table = readonly (readonly string[])[]
 
 /** Formats a number with three significant digits, or more if it is large. */
@@ -72,24 +72,24 @@ export const describeSetup = (settings: Settings, { machine, variables }: BenchR
 
 const figureNames = Object.keys(figures) as readonly Figure[]
 
-/** The workload `connect` delivers no messages, so its throughput counts users. */
+/** Returns the column title of a metric. The `connect` workload delivers no messages, so its throughput is in users. */
 const nameFigure = (figure: Figure, { workload }: Settings): string =>
   workload === 'connect' && figure === 'messages/s' ? 'users/s' : figure
 
 const listTitles = (settings: Settings) => [...figureNames.map((each) => nameFigure(each, settings)), 'result']
 
-/** Returns the cells for one step, or the medians for the same step of several runs. */
+/** Returns the table cells for one load step, or the medians if the same step was measured in several runs. */
 export const formatSteps = (steps: readonly Step[]): readonly string[] => {
   const overload = steps.find((step) => step.overload)?.overload
   const outcome = overload ?? (steps[0]?.killMs ? 'node killed' : 'ok')
   return [...figureNames.map((figure) => formatMedian(steps, figure)), outcome]
 }
 
-/** True for a row of `formatSteps` in which the nodes did not keep up. */
+/** True if a table row from `formatSteps` shows a step in which the nodes did not keep up with the load. */
 export const isFailedRow = (cells: readonly string[]): boolean =>
   cells.length > figureNames.length && !/^(ok|node killed|over \d+ runs)$/.test(cells.at(-1) ?? '')
 
-/** Returns every step of a single run, or the medians of repeated runs with their spread below them. */
+/** Returns a table with every step of a single run or, for repeated runs, with the medians and their spread. */
 export const tabulateResult = (result: BenchResult): Table => {
   const groups = result.runs.length > 1 ? selectRows(result) : findTypical(result).steps.map((step) => [step])
   const rows = groups.flatMap((steps) => {
@@ -100,12 +100,15 @@ export const tabulateResult = (result: BenchResult): Table => {
   return [listTitles(result.settings), ...rows]
 }
 
-/** Shows how the load spread over the nodes. Empty if no node has shown its metrics. */
+/**
+ * Returns a table of how the load was distributed over the nodes. The table is empty if no node's metrics could be
+ * read.
+ */
 export const tabulateNodes = (result: BenchResult): Table => {
   const nodes = findHeadline(result)?.nodes ?? []
   const rows = nodes.map(({ url, version, subscribers, published, delivered, cores, memoryMiB }) => [
     new URL(url).host,
-    // With `-dirty`, the row would not fit a terminal of 80 columns. The JSON report has the whole version.
+    // Remove the `-dirty` suffix, so that the row fits 80 columns. The JSON report has the full version.
     version.replace(/-dirty$/, ''),
     ...[subscribers, published, delivered, cores * 100, memoryMiB].map((value) => formatFigure(Math.round(value))),
   ])
@@ -132,11 +135,16 @@ const conclusions = {
 }
 const verdicts = Object.keys(conclusions) as readonly Comparison['verdict'][]
 
-/** Returns the verdict over all figures: one that is slower or too noisy outweighs those that are faster. */
+/**
+ * Returns the overall verdict of a comparison. Any metric that is slower or too noisy outweighs the metrics that are
+ * faster.
+ */
 export const judge = ({ comparisons }: Judged): Comparison['verdict'] =>
   verdicts.find((each) => comparisons.some(({ verdict }) => verdict === each)) ?? 'within the noise'
 
-/** Says what the subscribers have found. It makes no claim about messages that none of them was to receive. */
+/**
+ * Describes the result of the subscribers' delivery check. Messages that had no subscriber are reported as unchecked.
+ */
 export const describeCheck = ({ runs }: BenchResult): string => {
   const faults = sumFaults(runs.map((run) => run.faults))
   const [checked, unchecked] = [sum(runs.map((run) => run.checked)), sum(runs.map((run) => run.unchecked))]
@@ -151,7 +159,8 @@ export const describeCheck = ({ runs }: BenchResult): string => {
 }
 
 /**
- * Returns what the acknowledgements of these steps have confirmed, such as "2 to 3 replicas", or '' if there were none.
+ * Describes the replica counts in the acknowledgements of these steps, such as "2 to 3 replicas". Returns '' if there
+ * were no acknowledgements.
  */
 const describeReplicas = (steps: readonly Step[]): string => {
   const replicas = steps.flatMap((step) => step.replicas)
@@ -159,7 +168,7 @@ const describeReplicas = (steps: readonly Step[]): string => {
   return replicas.length === 0 ? '' : `${fewest < most ? `${fewest} to ` : ''}${formatCount(most, 'replica')}`
 }
 
-/** Names the highest latency. With `--kill`, it names one for before the kill and one for after it. */
+/** Describes the maximum latency. With `--kill`, gives separate values for before and after the node was killed. */
 const describePause = (steps: readonly Step[], { duration }: Settings): string => {
   const parts = steps.flatMap(({ course, killMs }) =>
     killMs ? course.map((ms, i) => ({ ms, isBefore: ((i + 1) * duration * 1000) / course.length + ms < killMs })) : [],
@@ -172,7 +181,9 @@ const describePause = (steps: readonly Step[], { duration }: Settings): string =
   return `A node was killed during the last step. ${intro} ${before} before the kill, and ${after} after it.`
 }
 
-/** Says how long the subscribers of a killed node needed to come back. Returns '' if it had none. */
+/**
+ * Describes how long the subscribers of a killed node needed to reconnect. Returns '' if the node had no subscribers.
+ */
 const describeReconnects = ({ reconnects }: Step): string => {
   if (!reconnects?.disconnected) return ''
   const { disconnected, medianMs, longestMs } = reconnects
@@ -181,10 +192,16 @@ const describeReconnects = ({ reconnects }: Step): string => {
   return `The kill disconnected ${formatCount(disconnected, 'subscriber')}. Time to resubscribe: ${times}.`
 }
 
-/** A generator that starts less than this share of the planned operations in time has not offered the planned load. */
+/**
+ * The fraction of the planned operations that a generator must start on time. Below it, the planned load was not
+ * reached.
+ */
 const offeredShareMin = 0.95
 
-/** Says what load was planned, offered and really sent to the nodes, what they confirmed, and when they recovered. */
+/**
+ * Describes an overload: the load that was planned, offered and really sent, how much of it the nodes confirmed, and
+ * when they recovered.
+ */
 const describeOverload = (result: OverloadResult, { maxP99 }: Settings): string => {
   const { capacity, rate, offered, sent, goodput, skipped, rejected, unknown, shed, seconds, recoveryMs } = result
   const format = (each: number): string => `${formatFigure(each)}/s (${formatPercent(each / capacity)})`
@@ -232,7 +249,7 @@ export const listNotes = (result: Judged): readonly string[] => {
   ].flatMap((note) => note || [])
 }
 
-/** Returns the result in one sentence: how much, how fast, and what the limit was. */
+/** Summarizes a result in one sentence: the throughput, the latency and the bottleneck. */
 export const summarize = (result: BenchResult): string => {
   const { workload, nodes, subscribers, maxP99, rate } = result.settings
   if (result.runs.some(({ faults }) => isFaulty(faults)))
@@ -265,7 +282,9 @@ export const summarize = (result: BenchResult): string => {
   return `${sentence}; ${where}the limit was ${limit}${others}.`
 }
 
-/** Widths of the columns of steps. They are fixed, because each row is printed as soon as it is measured. */
+/**
+ * The column widths of the table of load steps. They are fixed, because each row is printed as soon as it is measured.
+ */
 const stepWidths = [8, 11, 7, 7, 7, 11, 8]
 
 const alignStep = (cells: readonly string[]): string =>

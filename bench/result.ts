@@ -1,11 +1,12 @@
-// The report of a benchmark as `--json` prints it and `--save` keeps it, and the figures that are derived from it.
+// The format of the benchmark report that `--json` prints and `--save` stores, and the metrics that are derived from
+// it.
 
 import { availableParallelism, cpus, totalmem } from 'node:os'
 import { version } from '../src/runtime/version.js'
 import type { Settings } from './plan.js'
 import type { Run, Step } from './run.js'
 
-/** Raise this when old reports can no longer serve as a baseline. */
+/** The version of the report format. Increment it when older reports can no longer serve as a baseline. */
 export const reportFormat = 2
 
 export interface BenchReport {
@@ -34,7 +35,7 @@ export const readMachine = () => ({
   date: `${new Date().toISOString().slice(0, 16).replace('T', ' ')} UTC`,
 })
 
-/** The columns of all tables. They fit a terminal of 80 columns. */
+/** The metrics that form the columns of all result tables. Together they fit a terminal of 80 columns. */
 export const figures = {
   'target/s': (step: Step) => step.rate,
   'messages/s': (step: Step) => step.throughput,
@@ -47,15 +48,18 @@ export const figures = {
 
 export type Figure = keyof typeof figures
 
-/** Returns the values of a figure, without those that could not be measured. */
+/** Returns the values of one metric in these steps, skipping the steps in which it could not be measured. */
 export const collect = (steps: readonly Step[], figure: Figure): readonly number[] =>
   steps.map(figures[figure]).filter((value): value is number => Number.isFinite(value))
 
-/** True if a node that this command started has died by itself. Users may stop their own nodes on purpose. */
+/**
+ * True if a node that this command started has crashed. External nodes (`--server`) do not count, because users may
+ * stop them on purpose.
+ */
 export const hasCrash = ({ settings, runs }: BenchResult): boolean =>
   settings.server.length === 0 && runs.some(({ died }) => died.length > 0)
 
-/** True if the nodes kept up with none of the steps of a run. */
+/** True if the nodes were overloaded in every step of a run. */
 export const hasFailed = ({ steps }: Run): boolean => steps.every(({ overload }) => overload)
 
 /** Returns the step with the highest rate that the cluster kept up with. */
@@ -66,8 +70,8 @@ export const findBest = ({ steps }: Run): Step | undefined =>
     .at(-1)
 
 /**
- * Returns the rows of a result, each with the corresponding step of every run. Given rates have one row each. A search
- * has one for its best step, and one for the step with `--kill`.
+ * Returns the table rows of a result, each with the corresponding step of every run. With fixed rates, there is one row
+ * per rate. A rate search has one row for its best step, and another for the step with `--kill`.
  */
 export const selectRows = ({ settings, runs }: BenchResult): readonly (readonly Step[])[] => {
   if (settings.rate !== 'search')
@@ -82,7 +86,10 @@ export const findTypical = ({ runs }: BenchResult): Run => {
   return sorted[sorted.length >> 1] as Run
 }
 
-/** Returns the step that represents a result: the best of its typical run, or else the last. */
+/**
+ * Returns the step that represents a result: the best step of the median run, or that run's last step if all were
+ * overloaded.
+ */
 export const findHeadline = (result: BenchResult): Step | undefined => {
   const run = findTypical(result)
   return findBest(run) ?? run.steps.at(-1)

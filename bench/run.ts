@@ -1,6 +1,6 @@
 // Measures one run: a series of steps, each at a fixed rate, against the same nodes and with the same clients.
 // `command.ts` creates a `Runner` for each repetition. Every step starts without a backlog, and the run ends at the
-// first message that was lost, repeated or reordered.
+// first message that was lost, duplicated or reordered.
 
 import { randomBytes } from 'node:crypto'
 import { availableParallelism, cpus } from 'node:os'
@@ -18,50 +18,65 @@ import { type NodeUsage, readProcess, readUsage } from './usage.js'
 export interface Run {
   /** All measured steps, in their order. */
   readonly steps: readonly Step[]
-  /** Deliveries that were checked, including those of the warm-up, and what was wrong with them. */
+  /** The number of deliveries that were checked, including those of the warm-up, and the errors found among them. */
   readonly checked: number
   readonly faults: DeliveryFaults
-  /** Messages that were published to channels without a subscriber. Nothing is known about their fate. */
+  /**
+   * The number of messages that were published to channels without a subscriber, so that their delivery could not be
+   * checked.
+   */
   readonly unchecked: number
-  /** URLs of the nodes whose incarnation (see `NodeUsage`) changed during the run, except the victim of `--kill`. */
+  /**
+   * The URLs of the nodes that crashed or restarted during the run (see `NodeUsage.incarnation`), except the node that
+   * `--kill` stopped.
+   */
   readonly died: readonly string[]
-  /** The result of `--overload`. Its step is not among `steps`, because it has two rates. */
+  /** The result of `--overload`. The overload step is not listed in `steps`, because it has two rates. */
   readonly overload?: OverloadResult
 }
 
-/** The result of one step. Figures that could not be measured are NaN, which is null in JSON. */
+/** The result of one load step. Metrics that could not be measured are NaN, which becomes null in JSON. */
 export interface Step {
   /** Planned operations per second. */
   readonly rate: number
   /** Messages per second. `throughput` counts deliveries, or acknowledgements if there are no subscribers. */
   readonly published: number
   readonly throughput: number
-  /** From the planned time to the delivery, to the end of a visit, or without subscribers to the acknowledgement. */
+  /**
+   * The latency from an operation's planned start to the message's delivery, or to its acknowledgement if there are no
+   * subscribers. In `connect` and `catch-up`, the latency ends when the new subscriber has caught up.
+   */
   readonly latency: Percentiles | undefined
   readonly acknowledgement: Percentiles | undefined
-  /** The highest latency in equal parts of the step, or 0 for a part without messages. */
+  /** The maximum latency in each of the step's equal intervals, or 0 for an interval without messages. */
   readonly course: readonly number[]
   /** CPU time of all nodes in microseconds for each message that `throughput` counts. */
   readonly cpuPerMessage: number
   readonly memoryMiB: number
-  /** The generators' share of the CPU time that they and the nodes have used together. */
+  /** The fraction of the total CPU time of generators and nodes that the generators have used. */
   readonly generatorShare: number
   readonly nodes: readonly NodeLoad[]
-  /** Undefined if the cluster kept up. */
+  /** Why the rate was too high, or undefined if the cluster kept up. */
   readonly overload: Overload | undefined
-  /** The processor that had no time left, if any. */
+  /** The process or machine whose CPU was saturated, if any. */
   readonly bottleneck: string | undefined
-  /** Cores that other programs took from the benchmark's own nodes, or 0 if that was insignificant. */
+  /**
+   * The CPU usage, in cores, of other programs that competed with the benchmark's own nodes, or 0 if it was
+   * insignificant.
+   */
   readonly otherCores: number
-  /** True if operations had to wait because the generator allows only so many to be unfinished. */
+  /** True if operations were delayed because a generator had reached its limit of operations in flight. */
   readonly wasCapped: boolean
-  /** The distinct numbers of replicas that acknowledgements have confirmed. */
+  /** The distinct replica counts that the nodes have reported in their acknowledgements. */
   readonly replicas: readonly number[]
-  /** When `--kill` struck, in milliseconds from the start of this step. That is halfway, or later on a busy machine. */
+  /**
+   * When `--kill` stopped a node, in milliseconds from the start of this step: halfway through, or later on a busy
+   * machine.
+   */
   readonly killMs: number | undefined
   /**
    * With `--kill`: the number of subscribers of the killed node, and the milliseconds from the kill until they were
-   * subscribed again. A subscriber that was not back when the generators stopped waiting counts as Infinity.
+   * subscribed again. A subscriber that had not reconnected when the generators stopped waiting counts as Infinity.
    */
   readonly reconnects?: { readonly disconnected: number; readonly medianMs: number; readonly longestMs: number }
 }
@@ -80,11 +95,11 @@ export interface RunOptions {
   onStep(step: Step): void
 }
 
-/** Time for the start of a step to reach all generators. */
+/** How far in advance a step is announced, so that all generators receive the announcement before the step starts. */
 const leadMs = 20
-/** A process or a machine that is busier than this has no CPU time to spare. */
+/** The CPU utilization above which a process or a machine counts as saturated. */
 const saturation = 0.8
-/** Other programs count as a disturbance if they use this many cores. */
+/** The CPU usage, in cores, at which other programs count as disturbing the measurement. */
 const disturbanceCores = 0.25
 
 /** Measures one run. Each instance has generator processes of its own. */
@@ -128,7 +143,7 @@ export class Runner {
     if (warmup > 0) await this.#measure(first, warmup, false)
     const capacity = rate === 'search' ? await searchRate((each) => this.#keepsUp(each), first) : (rate.at(-1) ?? 0)
     if (rate !== 'search') for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
-    // At half the highest rate, the remaining nodes have capacity for the clients of the dead one.
+    // Kill a node at half the maximum rate, so that the remaining nodes have capacity for the killed node's clients.
     else if (kill && capacity > 0) await this.#step(capacity / 2, true)
     if (!overload || capacity === 0) return
     options.onPhase(`offering ${overload} × the capacity, and then half the capacity`)
@@ -136,8 +151,9 @@ export class Runner {
   }
 
   /**
-   * Repeats a step that says little about the rate: because other programs were busy, or because of one short pause.
-   * A pause in the repetition counts, since the rate itself may cause pauses.
+   * Measures a step, and returns whether the cluster kept up. Repeats the step if it failed because other programs were
+   * busy, or because of one short pause. A pause in the repeated step counts as a failure, since the rate itself may
+   * cause pauses.
    */
   async #keepsUp(rate: number, excusesPause = true): Promise<boolean> {
     const { overload, otherCores } = await this.#step(rate, false, excusesPause)
@@ -156,8 +172,8 @@ export class Runner {
   }
 
   /**
-   * Offers a rate and waits for all of its messages, so that each step begins without a backlog. If `capacity` is given,
-   * this is the step of `--overload`, whose rate drops to half the capacity halfway through.
+   * Generates load at a rate and waits for all messages, so that the next step begins without a backlog. If `capacity`
+   * is given, this is the step of `--overload`, whose rate drops to half the capacity halfway through.
    */
   async #measure(rate: number, seconds: number, hasKill: boolean, capacity?: number): Promise<Step> {
     const { settings } = this
@@ -188,7 +204,8 @@ export class Runner {
     const course = upTo(slices).map((i) => Math.max(...counts.map((each) => each.course[i] ?? 0)))
     let overload: Overload | undefined
     const acknowledgement = mergeTimes(counts.map((each) => each.acknowledgement))
-    // Messages to channels without a subscriber show their delay only in their acknowledgements.
+    // If some messages have no subscriber, also check the acknowledgement latency, which is their only measurable
+    // delay.
     const isSparse = total('delivered') < total('published')
     const p99 = Math.max(latency?.p99 ?? 0, (isSparse && acknowledgement?.p99) || 0)
     if (!hasKill && p99 > settings.maxP99) overload = 'p99 too high'
@@ -221,7 +238,10 @@ export class Runner {
     }
   }
 
-  /** Kills the last member. Its usage is read first, or its CPU time could not be told from that of other programs. */
+  /**
+   * Kills the last cluster member after `ms`. Reads the node's CPU time first, because that time would otherwise be
+   * attributed to other programs.
+   */
   async #killAfter(ms: number) {
     await sleep(ms, undefined, { ref: false })
     const index = this.settings.nodes - 1
@@ -231,7 +251,10 @@ export class Runner {
     return { index, usage, server: this.#urls[index] ?? '', at: clock() }
   }
 
-  /** Adds the checks of a step to the result. Returns true if messages were evicted before they were read. */
+  /**
+   * Adds a step's delivery checks to the result of the run. Returns true if messages were evicted before they were
+   * read.
+   */
   #check(counts: readonly Counts[], { published, failed }: Ledger): boolean {
     const [result, settings] = [this.#result, this.settings]
     const { workload, subscribers, channels } = settings
@@ -253,7 +276,7 @@ export class Runner {
 
 export const isFaulty = ({ lost, repeated, reordered }: DeliveryFaults): boolean => lost + repeated + reordered > 0
 
-/** Joins the ledgers of all generators. Only one generator publishes to each lane. */
+/** Merges the publish counts of all generators. Only one generator publishes to each lane. */
 const mergeLedgers = (all: readonly Ledger[]): Ledger => ({
   published: (all[0]?.published ?? []).map((_, lane) => Math.max(...all.map((each) => each.published[lane] ?? 0))),
   failed: new Map(all.flatMap(({ failed }) => [...failed])),
@@ -267,24 +290,27 @@ const compareUsages = (url: string, before: NodeUsage, after: NodeUsage, elapsed
   return { url, version, subscribers, ...rates, cores: perMs('cpuMs'), memoryMiB }
 }
 
-/** Returns the idle and the total time of all cores, which includes what other programs use. */
+/** Returns the idle and the total CPU time of all cores of the machine, including the time that other programs use. */
 const readMachineTimes = (): { readonly idle: number; readonly all: number } => {
   const times = cpus().map((cpu) => cpu.times)
   return { idle: sum(times.map(({ idle }) => idle)), all: sum(times.flatMap(Object.values)) }
 }
 
-/** How busy the processors were during a step. */
+/** The CPU utilization during a load step. */
 interface Utilization {
-  /** Cores that this process may use. */
+  /** The number of cores that this process may use. */
   readonly cores: number
-  /** Share of all cores of this machine that was in use, by any program. */
+  /** The CPU utilization of the whole machine by all programs, from 0 to 1. */
   readonly machineBusy: number
   /** CPU time of each generator, in cores. */
   readonly generatorCores: readonly number[]
   readonly nodes: readonly Pick<NodeLoad, 'url' | 'cores'>[]
 }
 
-/** Names the processor that had no time left. It advises more generators only if a core is free for them. */
+/**
+ * Identifies the process or machine whose CPU was saturated. Recommends more generators only if a core is free for
+ * them.
+ */
 export const judgeUtilization = (
   { cores, machineBusy, generatorCores, nodes }: Utilization,
   { server, workers }: Pick<Settings, 'server' | 'workers'>,
@@ -296,14 +322,16 @@ export const judgeUtilization = (
   const fullNode = nodes.find((node) => node.cores >= saturation * Math.max(1, workers))
   let bottleneck = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
   if (isGeneratorFull) bottleneck = 'the load generator: use more --generators'
-  // Given nodes may run elsewhere, so other programs on this machine say nothing about them.
+  // External nodes (`--server`) may run on another machine, so load on this machine matters only if it slows a
+  // generator.
   if (isMachineFull && (server.length === 0 || isGeneratorFull))
     bottleneck = `this machine's ${formatCount(cores, 'core')}`
-  // Given nodes may run on this machine, and a crashed node has no figures. Neither could be told from other programs.
+  // Attribute CPU time to other programs only if the usage of all nodes is known. External nodes may run on this
+  // machine, and a crashed node has no metrics, so their CPU time would look like that of other programs.
   const isAllKnown = server.length === 0 && nodes.every((node) => node.cores >= 0)
   const isDisturbed = isMachineFull && isAllKnown && usedCores - ownCores >= disturbanceCores
   return { bottleneck, otherCores: isDisturbed ? usedCores - ownCores : 0 }
 }
 
-/** Thrown to end a run at the first message that was lost, repeated or reordered. */
+/** Thrown to end a run at the first message that was lost, duplicated or reordered. */
 class Faulty extends Error {}

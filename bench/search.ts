@@ -1,29 +1,30 @@
 // Decides whether a cluster keeps up with a rate, and searches for the highest such rate.
 
-/** Why a rate is too high. `brief stall` decides nothing: the search repeats that step. */
+/** The reason why a rate is too high. `brief stall` is inconclusive, so the search repeats that step. */
 export type Overload = 'p99 too high' | 'brief stall' | 'backlog' | 'unconfirmed' | 'evicted'
 
 export const searchLimits = {
-  /** Smallest and largest ratio between the next rate and the highest good one. */
+  /** The minimum and maximum ratio between the next rate to try and the highest rate that has succeeded. */
   factorMin: 1.05,
   factorMax: 2,
-  /** Failures in a row at the smallest ratio, after which the search ends. */
+  /** The search ends after this many consecutive failures at the minimum ratio. */
   failuresMax: 2,
-  /** How many ever lower rates are tried at the start, before the search concludes that none is good. */
+  /** If the first rate fails, the search tries at most this many lower rates before it gives up. */
   descentsMax: 4,
-  /** Failed steps of one search that are repeated because other programs have taken CPU time. */
+  /** The maximum number of failed steps that one search repeats because other programs were using the CPU. */
   disturbedMax: 8,
   rateMax: 10_000_000,
 }
 
 /**
- * Latency may rise by `share` of the duration of a step, and in any case by `floorMs`, before that counts as a backlog.
+ * A rise in latency counts as a backlog if it exceeds both `floorMs` and the fraction `share` of the step's duration.
  */
 const growth = { share: 0.01, floorMs: 20 }
 
 /**
- * True if even the best moment in the last fifth of a step was slower than the best one in its first fifth. So a pause
- * that has ended is no backlog. `course` has the highest latency of each short interval, or 0 if it had no messages.
+ * True if the lowest latency in the last fifth of a step is clearly above the lowest latency in the first fifth.
+ * Comparing minimums keeps a short pause from counting as a backlog. `course` has the maximum latency of each short
+ * interval, or 0 for an interval without messages.
  */
 export const hasGrowingBacklog = (course: readonly number[], seconds: number): boolean => {
   const known = course.filter((ms) => ms > 0)
@@ -32,7 +33,7 @@ export const hasGrowingBacklog = (course: readonly number[], seconds: number): b
   return rise > Math.max(growth.floorMs, growth.share * seconds * 1000)
 }
 
-/** True if latency passed `limitMs` only in one stretch of at most a fifth of the step. */
+/** True if the latency exceeded `limitMs` only within one period that spans at most a fifth of the step. */
 export const isOnePause = (course: readonly number[], limitMs: number): boolean => {
   const isHigh = course.map((ms) => ms > limitMs)
   return isHigh.includes(true) && isHigh.lastIndexOf(true) - isHigh.indexOf(true) < course.length / 5
@@ -41,9 +42,9 @@ export const isOnePause = (course: readonly number[], limitMs: number): boolean 
 /**
  * Resolves with the highest rate for which `keepsUp` succeeds, or with 0 if there is none.
  *
- * A good step proves that the cluster can take its rate, but a bad step may be due to one pause of the machine. A
- * bisection would never recover from that. So every step tries a multiple of the best rate so far: the factor shrinks
- * after a failure, and grows again after two successes in a row.
+ * A successful step proves that the cluster sustains its rate, but a step may fail merely because the machine paused
+ * once. A binary search would never recover from such a failure. So every step tries a multiple of the best rate so
+ * far: the factor shrinks after a failure, and grows again after two consecutive successes.
  */
 export const searchRate = async (keepsUp: (rate: number) => Promise<boolean>, first: number): Promise<number> => {
   const { factorMin, factorMax, failuresMax, descentsMax, rateMax } = searchLimits

@@ -11,21 +11,24 @@ import type { BenchTransport } from './plan.js'
 
 export interface BenchSubscriber {
   readonly check: SequenceCheck
-  /** Resolves when the subscriber has reached the present, and misses no later message. */
+  /** Resolves when the subscriber has caught up. It is then guaranteed to receive every later message. */
   readonly ready: Promise<void>
-  /** Each time that a node has accepted the subscription, oldest first. */
+  /** The node and the time of each successful subscribe, oldest first. */
   readonly subscribed: readonly NodeEvent[]
-  /** Leaves a node that has stopped responding. The library notices that by itself. */
+  /**
+   * Switches from an unresponsive node to another node. The client library does not need this, because it fails over by
+   * itself.
+   */
   failOver?(): void
   close(): void
 }
 
-/** The URL of a node, and the time by `clock` at which it accepted a subscription or was killed. */
+/** The URL of a node, and the time (see `clock`) at which the node accepted a subscription or was killed. */
 export type NodeEvent = { readonly server: string; readonly at: number }
 
 /**
- * Returns the milliseconds from the kill of a node until the subscriber was subscribed at another, or Infinity if it is
- * not yet. The list is empty if the subscriber was not connected to that node.
+ * Returns the milliseconds from the kill of a node until the subscriber was subscribed at another node, or Infinity if
+ * it has not reconnected yet. Returns an empty list if the subscriber was not connected to the killed node.
  */
 export const measureReconnect = ({ subscribed }: Pick<BenchSubscriber, 'subscribed'>, kill: NodeEvent): number[] => {
   const last = subscribed.findLastIndex(({ server }) => server === kill.server)
@@ -36,7 +39,7 @@ export const measureReconnect = ({ subscribed }: Pick<BenchSubscriber, 'subscrib
 export interface BenchSubscription {
   readonly channels: readonly string[]
   readonly check: SequenceCheck
-  /** Called for each received message, with its time of arrival by `clock`. */
+  /** Called for each received message, with its arrival time as returned by `clock`. */
   onMessage(mark: Mark, arrivedAt: number): void
 }
 
@@ -69,20 +72,23 @@ export interface SubscriberRoute {
   readonly from: 'now' | 'earliest'
 }
 
-/** Longest random delay before the next node is tried. The library begins with the same. */
+/** The maximum random delay before the next node is tried. The client library's backoff starts with the same value. */
 const retryMaxMs = 250
 const pollSeconds = 20
 
 /**
- * Reads channels by the HTTP interface alone, and does not parse the JSON of its messages. After any failure, it
- * continues at the next node from its last cursor, as the library does.
+ * A subscriber that uses the HTTP API directly, and does not parse the JSON of its messages. After any failure, it
+ * resumes at the next node from its last cursor, as the client library does.
  */
 export class MinimalSubscriber implements BenchSubscriber {
   readonly check: SequenceCheck
   readonly ready: Promise<void>
   readonly subscribed: NodeEvent[] = []
   #onReady = (): void => {}
-  /** False until the current node has responded. A poll does not wait then, so that the response shows when that is. */
+  /**
+   * False until the subscriber has caught up at its current node. Until then, polls use a timeout of 0, so that the
+   * moment of catching up can be measured.
+   */
   #isReady = false
   #cursor: string
   #failures = 0
@@ -143,7 +149,10 @@ export class MinimalSubscriber implements BenchSubscriber {
     } else if (input.type !== 'opened') this.failOver()
   }
 
-  /** Reads a response, or the events or frames of one read from the socket. All of them name a gap and a cursor in the same words. */
+  /**
+   * Processes a poll response, or the SSE events or WebSocket frames of one socket read. All transports use the same
+   * field names for gaps and cursors.
+   */
   #read(texts: readonly string[]): void {
     const { check, onMessage } = this.subscription
     const arrivedAt = clock()
@@ -155,7 +164,7 @@ export class MinimalSubscriber implements BenchSubscriber {
       if (text.includes('gap"')) check.hasGap = true
       scanMarks(text, take)
     }
-    // Search the last two texts for the cursor, because an error may follow the last frame that has one.
+    // Search the last two frames for the cursor, because the very last frame may be an error without a cursor.
     const text = texts.slice(-2).join('')
     // The id of the last message is a cursor, unless a newer cursor follows it.
     const tail = text.slice(Math.max(0, text.lastIndexOf('"message_id"')))
@@ -170,10 +179,12 @@ export class MinimalSubscriber implements BenchSubscriber {
   }
 }
 
-/** The lifetime of the subscribers' tokens, which is longer than the longest step. */
+/** The lifetime of the subscribers' tokens, which exceeds the maximum duration of a load step. */
 const tokenSeconds = 2 * 86_400
 
-/** Returns the token of a new user. It has the issuer and the audience that the environment names for nodes. */
+/**
+ * Signs a token for a new user, with the issuer and audience that the environment variables configure for the nodes.
+ */
 export const tokenFor = (channels: readonly string[], secret: string): string => {
   const { CARILLON_JWT_ISSUER: iss, CARILLON_JWT_AUDIENCE: aud } = process.env
   const iat = Math.floor(Date.now() / 1000)

@@ -5,7 +5,7 @@ import { tokenOfUser } from '../src/cli/client.js'
 import { AttemptFailed, askNode } from '../src/client/ask-node.js'
 import { sum } from './plan.js'
 
-/** What one node has used and done since its start. Unknown figures are NaN. */
+/** A node's resource usage and message counts since it started. Unknown values are NaN. */
 export interface NodeUsage extends ProcessUsage {
   readonly version: string
   readonly published: number
@@ -15,8 +15,8 @@ export interface NodeUsage extends ProcessUsage {
 
 interface ProcessUsage {
   /**
-   * Identifies the node's processes, by their ids or their start time. It differs between readings if one of them has
-   * died, if a given node has stopped responding, or if a proxy has chosen another node.
+   * Identifies the node's processes, by their ids or their start time. The value changes between readings if a process
+   * has crashed, if an external node has stopped responding, or if a proxy has chosen another node.
    */
   readonly incarnation: string
   readonly cpuMs: number
@@ -39,7 +39,7 @@ export const readProcess = (pid: number | undefined): ProcessUsage | undefined =
       .split(' ')
     const resident = /^VmRSS:\s+(\d+) kB$/m.exec(read('status'))?.[1]
     const ticks = Number(fields[11]) + Number(fields[12])
-    // Some kernels lack this list.
+    // Some kernels do not provide the list of child processes.
     const list = `task/${pid}/children`
     const children = (existsSync(`/proc/${pid}/${list}`) && read(list).match(/\d+/g)) || []
     const others = children.flatMap((child) => readProcess(Number(child)) ?? [])
@@ -54,15 +54,18 @@ export const readProcess = (pid: number | undefined): ProcessUsage | undefined =
 }
 
 const metricsTimeoutMs = 2000
-/** A node with workers refreshes its process metrics only this often. */
+/** The interval at which a node with workers refreshes its process metrics. */
 const workerMetricsSeconds = 5
 
-/** Reads the usage of a node before or after a step of `seconds`. `pid` is given if this command has started it. */
+/**
+ * Reads the resource usage of a node before or after a step that lasts `seconds`. `pid` is set if this command has
+ * started the node.
+ */
 export const readUsage = async (url: string, pid: number | undefined, seconds: number): Promise<NodeUsage> => {
   const question = { path: '/metrics', token: tokenOfUser(), timeoutMs: metricsTimeoutMs }
   const answer = await askNode(url, question).catch((error: Error) => error)
   const text = answer instanceof Error ? '' : answer.text
-  // A node that refuses to show its metrics has still responded.
+  // Count a node as silent only if the request failed. A node that denies access to its metrics is still running.
   const start = answer instanceof AttemptFailed ? 'silent' : /^process_start_time_seconds.*/m.exec(text)
   const read = (name: string): number => {
     const values = [...text.matchAll(new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'gm'))].map(([, value]) =>

@@ -4,7 +4,8 @@ import { whole } from '../../src/admin/page/format.js'
 import { formatTable } from '../../src/cli/terminal.js'
 import type { CoreOptions } from '../../src/core/options.js'
 
-// V8 counts only in functions that it compiles later, so the measured code is imported after the start.
+// V8 collects execution counts only for functions that are compiled after the profiler has started, so the measured
+// code is imported afterwards.
 const profiler = new Session()
 profiler.connect()
 await profiler.post('Profiler.enable')
@@ -20,14 +21,14 @@ const takeBlocks = async (): Promise<number> => {
   return ranges.reduce((sum, { count }) => sum + count, 0)
 }
 
-/** Starts engines whose links take a millisecond. */
+/** Starts a simulated cluster whose links have a latency of 1 ms. */
 const simulate = (members: number, observers: number, options: Partial<CoreOptions> = {}) => {
   const network = new SimulatedNetwork()
   const nodes = network.start([...'abcdefghijklmno'].slice(0, members), options)
   for (let i = 1; i <= observers; i++) network.observe(`observer-${i}`, nodes, options)
   network.until(() => network.nodes.every(({ engine }) => engine.ready))
   let published = 0
-  /** Publishes messages of 200 bytes through the first node, to the channels in turn. */
+  /** Publishes 200-byte messages through the first node, distributed round robin over the channels. */
   const publish = (count: number, channels: number, perMs: number): void => {
     for (let i = 1; i <= count; i++) {
       const tail = `"text":"${'x'.repeat(190)}"}`
@@ -42,7 +43,8 @@ const simulate = (members: number, observers: number, options: Partial<CoreOptio
 const usual = { channels: 1000, retained: 10_000, subscribers: 0 }
 
 /**
- * The loads to compare. None of these amounts may change the cost of a publish. The subscribers wait on other channels.
+ * The loads to compare. The cost of a publish must be the same under each load. The subscribers wait on channels that
+ * receive no messages.
  */
 const loads = [
   usual,
@@ -63,7 +65,7 @@ const countWork = async (members: number, { channels, retained, subscribers }: t
   return { members, channels, retained, subscribers, blocks: (await takeBlocks()) / messages }
 }
 
-/** Mean bytes of the WebSocket header of a frame. Half of the frames are masked. */
+/** Returns the average size of a WebSocket frame header in bytes, assuming that half of the frames are masked. */
 const headerBytes = (bytes: number): number => (bytes < 126 ? 2 : bytes < 65_536 ? 4 : 10) + 2
 
 const countTraffic = (members: number, observers: number) => {

@@ -1,4 +1,4 @@
-// Measures the constants in `src/core/channels/usage.ts`.
+// Measures heap usage, to calibrate the memory estimates in `src/core/channels/usage.ts`.
 import { randomUUID } from 'node:crypto'
 import { formatTable } from '../../src/cli/terminal.js'
 import { accountCost } from '../../src/core/channels/dedup-quota.js'
@@ -51,7 +51,7 @@ const measureHeap = (make: (i: number) => Input, retentionCount = large): number
   const before = used()
   fill(100, count)
   const bytes = (used() - before) / (count - 100)
-  // This use keeps the engine from being collected before the measurement.
+  // Use the engine here, so that it is not garbage-collected before the measurement.
   engine.status(now)
   return Math.round(bytes)
 }

@@ -1,4 +1,4 @@
-// Measures the CPU time of a message in Carillon and in other servers. It needs Linux and the Debian packages
+// Measures the CPU time per message of Carillon and of other servers. Requires Linux and the Debian packages
 // libnginx-mod-nchan, nats-server and redis-server. The clients are plain sockets, so that all servers get equal load.
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -35,9 +35,9 @@ interface ComparedServer {
   /** What each publisher sends after it has connected, if the server's protocol needs a handshake. */
   readonly greeting?: string
   publish(channel: string, message: string): string
-  /** Matches a complete acknowledgement. After a refusal, the run ends with an error. */
+  /** Matches a complete acknowledgement of a publish. If the server refuses a publish, the run ends with an error. */
   readonly acknowledgement: RegExp
-  /** Returns the request of a subscriber. A long poll continues after the `last` response. */
+  /** Returns the request that a subscriber sends. A long poll resumes after `last`, the previous response. */
   subscribe?(channel: string, transport: ComparedTransport, last: string, token: string): string
 }
 
@@ -48,11 +48,13 @@ interface ComparedLoad {
   readonly subscribers: number
   readonly transport: ComparedTransport
   readonly size: number
-  /** After each message, a new user takes the place of its subscriber. So this measures connecting. */
+  /**
+   * If set, each subscriber disconnects after one message and a new user connects, to measure the cost of connecting.
+   */
   readonly reconnects?: true
 }
 
-/** Every message ends with this text, by which subscribers count complete messages. */
+/** The text at the end of every message. Subscribers search for this text to count complete messages. */
 const ending = '"last":true'
 
 const get = (path: string, headers = ''): string => `GET ${path} HTTP/1.1\r\nHost: ${host}\r\n${headers}\r\n`
@@ -65,7 +67,7 @@ const streamHeaders = {
   ws: `Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n`,
 }
 
-/** Sends the request on new connections until the response matches. */
+/** Repeats the request, each time on a new connection, until the response matches `wanted`. */
 const untilAnswer = async (port: number, request: string, wanted: RegExp): Promise<void> => {
   for (let attempt = 0; attempt < 200; attempt++) {
     let response = ''
@@ -78,7 +80,7 @@ const untilAnswer = async (port: number, request: string, wanted: RegExp): Promi
   throw new Error(`the server at port ${port} did not start`)
 }
 
-/** Runs a program once for each list of arguments. Resolves when `ready` does. */
+/** Starts one process of a program for each list of arguments. Resolves when the `ready` callback has resolved. */
 const spawnAll = async (program: string, args: string[][], port: number, ready: () => Promise<void>) => {
   const children = args.map((each) => spawn(program, each, { stdio: 'ignore' }))
   const stop = () => Promise.all(children.map((child) => child.kill() && once(child, 'exit')))
@@ -157,7 +159,9 @@ const nchan: ComparedServer = {
 const natsGreeting = 'CONNECT {"verbose":false}\r\nSUB ack 1\r\n'
 const natsRequest = (subject: string, body: string): string => `PUB ${subject} ack ${body.length}\r\n${body}\r\n`
 
-/** A stream with three replicas in memory. A message is acknowledged when two of them hold it. */
+/**
+ * A NATS JetStream stream with three in-memory replicas. A message is acknowledged once two replicas have stored it.
+ */
 const nats: ComparedServer = {
   name: 'NATS JetStream',
   async start(folder) {
@@ -179,7 +183,7 @@ const nats: ComparedServer = {
 const redisCommand = (...words: readonly string[]): string =>
   `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join('')}`
 
-/** A stream on a primary with two replicas. `WAIT` answers when both hold the message. */
+/** A Redis stream on a primary with two replicas. `WAIT` returns once both replicas have stored the message. */
 const redis: ComparedServer = {
   name: 'Redis, WAIT 2',
   async start(folder) {
@@ -196,7 +200,10 @@ const redis: ComparedServer = {
   acknowledgement: /^\$.*\r\n:2\r\n$/s,
 }
 
-/** A publisher sends its next message when the last one is acknowledged and all its subscribers have it. */
+/**
+ * Generates closed-loop load: a publisher sends its next message once the previous message has been acknowledged and
+ * has reached all subscribers.
+ */
 const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
   const { publishers, channels, subscribers, transport, size } = load
   const message = `{"text":"${'x'.repeat(size - 23)}",${ending}}`
@@ -250,7 +257,7 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
       } else responded[channel % publishers]?.()
       return transport === 'poll' ? request() : ''
     })
-    // Subscribe again if the server closes the connection, as a worker with more than its share of clients does.
+    // Subscribe again if the server closes the connection. A Carillon worker does that when it has too many clients.
     socket.on('end', () => isRunning && subscribe(channel, last))
   }
   for (let i = 0; i < subscribers; i++) subscribe(i % channels)
@@ -266,7 +273,10 @@ interface Seconds {
   readonly duration: number
 }
 
-/** Returns the CPU time of all processes in microseconds for a delivery, or for a publish without subscribers. Without publishers, it is the time of the start. */
+/**
+ * Returns the CPU time of all server processes in microseconds per delivery, or per publish if there are no
+ * subscribers. If there are no publishers, returns the CPU time that the server needed to start.
+ */
 const measure = async (server: ComparedServer, load: ComparedLoad, { warmup, duration }: Seconds): Promise<number> => {
   const folder = mkdtempSync(join(tmpdir(), 'compare-'))
   const { port, pids, stop } = await server.start(folder)

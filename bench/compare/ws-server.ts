@@ -1,5 +1,5 @@
-// A minimal server for comparison, which serves the same WebSocket clients as Carillon: ws, a token check, and the last
-// message of each channel.
+// A minimal server to compare Carillon with. It serves the same WebSocket clients by using the `ws` package, checks
+// their tokens, and retains the last message of each channel.
 import { createServer } from 'node:http'
 import { createVerifier } from 'fast-jwt'
 import { type WebSocket, WebSocketServer } from 'ws'

@@ -1,5 +1,5 @@
-// What the commands that talk to running nodes share: creating a client, and turning its errors into messages and exit
-// codes.
+// Helpers for the commands that connect to running nodes: they create a client, and convert its errors to messages and
+// exit codes.
 
 import { askAnyNode, type NodeAnswer } from '../client/ask-node.js'
 import {
@@ -22,7 +22,7 @@ export const tokenOfUser = (): string | undefined => process.env['CARILLON_TOKEN
 /** Creates the client for a command. */
 export const clientFor = (options: ConnectOptions): Client => connect({ ...options, token: tokenOfUser() })
 
-/** Requests `/cluster` from each server in turn, and returns the first answer. */
+/** Requests `/cluster` from each server in turn, and returns the first response. */
 export const askCluster = (servers: readonly string[], timeoutMs: number): Promise<NodeAnswer> => {
   const isAnswer = (json: unknown): boolean =>
     Array.isArray((json as { readonly members?: unknown } | undefined)?.members)

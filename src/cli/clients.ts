@@ -1,4 +1,4 @@
-// `carillon clients`: lists who is connected to any node, and what has lately gone wrong for one user.
+// `carillon clients`: lists the clients of all nodes, and one user's recent refusals, gaps and disconnects.
 import type { Command } from 'commander'
 import { clientTable, describeTotal, eventTable } from '../admin/page/tables.js'
 import { type ClientList, rowLimits } from '../core/inspection.js'

@@ -23,11 +23,15 @@ const localPages = ['http://localhost:*', `http://${host}:*`, 'http://[::1]:*']
 
 const checkMs = 250
 /**
- * How long a node that was stopped from the example page stays down, so that the user can watch the others continue.
+ * How long a node that was stopped from the example page stays down, so that the user can watch the other nodes
+ * continue.
  */
 const stoppedMs = 8000
 
-/** Under npm, `carillon` may not be in the user's PATH. `--no-install` keeps npx from fetching a stranger's package. */
+/**
+ * The command to show in hints. Under npm, `carillon` may not be in the user's PATH. `--no-install` keeps npx from
+ * downloading an unrelated package of that name.
+ */
 const program = process.env['npm_command'] ? 'npx --no-install carillon' : 'carillon'
 
 /** Returns example commands with the options for this cluster. */
@@ -90,7 +94,7 @@ interface StopRequest {
   readonly stop?: unknown
 }
 
-/** Stops a node for a while, because a user of the example page has asked for it. */
+/** Stops a node temporarily, at the request of a user of the example page. */
 const stopForExample = async ({ members }: LocalCluster, { stop: name }: StopRequest): Promise<void> => {
   const node = members.find((each) => each.name === name)
   if (!node) return
@@ -114,7 +118,10 @@ const askedToEnd = (nodes: LocalCluster): Promise<number> =>
     process.on('SIGHUP', () => end(0))
   })
 
-/** With `--auth`, this command needs an API key to read the nodes' status, so it generates one unless one is given. */
+/**
+ * With `--auth`, this command needs an API key to read the nodes' status, so it generates a key unless the user has
+ * configured one.
+ */
 const withKey = (options: Partial<Options>): Partial<Options> => {
   const { auth = 'none', apiKey, apiKeyFile } = options
   if (auth === 'none' || apiKey || apiKeyFile) return options

@@ -96,7 +96,9 @@ const common: readonly OptionName[] = [
 const formatOptionTable = (title: string, names: readonly OptionName[]): string =>
   `| ${title} | Default | Range | Description |\n| --- | --- | --- | --- |\n${names.map(formatRow).join('\n')}\n`
 
-/** Returns the tables of docs/reference/configuration.md: common options first, then the others by group. */
+/**
+ * Returns the tables of docs/reference/configuration.md: the common options first, then the remaining options by group.
+ */
 export const optionTable = (): string => {
   const isRare = (name: OptionName): boolean => !common.includes(name)
   const others = optionGroups.map(({ title, names }) => formatOptionTable(title, names.filter(isRare)))
@@ -108,7 +110,7 @@ const isOpen = (address: string): boolean => {
   return parsed !== undefined && !isLoopback(parsed.host)
 }
 
-/** True for a URL without TLS on another machine. */
+/** True if a URL uses plain HTTP and points to another machine. */
 const isPlainRemote = (url: string): boolean => url.startsWith('http://') && !isLoopback(new URL(url).hostname)
 
 const secretFiles = [

@@ -1,5 +1,5 @@
 // `carillon doctor`: examines a running cluster from outside and changes nothing. It requests `/cluster` from every
-// given URL and from every node that a response lists, and compares the responses. It also opens an event stream, to
+// given URL and from every node that a response lists, and compares the responses. It also opens an SSE connection, to
 // test any proxy in between. Each finding says what is wrong and what to do. Anything that could not be checked is
 // reported as unchecked, never as healthy.
 import type { Command } from 'commander'
@@ -13,7 +13,7 @@ import { createClientCommand, localServers, parseServers, type ServerFlags } fro
 import { clockLines, majorityLines } from './status.js'
 import { CommandError, print } from './terminal.js'
 
-/** A node's answer to `/cluster`. Clients without admin rights get only a few of these fields. */
+/** A node's response to `/cluster`. Clients without the admin permission get only a few of these fields. */
 export interface DoctorReport extends NodeStatus {
   readonly version?: string
   /**
@@ -25,19 +25,19 @@ export interface DoctorReport extends NodeStatus {
 }
 
 /**
- * A node sends a stream's first event immediately. If the event takes longer than this, a proxy is buffering the
+ * A node sends the first SSE event immediately. If that event takes longer than this, a proxy is buffering the
  * response.
  */
 const bufferedMs = 3000
 
 /**
- * True if the response comes from a node's admin port, which serves no streams. A proxy's 404 would have a different
+ * True if the response comes from a node's admin port, which does not serve SSE. A proxy's 404 would have a different
  * body.
  */
 const isAdminPort = async (response: Response): Promise<boolean> =>
   response.status === 404 && /"code":"not_found"/.test(await response.text())
 
-/** Says why a stream was refused, from its first bytes. */
+/** Explains why an SSE request was refused, based on the first bytes of the response. */
 const explainRefusal = (events: string): string => {
   const data = parseJson(/^data: ?(.*)$/m.exec(events)?.[1] ?? '')
   const { message, limit } = (data as { error?: { message: string; limit?: string } } | undefined)?.error ?? {}
@@ -46,7 +46,7 @@ const explainRefusal = (events: string): string => {
   return `refuses subscribers: ${message ?? 'its nodes are not ready, at capacity, or have mismatched auth settings'}`
 }
 
-/** Opens an event stream, to detect a proxy that buffers responses until they are complete. */
+/** Opens an SSE connection, to detect a proxy that buffers responses until they are complete. */
 const checkEvents = async (url: string, tenant: string, timeoutMs: number): Promise<DoctorFinding | undefined> => {
   const headers = { Accept: 'text/event-stream', ...headersFor(tokenOfUser()) }
   const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
@@ -58,7 +58,8 @@ const checkEvents = async (url: string, tenant: string, timeoutMs: number): Prom
     if (await isAdminPort(response)) return undefined
     if (!response.ok) return failure(`${url} refuses SSE connections with HTTP ${response.status}.`)
     const first = new TextDecoder().decode((await response.body?.getReader().read())?.value)
-    // A refusal has status 200, too: a node sends the event `end`, and the documented proxies send no event at all.
+    // Check the first event, because a refused SSE request also has status 200: a node then sends the event `end`, and
+    // the documented proxy configurations send no event at all.
     if (!/^event: ?position$/m.test(first)) return failure(`${url} ${explainRefusal(first)}.`)
     return ok(`SSE works through ${url}.`)
   } catch (error) {
@@ -80,7 +81,7 @@ const withheld = new CarillonError(
 
 /**
  * Requests a node's `/cluster` report, and returns the error if that fails. `namedBy` is the URL through which this
- * node was discovered. If that URL is HTTPS and the node's is plain HTTP, the node is not asked, so as not to expose
+ * node was discovered. If that URL is HTTPS and the node's URL is plain HTTP, no request is sent, so as not to expose
  * the token.
  */
 const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<ClusterAnswer> => {
@@ -92,7 +93,7 @@ const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Pro
   }
 }
 
-/** True if the node answers, but shows its state to admins only. */
+/** True if the node responds, but shows its state only to admins. */
 const isHidden = (answer: ClusterAnswer): boolean =>
   answer instanceof CarillonError
     ? answer.code === 'unauthorized' || answer.code === 'forbidden'
@@ -101,7 +102,10 @@ const isHidden = (answer: ClusterAnswer): boolean =>
 const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
   !(answer instanceof CarillonError) && !isHidden(answer)
 
-/** A node in a flood of connections is silent on its client port, although it runs. */
+/**
+ * Returns a hint about overload if a request has timed out. A running node may not respond on its client port during a
+ * flood of connections.
+ */
 const hintAtOverload = (why: string): string =>
   /no (answer|response) within/.test(why) ? ' It may be overloaded: see docs/operations/sizing.md.' : ''
 
@@ -111,8 +115,7 @@ const remedyFor = ({ message }: CarillonError, url: string): string =>
     : `Make ${url} reachable, or fix the node's --url.${hintAtOverload(message)}`
 
 /**
- * Returns the findings about one node. `answer` is undefined if the node has no client URL to ask, as with an embedded
- * node.
+ * Returns the findings about one node. `answer` is undefined if the node has no client URL, as with an embedded node.
  */
 const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): readonly DoctorFinding[] => {
   const { name, url, state } = member
@@ -153,7 +156,7 @@ const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport):
   ]
 }
 
-/** Checks the connections between nodes, as the answering node knows them. */
+/** Checks the links between nodes, as reported by the responding node. */
 const checkLinks = ({ members }: NodeStatus): readonly DoctorFinding[] => {
   const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id
   return members.flatMap(({ name, unheard }) =>
@@ -200,13 +203,13 @@ const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: Doct
   return count > 0 ? [warning(`${risk} ${advice}`)] : []
 }
 
-/** The answers to `/cluster`, by URL. A URL has several answers if it is a proxy in front of several nodes. */
+/** The responses to `/cluster`, by URL. A URL has several responses if it is a proxy in front of several nodes. */
 type ClusterAnswers = Map<string, readonly ClusterAnswer[]>
 
 /** The number of concurrent requests sent to each given URL, so that they reach several nodes if the URL is a proxy. */
 const probes = 8
 
-/** Asks every given URL, and every node that an answer names. */
+/** Requests `/cluster` from every given URL, and from every node that a response lists. */
 const survey = async (given: readonly string[], timeoutMs: number): Promise<ClusterAnswers> => {
   const answers: ClusterAnswers = new Map(given.map((url) => [url, []]))
   const visit = async (url: string, namedBy: string, count: number): Promise<void> => {
@@ -255,7 +258,7 @@ const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): 
   })
 }
 
-/** Reports the given URLs that neither answer nor belong to a known node, and lists what could not be checked. */
+/** Reports the given URLs that neither respond nor belong to a known node, and lists what could not be checked. */
 const checkReach = (
   given: readonly string[],
   reports: readonly DoctorReport[],
@@ -282,7 +285,8 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
   const timeoutMs = timeout * 1000
   const answers = await survey(server, timeoutMs)
   const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
-  // If no URL has answered, repeat the request so that it throws the same "unreachable" error as in the other commands.
+  // If no URL has responded, repeat the request so that it throws the same "unreachable" error as in the other
+  // commands.
   if (answering.length === 0) await awaitOutcome(askCluster(server, timeoutMs))
   const all = [...answers.values()].flat()
   const reports = [...new Map(all.filter(isReport).map((report) => [report.id, report])).values()]
@@ -314,7 +318,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
 }
 
 interface DoctorFlags extends ServerFlags {
-  /** URL of a Tryton site to check in place of a cluster. */
+  /** The URL of a Tryton site to check instead of a cluster. */
   readonly tryton?: string
 }
 

@@ -60,7 +60,7 @@ const termWidths = { flag: 26, command: 16 }
 
 /**
  * A help layout with a fixed first column. By default, Commander widens that column to the longest flag, and then stops
- * wrapping descriptions. The list of commands has one line for each: its name, and the first sentence of its description.
+ * wrapping descriptions. Each command is listed on one line, with its name and the first sentence of its description.
  */
 export const helpLayout: HelpConfiguration = {
   padWidth: ({ parent }) => (parent ? termWidths.flag : termWidths.command),
@@ -142,7 +142,7 @@ export const numbersFrom =
   (text: string): readonly number[] =>
     text.split(',').map(numberFrom(min, max, true))
 
-/** Reads the text of a file that a flag names. Ends the command if that fails. */
+/** Reads the text file whose path was given in a flag. Ends the command with an error if the file cannot be read. */
 export const readGivenFile = (file: string): Promise<string> =>
   readText(file).catch(({ code }: NodeJS.ErrnoException) => {
     throw new CommandError(1, `cannot read ${file} (${code})`)

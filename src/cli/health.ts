@@ -12,7 +12,7 @@ import { CommandError } from './terminal.js'
 
 interface HealthFlags {
   readonly server?: readonly string[]
-  /** How long to wait for a node's answer, in seconds. */
+  /** How long to wait for a node's response, in seconds. */
   readonly timeout: number
   readonly live?: true
 }
@@ -43,8 +43,8 @@ const ownUrl = (): string => {
 }
 
 /**
- * Asks `/readyz` or `/livez`, and returns why the node is not ready, or undefined if it is ready. For the local node, the
- * TLS certificate is not verified: it is issued for a public host name, and the request carries no secret.
+ * Requests `/readyz` or `/livez`, and returns why the node is not ready, or undefined if it is ready. For the local
+ * node, the TLS certificate is not verified: it is issued for a public host name, and the request carries no secret.
  */
 const findProblem = (url: string, { server, timeout, live }: HealthFlags): Promise<string | undefined> =>
   new Promise((resolve) => {

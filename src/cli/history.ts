@@ -1,4 +1,4 @@
-// `carillon history`: prints the retained messages of one channel with their times and senders, and ends.
+// `carillon history`: prints the retained messages of one channel with their times and senders, and then exits.
 import type { Command } from 'commander'
 import { formatCount, visible } from '../admin/page/format.js'
 import type { HistoryPage } from '../core/inspection.js'
@@ -21,7 +21,8 @@ const history = async (channel: string, flags: InspectFlags & { readonly from: s
     if (gap) await print(flags.json ? '{"gap":true}' : 'Gap: earlier messages were evicted.')
     for (const message of messages) await print(formatLine(message, flags.json))
     count += messages.length
-    // Stop at the time of the first page, because a busy channel may grow faster than it can be printed.
+    // Print only messages up to the time of the first request, because a busy channel may grow faster than it can be
+    // printed.
     end ??= time
     from = (messages.at(-1)?.time ?? '') > end ? undefined : next
   }

@@ -1,4 +1,4 @@
-// What `carillon clients`, `top` and `history` share: asking an operator's route, and printing its answer.
+// Helpers for `carillon clients`, `top` and `history`: they request an admin route, and print the response.
 import { type Command, Option } from 'commander'
 import { describeMissing, type PageTable } from '../admin/page/tables.js'
 import { askAnyNode } from '../client/ask-node.js'
@@ -7,7 +7,10 @@ import { awaitOutcome, tokenOfUser } from './client.js'
 import { addServerFlags, createCommand, type ServerFlags } from './flags.js'
 import { CommandError, formatTable, joinBlocks } from './terminal.js'
 
-/** The default of `--timeout`. A busy node takes a while to count, and then waits for the nodes that do not answer. */
+/**
+ * The default of `--timeout`. It is long because a busy node needs time to collect its data, and then waits for
+ * unresponsive nodes.
+ */
 export const surveySeconds = 30
 
 export interface InspectFlags extends Omit<ServerFlags, 'tenant'> {
@@ -17,7 +20,10 @@ export interface InspectFlags extends Omit<ServerFlags, 'tenant'> {
   readonly json: boolean
 }
 
-/** Requests a route from the first node that answers. The query has the filters in `flags`, and those in `more`. */
+/**
+ * Requests an admin route from the first node that responds. The query string has the filters from `flags` and from
+ * `more`.
+ */
 export const inspect = async <T>(route: string, flags: InspectFlags, more: object): Promise<T> => {
   const { server, timeout, tenant, channel, limit } = flags
   const given = Object.entries({ tenant, channel, limit, ...more }).filter(([, value]) => value !== undefined)
@@ -27,16 +33,19 @@ export const inspect = async <T>(route: string, flags: InspectFlags, more: objec
   return JSON.parse((await awaitOutcome(answer)).text)
 }
 
-/** Returns the lines of the tables that have rows. */
+/** Formats tables as lines of text, and skips empty tables. */
 export const formatTables = (...tables: readonly PageTable[]): readonly string[] =>
   joinBlocks(...tables.map(({ head, rows }) => formatTable(head, rows)))
 
-/** Ends the command with status 1 if a node has not answered, so that no script takes a part for the whole. */
+/**
+ * Ends the command with status 1 if a node has not responded, so that scripts do not mistake a partial result for a
+ * complete one.
+ */
 export const checkCoverage = (coverage: Coverage): void => {
   if (coverage.missing.length > 0) throw new CommandError(1, describeMissing(coverage))
 }
 
-/** Creates a command that asks the whole cluster, with the flags that narrow its question. */
+/** Creates a command that queries the whole cluster, with flags that filter by tenant and channel. */
 export const createSurveyCommand = (name: string, examples: readonly string[]): Command =>
   addServerFlags(createCommand(name, examples), surveySeconds)
     .addOption(new Option('--tenant <name>', 'filter by tenant').env('CARILLON_TENANT'))

@@ -116,7 +116,7 @@ export const plansFor = (
   })
 }
 
-/** Starts the nodes and prints their output. `failed` rejects if one cannot be started. */
+/** Starts the nodes and prints their output. The promise `failed` rejects if a node cannot be started. */
 export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknown) => void = () => {}) => {
   let fail: (failure: CommandError) => void = () => {}
   const failed = new Promise<never>((_, reject) => {

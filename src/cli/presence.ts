@@ -34,7 +34,7 @@ const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
   // Silence the client's `onError`, because the command itself prints the error that ends it.
   const client = clientFor({ servers, tenant, discover: stays, onError: () => {} })
   const listeners = stays ? { ...printers(), onStatus: statusReporter([`presence:${room}`]) } : {}
-  // On Ctrl-C, close the client before exiting, so that this member leaves the room at once.
+  // On Ctrl-C, close the client before exiting, so that this member leaves the room immediately.
   const release = onInterrupt(() => client.close())
   try {
     const watched = client.presence<object>(room, { member, info, connectTimeoutMs: timeout * 1000, ...listeners })

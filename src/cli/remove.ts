@@ -10,8 +10,8 @@ const askStatus = async (servers: readonly string[], timeoutMs: number): Promise
   JSON.parse((await awaitOutcome(askCluster(servers, timeoutMs))).text)
 
 /**
- * Refuses to remove a node that still answers at its URL. To its peers, a node that is merely cut off looks as if it
- * had crashed.
+ * Refuses to remove a node that still responds at its URL. The cluster itself cannot distinguish a partitioned node
+ * from a crashed one.
  */
 const refuseIfRunning = async ({ id, name, url, state }: Status['members'][number]): Promise<void> => {
   const own = state === 'alive' || url === '' ? undefined : await askStatus([url], 1000).catch(() => undefined)

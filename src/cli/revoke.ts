@@ -1,4 +1,4 @@
-// `carillon revoke`: locks a user out of all nodes, lifts a ban, or lists who is locked out.
+// `carillon revoke`: revokes a user's access on all nodes, lifts a ban, or lists the active revocations and bans.
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { formatCount, visible } from '../admin/page/format.js'
 import { parseSeconds } from '../config/validate.js'

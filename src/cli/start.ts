@@ -15,7 +15,7 @@ import { addNodeFlags, configOption, createCommand } from './flags.js'
 import { CommandError, ignoreClosedOutput, say } from './terminal.js'
 
 type StartFlags = GivenFlags & {
-  /** The node exits when its parent process does. */
+  /** If true, the node exits when its parent process does. */
   readonly tethered?: boolean
   /**
    * True if the node belongs to the local trial cluster of `carillon cluster`. When a user of the example page asks to
@@ -66,7 +66,7 @@ interface RunningNode {
  */
 const markingFlag = '--incremental-marking-soft-trigger=80'
 
-/** Starts a node with all its processes, or one of its workers. */
+/** Starts either a node with all its processes or, if this process is a worker, only that worker. */
 const create = async (flags: StartFlags, make: StartFunction): Promise<RunningNode> => {
   setFlagsFromString(markingFlag)
   try {
@@ -91,8 +91,8 @@ const askedToEnd = (tethered: boolean): Promise<number> =>
       process.once('SIGINT', () => process.exit(130))
       resolve(130)
     })
-    // With `--tethered`, also stop when the parent process ends. The IPC channel closes then, however the parent has
-    // ended.
+    // With `--tethered`, also stop when the parent process ends. The IPC channel closes then, even if the parent was
+    // killed.
     if (tethered) process.once('disconnect', () => resolve(1))
   })
 
@@ -137,9 +137,9 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
     return 1
   })
   const exitCode = await Promise.race([ended, failed])
-  // After SIGTERM, assume that a load balancer polls `/readyz`, so that the shutdown waits for it to notice. This
-  // process cannot know for sure, because the polls may have gone to another worker. After Ctrl-C, the shutdown waits
-  // only if this process has seen such a poll.
+  // After SIGTERM, assume that a load balancer polls `/readyz`, so that the shutdown waits until the load balancer has
+  // noticed. This process cannot know for sure, because the polls may have gone to another worker. After Ctrl-C, the
+  // shutdown waits only if this process has seen such a poll.
   if (exitCode === 0 && (!tethered || flags.asWorker)) node.http.admin.isChecked = true
   // If the node has failed with an internal error, close its main process first, so that other nodes need not wait for
   // it. Otherwise the workers stop first, because their pending publishes need the main process.

@@ -1,5 +1,5 @@
-// `carillon status`: asks nodes for `/cluster`, and prints their members, load and health as a table or as JSON. It
-// changes nothing, and gives the same reason for an unready node as `/readyz`.
+// `carillon status`: requests `/cluster`, and prints the cluster's members, load and health as a table or as JSON. The
+// command changes nothing. If a node is not ready, it prints the same reason as `/readyz`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { duration, formatCount, whole } from '../admin/page/format.js'
@@ -34,7 +34,7 @@ type Figures = Partial<NodeInfo> & { readonly url: string }
 const figureTitles = ['VERSION', 'UPTIME', 'SUBSCRIBERS', 'MSG IN/S', 'MSG OUT/S', 'URL']
 
 /**
- * Returns the table cells with a node's version, uptime and rates. Figures that the answering node does not know are
+ * Returns the table cells with a node's version, uptime and rates. Values that the responding node does not know are
  * left empty.
  */
 const formatFigures = (node: Figures): Cells => {
@@ -97,7 +97,7 @@ export const majorityLines = ({ quorum = 1, view: { members } }: NodeStatus): re
     ? [`--quorum ${quorum} is not a majority of ${members.length} nodes. Raise it to prevent split brain.`]
     : []
 
-/** Says how far each other node is behind that is still copying messages. */
+/** Returns one line for each other node that is still catching up, which says how far behind that node is. */
 const catchUpLines = ({ members, observers = [], id: self }: NodeStatus): readonly string[] =>
   [...members.filter(({ state }) => state === 'alive' || state === 'partitioned'), ...observers].flatMap(
     ({ id, name, ready, catch_up }) => (catch_up && !ready && id !== self ? `${name} is ${catch_up}` : []),
@@ -108,7 +108,7 @@ const describeRole = ({ view, observer }: NodeStatus): string => {
   return observer.source === '' ? 'observer with no upstream node' : `observer following ${observer.source}`
 }
 
-/** Returns the state of a cluster as lines of text. `server` is the node that has answered. */
+/** Returns the state of a cluster as lines of text. `server` is the URL of the node that has responded. */
 export const statusLines = (status: NodeStatus, server: string): readonly string[] => {
   const { name, unready, skew } = status
   const summary = [
@@ -133,12 +133,12 @@ interface StatusFlags extends ServerFlags {
   readonly watch?: number | true
 }
 
-/** The default of `--timeout`. It is short, because it applies to each node in turn. */
+/** The default of `--timeout`. The default is short, because the timeout applies to each node in turn. */
 const attemptSeconds = 2
 
 const adminAdvice = 'set CARILLON_TOKEN to an API key with the admin permission, or point --server at --admin-listen'
 
-/** Returns the first answer to `/cluster`, as text and parsed, and the server that gave it. */
+/** Returns the first response to `/cluster`, both as text and parsed, and the server that sent it. */
 const ask = async (flags: ServerFlags) => {
   const asked = askCluster(flags.server, flags.timeout * 1000)
   const { server, text } = await awaitOutcome(asked, ({ code }) => (code === 'unauthorized' ? adminAdvice : undefined))

@@ -64,7 +64,7 @@ export const onInterrupt = (lastWords: () => unknown): (() => void) => {
   return () => process.removeListener('SIGINT', end).removeListener('SIGTERM', end)
 }
 
-/** Styles text with ANSI codes, if standard output is a terminal whose user allows colours. */
+/** Styles text with ANSI codes, if standard output is a terminal and colours are not disabled. */
 const styled = (text: string, on: number, off: number): string => {
   const { NO_COLOR, TERM } = process.env
   return process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb' ? `\u001b[${on}m${text}\u001b[${off}m` : text
@@ -106,7 +106,7 @@ export const wrapped = (line: string): string => {
 
 export type Cells = readonly (string | number)[]
 
-/** Puts a column title in upper case. It keeps the µ, whose capital looks like an M. */
+/** Converts a column title to upper case, except for µ, whose capital looks like an M. */
 export const toHeader = (title: string): string => title.replace(/[a-z]/g, (letter) => letter.toUpperCase())
 
 /** Aligns rows in columns below a header. Numbers are aligned to the right. A table without rows has no lines. */
@@ -126,7 +126,7 @@ export const joinBlocks = (...blocks: readonly (readonly string[])[]): readonly 
 const width = 16
 const everyPlainMs = 5000
 
-/** Draws a progress bar for a share from 0 to 1. */
+/** Draws a progress bar for a fraction from 0 to 1. */
 export const bar = (share: number): string => {
   const full = Math.round(Math.min(1, share) * width)
   return '#'.repeat(full) + '.'.repeat(width - full)
@@ -142,7 +142,7 @@ export class ProgressLine {
     if (this.#live) process.stderr.write(`\r\u001b[K${fitted(text, (process.stderr.columns || 80) - 1)}`)
   }
 
-  /** Shows the text. Without a terminal, it prints a line at most every five seconds. */
+  /** Updates the progress line. If standard error is not a terminal, prints a new line at most every five seconds. */
   update(text: string): void {
     if (this.#live) this.show(text)
     else if (performance.now() >= this.#saidMs + everyPlainMs) {
@@ -151,7 +151,7 @@ export class ProgressLine {
     }
   }
 
-  /** Removes the progress line, and prints `text` in its place unless it is empty. */
+  /** Removes the progress line, and prints `text` instead unless `text` is empty. */
   end(text = ''): void {
     if (this.#live) process.stderr.write('\r\u001b[K')
     if (text !== '') say(text)

@@ -21,7 +21,7 @@ interface TokenFlags {
   readonly id?: string
   readonly issuer?: string
   readonly audience?: string
-  /** Lifetime in seconds. */
+  /** The token's lifetime in seconds. */
   readonly expires: number
 }
 
@@ -35,7 +35,7 @@ const keyFor = async ({ secretFile, keyFile }: TokenFlags): Promise<string | Key
   return key
 }
 
-/** Prints a signed token, for trials. Production systems sign tokens in their own backend. */
+/** Prints a signed token for testing. Production systems sign tokens in their own backend. */
 const token = async (flags: TokenFlags): Promise<void> => {
   const key = await keyFor(flags)
   const { publish, subscribe, tenants, admin, patterns, info, expires, user, issuer, audience, keyId } = flags

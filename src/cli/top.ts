@@ -36,7 +36,8 @@ const top = async (flags: TopFlags): Promise<void> => {
       if (!(error instanceof CommandError)) throw error
       problem = `Showing stale data: ${error.message}`
     }
-    // Pause for as long as the answer took, so that a large cluster does not spend all its time on counting.
+    // Pause for at least as long as the query took, so that a large cluster does not spend all its time on these
+    // queries.
     pauseMs = Math.max(1000, performance.now() - startMs)
   }
 }

@@ -29,9 +29,9 @@ const nodeOptions = {
 } as const
 
 /**
- * Returns the node options for a run on NATS JetStream. All runs share a stream prefix of their own, so they do not
- * touch a real cluster's streams. Nodes keep only 20 messages per channel in memory, so that a subscriber that has
- * fallen behind must be served from JetStream.
+ * Returns the node options for a run on NATS JetStream. All runs share a dedicated stream prefix, so they do not touch
+ * a real cluster's streams. Nodes retain only 20 messages per channel in memory, so that a subscriber that has fallen
+ * behind must be served from JetStream.
  */
 const optionsOn = (jetstream: string) => {
   const jetstreamReplicas = Math.min(3, splitList(jetstream).length)
@@ -129,7 +129,7 @@ export interface VerifyFlags extends Omit<VerifyOptions, 'nodes' | 'token' | 'se
   readonly nodes: number
   readonly observers?: number
   readonly jetstream?: string
-  /** Duration in seconds. */
+  /** The duration of the run in seconds. */
   readonly duration: number
   readonly seed?: string
   /** The path of a recorded history, which is checked instead of starting a new run. */
@@ -190,7 +190,7 @@ const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): 
 
 const aborting = (): AbortController => {
   const abort = new AbortController()
-  // The first signal ends the run early and still prints a verdict. The second exits without one.
+  // The first signal ends the run early and still prints a verdict. A second signal exits without a verdict.
   for (const signal of ['SIGINT', 'SIGTERM'] as const)
     process.on(signal, () => (abort.signal.aborted ? process.exit(130) : abort.abort()))
   return abort

@@ -1,4 +1,4 @@
-// What the publishers and subscribers of one `carillon verify` run share.
+// The state and helpers that the publishers and subscribers of one `carillon verify` run share.
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { createWriteStream, openSync, type WriteStream } from 'node:fs'
@@ -19,7 +19,7 @@ export class Recorder {
     this.#file?.on('error', () => {})
   }
 
-  /** Milliseconds since the start. */
+  /** Milliseconds since the start of the run. */
   get now(): number {
     return Math.round((performance.now() - this.#startMs) * 10) / 10
   }
@@ -70,13 +70,13 @@ export interface RunContext {
   readonly texts: Map<string, string>
 }
 
-/** Time limit for a response before a client tries another node, in milliseconds. */
+/** How long a client waits for a response before it tries another node, in milliseconds. */
 export const attemptTimeoutMs = 1500
 
 export const computeChecksum = (text: string): string =>
   createHash('sha256').update(text).digest('base64url').slice(0, 16)
 
-/** Resolves after this time, or when the signal aborts. */
+/** Resolves after `ms` milliseconds, or as soon as the signal aborts. */
 export const sleep = (ms: number, signal?: AbortSignal): Promise<void> =>
   setTimeout(ms, undefined, { signal }).catch(() => {})
 

@@ -1,6 +1,6 @@
-// Network faults for `carillon verify`, without root rights. Each member is reached through a TCP proxy in this
-// process, which can reset, hold back or delay the traffic of chosen links in either direction. `FaultInjector` in faults.ts
-// calls it. Data is never dropped or reordered within a connection, just as with real TCP.
+// Injects network faults for `carillon verify` without root privileges. Each member is reached through a TCP proxy in
+// this process, which can reset, hold back or delay the traffic of chosen links in either direction. `FaultInjector` in
+// faults.ts controls the proxies. Data is never dropped or reordered within a connection, just as with real TCP.
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
@@ -48,13 +48,13 @@ export interface Cut {
   readonly node: string
   /** The nodes from which the cut separates the affected node. */
   readonly others: readonly string[]
-  /** Length of a delay, in milliseconds. */
+  /** The latency that a `delay` fault adds, in milliseconds. */
   readonly ms: number
 }
 
 /** Controls the links between the nodes. */
 export interface FaultyNetwork {
-  /** The supported kinds of cuts. */
+  /** The kinds of link faults that this network can inject. */
   readonly kinds: readonly CutKind[]
   cut(cut: Cut): void
   /** True if this network can also cut observers' links, in addition to one cut between members. */
@@ -89,12 +89,14 @@ export class ProxyNetwork implements FaultyNetwork {
     for (const proxy of this.#proxies.values()) proxy.close()
   }
 
-  /** Returns the port through which other nodes reach this one. */
+  /** Returns the proxy port through which other nodes reach the named node. */
   portOf(node: string): number {
     return this.#proxies.get(node)?.port ?? missing()
   }
 
-  /** Closes the proxy of a killed node, so that connections are refused as without a proxy. */
+  /**
+   * Closes the proxy of a killed node, so that connections to that node are refused, as they would be without a proxy.
+   */
   down(node: string): void {
     this.#proxies.get(node)?.close()
   }
@@ -131,7 +133,7 @@ export class ProxyNetwork implements FaultyNetwork {
   }
 }
 
-/** Names one direction of a link. */
+/** Returns the key that identifies one direction of a link. */
 const wayOf = (from: string, to: string): string => `${from} > ${to}`
 
 /** One direction of a connection. */
@@ -214,7 +216,7 @@ class FaultProxy {
     }
   }
 
-  /** Closes the port and all connections. Further connections are refused, as after the death of a node. */
+  /** Closes the port and all connections. Further connections are refused, as if the node had crashed. */
   close(): void {
     this.#server?.close()
     for (const connection of this.#connections) this.#cut(connection)
@@ -226,7 +228,7 @@ class FaultProxy {
     for (const connection of this.#connections) if (from.has(connection.from)) this.#cut(connection)
   }
 
-  /** Sends held data after the faults have changed. */
+  /** Forwards the data that was held back. Called after the link faults have changed. */
   flush(): void {
     for (const { pipes } of this.#connections) for (const pipe of pipes) pipe.flush()
   }

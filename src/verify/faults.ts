@@ -5,7 +5,7 @@ import type { Cut, CutKind, FaultyNetwork } from './fault-network.js'
 import type { Prng } from './prng.js'
 import type { ViewMonitor } from './view-monitor.js'
 
-/** Faults: `kill -9` with a restart, a paused process, and failing links. */
+/** The kinds of faults: `kill -9` followed by a restart, a paused process, and a cut of network links. */
 export const faultKinds = ['kill', 'pause', 'cut'] as const
 export type FaultKind = (typeof faultKinds)[number]
 
@@ -23,7 +23,7 @@ export interface PlannedFault<Node> {
 const suspectTimeoutMs = 3000
 /**
  * The possible durations of a process pause or a network cut, as multiples of the failure detector's timeout. The
- * shortest go unnoticed, and the longest split the cluster.
+ * shortest faults go unnoticed, and the longest partition the cluster.
  */
 const shares = [0.05, 0.25, 0.5, 1.1, 1.6, 2.5]
 const overlapChance = 0.4
@@ -69,7 +69,10 @@ interface FaultsOptions {
   readonly viewMonitor: ViewMonitor
 }
 
-/** Returns what the history records about a cut. A delay is mild, because it should exclude no node. */
+/**
+ * Returns what the history records about a network cut. A delay is marked as mild, because it should not cause the
+ * cluster to exclude a node.
+ */
 const describeCut = ({ kind, ms, others }: Cut, lastsMs: number) => {
   const rest = `from ${others.join(' and ')}, ${lastsMs} ms`
   return kind === 'delay' ? { how: `delay ${ms} ms, ${rest}`, mild: true as const } : { how: `${kind}, ${rest}` }
@@ -83,7 +86,9 @@ const pauseMs = { least: 200, most: 1200 }
  */
 export class FaultInjector {
   readonly #stop = new AbortController()
-  /** Why the cluster did not recover from the last fault in time, if it did not. */
+  /**
+   * A description of the problem if the cluster did not recover from the last fault in time, and otherwise undefined.
+   */
   stuck: string | undefined
   injected = 0
 
@@ -101,7 +106,7 @@ export class FaultInjector {
   }
 
   /**
-   * Plans additional faults for observers. All observers may fail at once, because the cluster's members still have
+   * Plans additional faults for observers. All observers may fail together, because the cluster's members still have
    * every message.
    */
   #observerFaults(): readonly PlannedFault<SupervisedProcess>[] {

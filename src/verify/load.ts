@@ -58,7 +58,7 @@ export class RunClients {
     this.#hasPatterns = hasPatterns
     for (let i = 0; i < subscribers; i++) {
       const own = random.fork(`subscriber ${i}`)
-      // The first subscriber reads all channels, the others a random selection.
+      // The first subscriber reads all channels, and each other subscriber reads a random subset.
       const channels = i === 0 ? names : own.some(names, 1, names.length)
       this.#read(`s${i + 1}`, channels, own)
     }
@@ -67,7 +67,7 @@ export class RunClients {
     this.#publishing = Promise.all(this.#publishers.map((publisher) => publisher.run()))
   }
 
-  /** Stops publishing. Resolves when each publish in progress has been answered or abandoned. */
+  /** Stops publishing. Resolves when each publish in progress has received a response or has been abandoned. */
   async stop(): Promise<void> {
     for (const publisher of this.#publishers) publisher.stop()
     await this.#publishing

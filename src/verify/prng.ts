@@ -1,4 +1,4 @@
-// Seeded random numbers, with which a run or a simulation can be repeated.
+// Seeded random numbers, which make a run or a simulation reproducible.
 
 /** Hashes text to 32 bits. Three such values seed a generator. */
 const hash = (text: string, salt: number): number => {

@@ -31,7 +31,7 @@ interface PublisherOptions {
   readonly name: string
   readonly context: RunContext
   readonly random: Prng
-  /** Average interval between two messages. */
+  /** The average interval between two messages, in milliseconds. */
   readonly everyMs: number
   /** True to number the messages as the client libraries do, instead of giving them idempotency keys. */
   readonly isProducer: boolean
@@ -40,16 +40,16 @@ interface PublisherOptions {
 
 /** How a message is published. */
 interface PublishMode {
-  /** True to retry until it is acknowledged. False for a single attempt. */
+  /** True to retry until the message is acknowledged. False for a single attempt. */
   readonly retry: boolean
   readonly minReplicas: number
   /** True to publish the message again after it has been acknowledged. The node must then report a duplicate. */
   readonly repeat: boolean
-  /** A second channel of the message. */
+  /** The second channel, if the message is published to two channels. */
   readonly also?: string
 }
 
-/** More replicas than any cluster has, so that every node refuses the message. */
+/** A replica count that no cluster can reach, so that every node refuses a message that requires it. */
 const tooManyReplicas = 256
 const giveUpMs = 30_000
 const retryMs = { least: 10, most: 120 }

@@ -1,4 +1,5 @@
-// The presence workload of `carillon verify`: members that come and go, and watchers that record the lists.
+// The presence workload of `carillon verify`: members that join and leave a room, and watchers that record its member
+// lists.
 import { once } from 'node:events'
 import { type Client, connect, type Presence, type SubscriptionStatus, type TransportName } from '../client/index.js'
 import { presenceTimes } from './checker/presence.js'
@@ -22,7 +23,7 @@ interface Tab {
   readonly client: Client
   readonly room: Presence
   readonly transport: TransportName
-  /** The URLs of all nodes that its client has used or tried. */
+  /** The URLs of all nodes that this tab's client has used or tried. */
   readonly servers: ReadonlySet<string>
 }
 
@@ -84,7 +85,7 @@ export class CheckedRoom {
 
   /**
    * Simulates one member at a time until the run ends. Each member reloads its page and switches tabs at random, and
-   * finally leaves. A new member then takes its place.
+   * finally leaves. A new member then replaces it.
    */
   async #slot(slot: string, random: Prng, leaveByMs: number): Promise<void> {
     const { recorder, targets } = this.context

@@ -43,7 +43,7 @@ export interface VerifyOptions {
   readonly quorum?: number
   /** The path of a file to which the history is written. */
   readonly history?: string
-  /** Interrupts the run. The result then covers the events until that time. */
+  /** Interrupts the run. The result then covers only the events before the interruption. */
   readonly signal: AbortSignal
   onProgress?(progress: RunProgress): void
 }
@@ -64,7 +64,7 @@ const outputMax = 2000
 
 const busPathOf = (tenant: string): string => `/${encodeURIComponent(tenant)}/bus`
 
-/** Random channel names separate a run from other users of the nodes. */
+/** Creates a random prefix for channel names, which separates a run from other users of the nodes. */
 const createPrefix = (): string => `verify-${randomBytes(6).toString('hex')}`
 
 /** One run against one cluster. */
@@ -239,11 +239,11 @@ class Verification {
  */
 export const verify = (options: VerifyOptions): Promise<Verdict> => new Verification(options).run()
 
-/** Returns the name of the node, or its host if the status is not accessible. */
+/** Returns the name of the node, or its host name if the node's status is not accessible. */
 const fetchName = async (url: string, token: string | undefined): Promise<string> => {
   try {
     const { text } = await askNode(url, { path: '/cluster', token, timeoutMs: attemptTimeoutMs })
-    // Without admin rights, the answer has no node name, so fall back to the host.
+    // Without the admin permission, the response has no node name, so fall back to the host name.
     const { name }: Partial<Status> = JSON.parse(text)
     return name ?? new URL(url).host
   } catch (error) {

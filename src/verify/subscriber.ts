@@ -29,9 +29,8 @@ const pauseMs = { least: 10, most: 60 }
 const publishedText = ({ id, text = '' }: Message): string => text.replace(`"message_id":"${id}",`, '')
 
 /**
- * Reads its channels and records everything. After a few responses, it continues from the last cursor at another node
- * with another transport.
- * It ends when it has received the last message of each channel.
+ * A subscriber that records everything it receives. After a few responses, it resumes from its last cursor at another
+ * node with another transport. It stops when it has received the final message of each channel.
  */
 export class CheckedSubscriber {
   readonly #patterns: readonly string[]
@@ -41,7 +40,10 @@ export class CheckedSubscriber {
   #stopped = false
   #current = new AbortController()
   #isBased: () => void = () => {}
-  /** Resolves when the subscriber has a cursor. It must receive all messages published later. */
+  /**
+   * Resolves when the subscriber has its first cursor. The subscriber must receive all messages that are published
+   * later.
+   */
   readonly based = new Promise<void>((resolve) => {
     this.#isBased = resolve
   })

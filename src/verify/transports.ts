@@ -24,13 +24,13 @@ export interface Reading extends Pick<RunContext, 'path' | 'token'> {
   readonly channels: readonly string[]
   readonly patterns: readonly string[]
   readonly from: string
-  /** Maximum messages in the response to a poll. */
+  /** The maximum number of messages in the response to a poll. */
   readonly limit: number
-  /** Aborts the reading, even if the node never answers. */
+  /** Aborts the read, even if the node never responds. */
   readonly signal: AbortSignal
 }
 
-/** Yields what one node sends, until it fails. */
+/** A client for one transport. It yields the events that one node sends, until the connection or request fails. */
 type CheckedTransport = (reading: Reading) => AsyncGenerator<readonly ReceivedEntry[]>
 
 const parseEntry = (type: string | undefined, text: string, cursor?: string): ReceivedEntry => {

@@ -98,8 +98,9 @@ export class ViewMonitor {
       const { text } = await askNode(adminUrl, { path: '/cluster', token: this.context.token, timeoutMs })
       const { view, ready = false, log }: Partial<Status> = JSON.parse(text)
       // Report a leader election in NATS JetStream as a membership change, because both stall the delivery of messages.
-      // The checker then tolerates delays, and a false leave that follows from a delayed leave, but none of the anomalies
-      // of a network split. A node that lags or loads reports the same, so the verdict says how long this has lasted.
+      // The checker then tolerates delays, and a false leave that follows from a delayed leave, but none of the
+      // anomalies of a network partition. A node that is lagging or loading a stream reports the same state, so the
+      // verdict says how long that state has lasted.
       const isInterrupted = log?.kind === 'jetstream' && log.streams.some(({ steady }) => !steady)
       if (view) return { view: isInterrupted ? `interrupted at ${name}` : view.id, members: view.members, ready }
       this.isRefused = true

@@ -1,4 +1,4 @@
-// The top lists of the status page: channels, users and tenants.
+// The status page's rankings of the top channels, users and tenants.
 import type { Top, TopRow } from '../../core/inspection.js'
 import { drawTable, el, elementById, setMessage, showChildren } from './dom.js'
 import { visible } from './format.js'
@@ -6,7 +6,7 @@ import type { Poller } from './poller.js'
 import { describeMissing, figuresOf, figureTitles, topTable } from './tables.js'
 import type { Followed } from './tail.js'
 
-/** The table is filtered once the user has stopped typing for this long, because each question reaches all nodes. */
+/** The debounce delay of the table's filter. It is needed because each query is sent to all nodes. */
 const typingMs = 300
 
 /** The status page's table of channels. A click on a name shows the channel's live messages. */

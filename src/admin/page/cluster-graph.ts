@@ -5,7 +5,8 @@ import { between, layout, type Spot } from './layout.js'
 import type { LinkModel, Model, NodeModel } from './model.js'
 
 /**
- * An SVG symbol for each state of a node, so that states are not told by colour alone. Each fits a circle of radius 10.
+ * An SVG symbol for each node state, so that states can be distinguished without colour. Each symbol fits a circle of
+ * radius 10.
  */
 const glyphs: { readonly [S in NodePhase]: string } = {
   ready: 'M-4.5 0.500L-1.3 3.700L4.7-3.5',

@@ -13,7 +13,7 @@ const fill = <E extends Element>(element: E, attributes: Attributes, children: r
   return element
 }
 
-/** Creates an element. Its strings become text, never HTML. */
+/** Creates an element. Children that are strings are inserted as text, never as HTML. */
 export const el = <Name extends keyof HTMLElementTagNameMap>(
   name: Name,
   attributes: Attributes = {},
@@ -65,8 +65,9 @@ export const browserPorts = (token: () => string): PollerPorts => ({
 const keyOf = (node: Node): string => `${node.nodeName} ${node instanceof Element && node.getAttribute('data-key')}`
 
 /**
- * Makes the children of `parent` look like `wanted`. A child with the same tag and `data-key` as a wanted one is changed
- * in place, which preserves the focus, the user's selection and animations. It also keeps its event listeners.
+ * Updates the children of `parent` to match `wanted`. An existing child with the same tag and `data-key` as a wanted
+ * child is modified rather than replaced, which preserves the focus, the user's selection, animations and event
+ * listeners.
  */
 export const showChildren = (parent: Element, wanted: readonly Node[]): void => {
   const unused = new Set(parent.childNodes)

@@ -55,7 +55,7 @@ class Company {
     client.subscribe(`typing:${channel}`, ({ message }) => message && this.#heard(String(message['name'])), { onError })
   }
 
-  /** Tells the others that this person is typing. */
+  /** Tells the other chat users that this person is typing. */
   signal(): void {
     const { client, name } = this
     if (performance.now() < this.#signalledMs + typingMs / 2) return

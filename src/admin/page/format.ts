@@ -1,4 +1,4 @@
-// Turns the figures and states of nodes into the words that the status page shows.
+// Formats the metrics and states of nodes as text for the status page.
 import type { MemberStatus, Status } from '../../core/status.js'
 
 export const whole = (count: number): string => Math.round(count).toLocaleString('en')
@@ -42,8 +42,8 @@ export const shortened = (text: string, most: number): string => {
 }
 
 /**
- * Escapes invisible characters as `\uXXXX`, because some of them reverse the surrounding text or steer a terminal. The
- * zero-width joiner and non-joiner stay, because some writing systems need them.
+ * Escapes invisible characters as `\uXXXX`, because some of them reverse the surrounding text or control a terminal.
+ * The zero-width joiner and non-joiner are not escaped, because some writing systems need them.
  */
 export const visible = (text: string): string =>
   text.replace(/(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (mark) =>
@@ -64,8 +64,8 @@ export const describePhase = (
   { state, ready, in_view: inView }: Pick<MemberStatus, 'state' | 'ready' | 'in_view'>,
   own: Status['state'] | undefined,
 ): NodePhase => {
-  // Show a node that is separate from the cluster and not yet ready as joining rather than as split off, because every
-  // new node starts out on its own.
+  // Show a node that is separate from the cluster and not yet ready as joining rather than as partitioned, because
+  // every new node starts out on its own.
   if (state === 'partitioned' && !ready) return 'joining'
   if (state !== 'alive') return state
   if (own === 'draining') return 'draining'
@@ -107,7 +107,7 @@ export interface Sentence {
 export const sentence = (all: readonly NodeSummary[]): Sentence => {
   // Leave out the nodes that were stopped cleanly, because a clean stop is not a fault.
   const nodes = all.filter(({ phase }) => phase !== 'left')
-  // The list is empty if the page is behind a proxy without an admin token, because the node then hides its peers.
+  // The list is empty if the page is behind a proxy and has no admin token, because the node then hides its peers.
   if (nodes.length === 0) return { text: 'The node is reachable.', tone: 'good' }
   const said: string[] = []
   let tone: Tone = 'good'

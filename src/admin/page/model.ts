@@ -58,8 +58,8 @@ export interface LinkModel {
   readonly from: number
   readonly to: number
   /**
-   * The link is `broken` if one of its nodes does not hear the other, and `doubtful` if one of them is suspected to be
-   * down.
+   * The link is `broken` if one of its nodes receives nothing from the other, and `doubtful` if one of the nodes is
+   * suspected to be down.
    */
   readonly state: 'up' | 'broken' | 'doubtful'
   /** True if messages currently flow from the node `from` to the node `to`. */
@@ -137,10 +137,10 @@ export const createModel = (poller: Poller): Model => {
   return { nodes, links: status?.log.kind === 'mesh' ? [...listLinks(members, publishes), ...followed] : [] }
 }
 
-/** The figures of the whole cluster. A figure is undefined if no node has reported it. */
+/** The metrics of the whole cluster. A metric is undefined if no node has reported it. */
 export type Totals = { readonly [Name in 'subscribers' | 'published' | 'delivered' | 'delivery99']: number | undefined }
 
-/** Sums the figures of all nodes. For the latency, the slowest node's value is taken. */
+/** Sums the metrics of all nodes. For the latency, the slowest node's value is taken. */
 export const sumTotals = (nodes: readonly NodeModel[]): Totals => {
   const total = (partOf: (node: NodeModel) => number | undefined, combine = (a: number, b: number) => a + b) => {
     const parts = nodes.flatMap((node) => partOf(node) ?? [])

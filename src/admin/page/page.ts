@@ -131,8 +131,9 @@ const sample = (): void => {
 }
 
 /**
- * Refreshes the table of channels, again and again. The pause grows after two slow answers in a row, so that a large
- * cluster does not spend all its time on counting. A single slow answer may only mean that the browser froze the tab.
+ * Refreshes the table of channels in a loop. The interval grows after two consecutive slow responses, so that a large
+ * cluster does not spend all its time on this query. A single slow response may only mean that the browser froze the
+ * tab.
  */
 const refreshChannels = async (previousMs = 0): Promise<void> => {
   const startMs = performance.now()

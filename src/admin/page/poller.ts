@@ -5,8 +5,8 @@ import type { MemberStatus, Status } from '../../core/status.js'
 import { computePoint, type Point } from './rates.js'
 
 /**
- * The response of `/cluster` for clients without admin rights. It lists the nodes' URLs, states and subscriber counts,
- * but no names or metrics.
+ * The response of `/cluster` for clients without the admin permission. It lists the nodes' URLs, states and subscriber
+ * counts, but no names or metrics.
  */
 interface NodeDirectory {
   readonly ready: boolean
@@ -22,7 +22,10 @@ interface AccessRefusal {
 
 export interface NodeReport {
   readonly status: Status & { readonly version?: string }
-  /** True if the page lacks admin rights, so that the node reported only a list of nodes, without names or metrics. */
+  /**
+   * True if the page lacks the admin permission, so that the node reported only a list of nodes, without names or
+   * metrics.
+   */
   readonly isPartial: boolean
   readonly atMs: number
   readonly point?: Point | undefined
@@ -56,7 +59,7 @@ const awayMs = 3000
 /** The interval between polls of any node while the browser tab is hidden. */
 const hiddenMs = 15_000
 const timeoutMs = 2000
-/** The timeout of a question that a node passes on to all others. */
+/** The timeout of an admin query that a node forwards to all other nodes. */
 const inspectMs = 20_000
 /** The page switches to another node after this time without a report. */
 const staleMs = 4000
@@ -138,7 +141,7 @@ export class Poller {
     return this.ports.fetch(url, { headers, signal: AbortSignal.timeout(limitMs), cache: 'no-store' })
   }
 
-  /** Asks the current node an operator's question. Resolves with the answer, or with a text that says what failed. */
+  /** Sends an admin query to the current node. Resolves with the response, or with an error message. */
   async inspect<Answer extends object>(path: string, query: Record<string, string>): Promise<Answer | string> {
     try {
       const response = await this.request(`${this.listening.url}${path}?${new URLSearchParams(query)}`, inspectMs)
@@ -188,7 +191,8 @@ export class Poller {
       const response = (await answer.json()) as (Status | NodeDirectory) & {
         readonly error: Omit<AccessRefusal, 'status'>
       }
-      // If the user entered a new token during the request, ask again, so that a refusal of the old token is not shown.
+      // If the user entered a new token during the request, repeat the request, so that a refusal of the old token is
+      // not shown.
       if (token !== this.ports.token()) return await this.#ask(source)
       if (answer.ok) this.#received(source, response)
       else if (answer.status < 500) this.#refused(source, { status: answer.status, ...response.error })
@@ -254,8 +258,8 @@ export class Poller {
 const hostOf = (url: string): string => (URL.canParse(url) ? new URL(url).host : url)
 
 /**
- * Converts the short node list that `/cluster` returns without admin rights to a `Status`. The list contains no node
- * names, so host names are used instead.
+ * Converts the short node list that `/cluster` returns without the admin permission to a `Status`. The list contains no
+ * node names, so host names are used instead.
  */
 const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: string): Status => {
   const host = hostOf(url)

@@ -1,4 +1,5 @@
-// Turns the answers about users and channels into rows of text, for the status page and the command line alike.
+// Formats the responses to admin queries about users and channels as tables, for both the status page and the command
+// line.
 import type { ClientList, Coverage, TopRow, TopRows } from '../../core/inspection.js'
 import { bytes, formatCount, visible, whole } from './format.js'
 
@@ -7,7 +8,7 @@ export interface PageTable {
   readonly rows: readonly (readonly string[])[]
 }
 
-/** Escapes every cell, because clients choose the names in them. */
+/** Creates a table and escapes every cell, because the cells contain names that clients have chosen. */
 const createTable = (head: PageTable['head'], rows: PageTable['rows']): PageTable => ({
   head,
   rows: rows.map((row) => row.map((cell) => visible(cell).replace(/[\t\n]/g, ' '))),
@@ -56,6 +57,6 @@ export const topTable = (top: TopRows, kind: keyof TopRows): PageTable => {
 export const describeTotal = ({ total, clients }: ClientList): string =>
   `${formatCount(total, 'client')} connected${total > clients.length ? `, ${whole(clients.length)} shown` : ''}.`
 
-/** Returns a warning if an answer is incomplete, and otherwise the empty string. */
+/** Returns a warning if some nodes did not respond to a query, and otherwise the empty string. */
 export const describeMissing = ({ missing }: Coverage): string =>
   missing.length === 0 ? '' : `No response from ${missing.join(', ')}, so the results may be incomplete.`

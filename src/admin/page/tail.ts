@@ -62,8 +62,8 @@ export class Tail {
   }
 
   /**
-   * Starts following. The list begins with a channel's recent messages or, for a pattern, with the newest message of
-   * each channel.
+   * Subscribes to a channel or a pattern. The list begins with the channel's recent messages or, for a pattern, with
+   * the newest message of each channel.
    */
   follow({ tenant, name, isPattern }: Followed): void {
     this.stop()

@@ -1,4 +1,4 @@
-// The status page's search for a user: where that user is connected, and what has lately gone wrong.
+// The status page's user search, which shows a user's connections and recent refusals, gaps and disconnects.
 import type { ClientList } from '../../core/inspection.js'
 import { drawTable, elementById, setMessage } from './dom.js'
 import type { Poller } from './poller.js'

@@ -1,4 +1,4 @@
-// Works out from a history when the cluster was connected, and when it was split or had faults.
+// Determines from a recorded history when the cluster was connected, and when it was partitioned or had faults.
 import type { Fault, HistoryRecord, Start, ViewEvent } from './history.js'
 
 export interface Span {
@@ -12,17 +12,23 @@ interface FaultPeriod extends Span {
   readonly outage: Span
 }
 
-/** The parts of a period in which the checker is lenient, each from 0 to 1. */
+/** The fractions of a period, each from 0 to 1, during which the checker tolerates certain anomalies. */
 export interface ExcusedShares {
-  /** The cluster may have been split, which excuses late messages, duplicates and false leaves. */
+  /**
+   * The fraction of time in which the cluster may have been partitioned. Late messages, duplicates and false leaves are
+   * then tolerated.
+   */
   readonly split: number
-  /** A fault, a view change or an election in NATS was under way, which gives member lists more time. */
+  /**
+   * The fraction of time in which a fault, a view change or a NATS leader election was in progress. Presence lists may
+   * then take longer to update.
+   */
   readonly disturbed: number
 }
 
 const meets = (span: Span, from: number, to: number): boolean => span.from <= to && span.to >= from
 
-/** Returns the part of `period` that at least one of the spans covers. */
+/** Returns the fraction of `period` that at least one of the spans covers. */
 const measureShare = (spans: readonly Span[], period: Span): number => {
   let covered = 0
   let reached = period.from
@@ -59,9 +65,9 @@ const connectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): 
 }
 
 /**
- * Tells the periods in which the cluster was certainly connected from those in which it may have been split. During a
- * network split, both sides may accept the same idempotency key, and messages may arrive out of order. The checker
- * tolerates these anomalies only while an injected fault may have split the cluster.
+ * Distinguishes the periods in which the cluster was certainly connected from the periods in which it may have been
+ * partitioned. During a network partition, both sides may accept the same idempotency key, and messages may arrive out
+ * of order. The checker tolerates these anomalies only while an injected fault may have partitioned the cluster.
  */
 export class ConnectedPeriods {
   readonly faults: readonly FaultPeriod[]
@@ -100,8 +106,8 @@ export class ConnectedPeriods {
 
   /**
    * True if this node certainly served its clients throughout the period. That is never certain for an observer, whose
-   * status is not recorded, or in a cluster that needs a majority, where a node may have lost the majority between two
-   * status reports.
+   * status is not recorded, or in a cluster with a quorum, where a node may have lost the quorum between two status
+   * reports.
    */
   hasWorked(node: string | undefined, { from, to }: Span): boolean {
     const own = this.#views.filter((view) => view.node === node)
@@ -111,7 +117,7 @@ export class ConnectedPeriods {
   }
 
   /**
-   * True if no split-brain was possible between these times: either the cluster was certainly not split, or it is
+   * True if no split-brain was possible between these times: either the cluster was certainly not partitioned, or it is
    * configured so that only a majority keeps working.
    */
   isConnected(from: number, to: number): boolean {
@@ -142,7 +148,7 @@ export class ConnectedPeriods {
     return this.#deaths.filter(({ begin }) => begin.at >= from && begin.at <= to)
   }
 
-  /** Returns the faults around this period, for reports. */
+  /** Returns the faults that occurred during or near this period, to show in the report of a violation. */
   near(from: number, to: number): readonly FaultPeriod[] {
     return this.faults.filter((fault) => meets(fault, from - 5000, to + 1000))
   }
@@ -164,8 +170,8 @@ export class ConnectedPeriods {
 
   /**
    * Returns the periods in which some node had excluded another node from its list of members, although that other node
-   * was still running. Only a fault at a member excuses that: a cluster that splits by itself is checked as if it were
-   * connected.
+   * was still running. Such a period counts only if a fault was injected at a member: a cluster that partitions without
+   * a fault is checked as if it were connected.
    */
   #apart(nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] {
     const isDead = (node: string, at: number): boolean =>

@@ -12,7 +12,7 @@ const found = (kind: ViolationKind, { at, message, subscriber }: Deliver, what: 
   subscriber,
 })
 
-/** Applies a rule to deliveries. `wrongIn` returns what is wrong with one, if anything. */
+/** Applies a rule to each delivery. `wrongIn` describes what is wrong with a delivery, or returns undefined. */
 const check = (
   kind: ViolationKind,
   deliveries: readonly Deliver[],
@@ -107,7 +107,7 @@ export const identities = (index: HistoryIndex): Finding => {
 }
 
 /**
- * Collects the ids under which each message was seen. Deliveries around a network split are left out, because an id
+ * Collects the ids under which each message was seen. Deliveries around a network partition are left out, because an id
  * doubles as a cursor and then also depends on what that subscriber had received before.
  */
 const collectIds = (index: HistoryIndex): ReadonlyMap<string, Ids> => {

@@ -33,7 +33,7 @@ export class CheckedMessage {
 
   constructor(
     readonly name: string,
-    /** The message's position among all messages of the run, by their first attempts. */
+    /** The message's index among all messages of the run, ordered by the time of their first publish attempt. */
     readonly index: number,
     readonly publisher: string,
     /** The channels that the message was published to, in alphabetical order. */
@@ -45,7 +45,10 @@ export class CheckedMessage {
     return this.attempts[0]?.sent.at ?? missing()
   }
 
-  /** Time of the last result, or of the last attempt without one. */
+  /**
+   * The time at which the last publish attempt finished. An attempt without a result counts with the time when it was
+   * sent.
+   */
   get settledAt(): number {
     return Math.max(...this.attempts.map(({ sent, result }) => result?.at ?? sent.at))
   }
@@ -125,7 +128,7 @@ export class SubscriberHistory {
 
 /**
  * Returns the first delivery of each message to one subscriber, in order. Deliveries marked `late` (out of order after
- * a network split) are left out. All subscribers must agree on this order.
+ * a network partition) are left out. All subscribers must agree on this order.
  */
 export const sequenceOf = (chain: SubscriberHistory): readonly Deliver[] =>
   [...chain.of.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
@@ -249,7 +252,8 @@ export class HistoryIndex {
 
   /**
    * Builds the graph of the delivery order. Messages that have equal Lamport timestamps and were published around a
-   * network split share one vertex, because nodes may legitimately order them differently after the split has healed.
+   * network partition share one vertex, because nodes may legitimately order them differently after the partition has
+   * healed.
    */
   #buildOrder(subscribers: readonly SubscriberHistory[]): OrderGraph {
     const times = new Map<string, number | undefined>()
@@ -280,8 +284,8 @@ export class HistoryIndex {
   }
 
   /**
-   * True if both sides of a network split may have accepted the message, which then has two ids and arrives twice. This
-   * requires at least two publish attempts that were not refused, and a possible split between them.
+   * True if both sides of a network partition may have accepted the message, which then has two ids and arrives twice.
+   * This requires at least two publish attempts that were not refused, and a possible partition between them.
    */
   mayHaveTwoIds(message: CheckedMessage): boolean {
     return message.chances.length > 1 && !this.periods.isConnected(message.sentAt, message.settledAt)

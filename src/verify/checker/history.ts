@@ -43,13 +43,16 @@ export interface Start extends Timed {
   readonly nodes: readonly string[]
   /**
    * True if the cluster works only with a majority of its members, and only one member fails at a time. The checker
-   * then tolerates none of the anomalies that a network split could otherwise cause.
+   * then tolerates none of the anomalies that a network partition could otherwise cause.
    */
   readonly hasMajority?: boolean
   readonly channels: readonly string[]
 }
 
-/** One attempt to publish a message. All attempts of a message have the same content, and key or number. */
+/**
+ * One attempt to publish a message. All attempts for a message have the same content, and the same idempotency key or
+ * sequence number.
+ */
 export interface PublishEvent extends Timed {
   readonly type: 'publish'
   readonly message: string
@@ -58,13 +61,13 @@ export interface PublishEvent extends Timed {
   readonly node: string
   readonly by: 'http' | 'ws'
   readonly channel: string
-  /** A second channel of the same message. */
+  /** The second channel, if the message is published to two channels. */
   readonly also?: string
   /** The idempotency key. A message with neither a key nor a producer is attempted only once. */
   readonly key?: string
   readonly producer?: string
   readonly sequence?: number
-  /** Digest of the content. */
+  /** A hash of the message's content. */
   readonly sum: string
   readonly minReplicas?: number
 }
@@ -102,11 +105,11 @@ export interface ReadStart extends SubscriberEvent {
   readonly cursor: string
 }
 
-/** Records that a subscriber's cursor moved without a message, or that a poll was answered with no messages. */
+/** Records that a subscriber's cursor moved without a message, or that a poll returned no messages. */
 export interface PositionEvent extends SubscriberEvent {
   readonly type: 'position'
   readonly cursor: string
-  /** True if the node has said that it has no further message. */
+  /** True if the node has reported that it has no further messages for this subscriber. */
   readonly isEnd?: true
 }
 
@@ -129,7 +132,7 @@ export interface GapEvent extends SubscriberEvent {
   readonly oldest?: string
 }
 
-/** A request or stream failed. */
+/** Records that a subscriber's request or streaming connection has failed. */
 export interface Failed extends SubscriberEvent {
   readonly type: 'failed'
   readonly why: string
@@ -142,7 +145,7 @@ export interface Fault extends Timed {
   readonly fault: FaultName
   readonly phase: 'begin' | 'end'
   readonly node: string
-  /** Details of the fault. For a cut of links, its kind and the affected nodes. */
+  /** Details of the fault. For a network fault, these are its kind and the affected nodes. */
   readonly how?: string
   /** True if the fault only slows the network down, so that the cluster should not exclude any node. */
   readonly mild?: true
@@ -164,7 +167,10 @@ export interface ViewEvent extends Timed {
   readonly ready: boolean
 }
 
-/** A member of the room has connected, has closed its last connection and will return, or has left for good. */
+/**
+ * Records that a member of the presence room has connected, has closed its last connection but will reconnect, or has
+ * left permanently.
+ */
 export interface MemberChange extends Timed {
   readonly type: 'member'
   readonly member: string
@@ -183,7 +189,7 @@ export interface MemberList extends Timed {
   readonly members: readonly string[]
 }
 
-/** The subscriber has finished. `complete` is true if it received the last message of each channel. */
+/** Records that a subscriber has finished. `complete` is true if it received the last message of each channel. */
 export interface Done extends Timed {
   readonly type: 'done'
   readonly subscriber: string
@@ -192,7 +198,7 @@ export interface Done extends Timed {
 
 export interface EndEvent extends Timed {
   readonly type: 'end'
-  /** False if the run was interrupted. Missing messages are then no violation. */
+  /** False if the run was interrupted. Missing messages then do not count as violations. */
   readonly complete: boolean
   /** A description of what did not finish within its time limit, if anything. */
   readonly stuck?: string | undefined
@@ -216,7 +222,7 @@ const types: ReadonlySet<string> = new Set<HistoryRecord['type']>([
   'end',
 ])
 
-/** Returns undefined if the line is not a record. */
+/** Parses one line of a history. Returns undefined if the line is not a valid record. */
 const parseLine = (text: string): HistoryRecord | undefined => {
   try {
     const line = JSON.parse(text)

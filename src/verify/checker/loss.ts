@@ -5,8 +5,8 @@ import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenc
 import { type Finding, formatSeconds, type Violation } from './violation.js'
 
 /**
- * The cluster keeps the messages of at least this many dead node processes. It may drop the messages of processes that
- * died earlier, because a cursor holds a position for only a limited number of processes.
+ * The cluster retains the messages of at least this many dead node processes. It may drop the messages of processes
+ * that died earlier, because a cursor holds a position for only a limited number of processes.
  */
 const deadKept = 63
 
@@ -107,7 +107,9 @@ export const diedWithAll = (index: HistoryIndex, message: CheckedMessage): boole
   )
 }
 
-/** True if every node that delivered this message was killed afterwards. They may have held the only replicas. */
+/**
+ * True if every node that delivered this message was killed afterwards. Those nodes may have held the only replicas.
+ */
 const diedWithItsNodes = (index: HistoryIndex, delivered: readonly Deliver[]): boolean =>
   delivered.every(({ node, at }) => index.periods.dead(at, index.periods.connectedAfter(at)).has(node))
 
@@ -181,8 +183,8 @@ export const losses = (index: HistoryIndex): Finding => {
 const deafMs = 10_000 + 4000 + 2500
 
 /**
- * Checks that a node does not answer a poll as empty while it lacks a message that was acknowledged more than `deafMs`
- * ago.
+ * Checks that a node does not return an empty poll response while it lacks a message that was acknowledged more than
+ * `deafMs` ago.
  */
 export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Finding => {
   const violations: Violation[] = []

@@ -1,4 +1,5 @@
-// The checker's rules about order: all subscribers see one order, and it respects the order of each publisher.
+// The checker's rules about order: all subscribers see the same order, and that order preserves the order of each
+// publisher.
 import { missing } from '../../core/log/missing.js'
 import type { Deliver } from './history.js'
 import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenceOf } from './history-index.js'
@@ -31,7 +32,9 @@ function* breaks(index: HistoryIndex, one: Sequence, other: Sequence): Generator
   }
 }
 
-/** Checks that all subscribers receive messages in the same order, except for messages marked as late after a split. */
+/**
+ * Checks that all subscribers receive messages in the same order, except for messages marked as late after a partition.
+ */
 export const oneOrder = (index: HistoryIndex): Finding => {
   const sequences = [...index.subscribers.values()].map((chain) => {
     const deliveries = sequenceOf(chain).filter(({ message }) => index.order.of(message) !== undefined)
@@ -53,7 +56,7 @@ export const oneOrder = (index: HistoryIndex): Finding => {
   return { checked, violations }
 }
 
-/** Finds deliveries that are marked as late although the cluster cannot have been split. */
+/** Finds deliveries that are marked as late although the cluster cannot have been partitioned. */
 const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly Violation[] =>
   deliveries.flatMap((delivery) => {
     const { subscriber, message, late, at } = delivery
@@ -73,13 +76,13 @@ const isSameIncarnation = (index: HistoryIndex, a: CheckedMessage, b: CheckedMes
   return index.start.nodes.includes(first.sent.node) && !index.periods.dead(a.sentAt, b.settledAt).has(first.sent.node)
 }
 
-/** True if `a` was acknowledged before `b` was sent and no split can have reordered them. */
+/** True if message `a` was acknowledged before message `b` was sent, and no partition can have reordered them. */
 const isBefore = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): boolean =>
   a.acknowledgedAt <= b.sentAt && (isSameIncarnation(index, a, b) || index.periods.isConnected(a.sentAt, b.settledAt))
 
 /**
  * Checks that the messages of one publisher arrive in the order in which they were published. For messages that the
- * same cluster member accepted, this must hold even during a network split.
+ * same cluster member accepted, this must hold even during a network partition.
  */
 export const publishersOrder = (index: HistoryIndex): Finding => {
   let checked = 0

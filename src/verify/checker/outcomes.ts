@@ -27,8 +27,8 @@ const wrongIn = (
   const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
   if (duplicate && others.length === 0) return 'as a duplicate, though its key or sequence number was new'
   if (duplicate || takenAt > sent.at) return undefined
-  // Tolerate a retry that was not reported as a duplicate if the cluster may have been split, or if all nodes that knew
-  // the message were killed.
+  // Tolerate a retry that was not reported as a duplicate if the cluster may have been partitioned, or if all nodes
+  // that knew the message were killed.
   const isWiped = index.periods.wipes.some(({ from }) => from >= takenAt && from <= sent.at)
   if (isWiped || !index.periods.isConnected(message.sentAt, result.at) || diedWithAll(index, message)) return undefined
   return 'as new, though its key or sequence number was used before'

@@ -6,7 +6,7 @@ import type { MemberChange, MemberList } from './history.js'
 import type { HistoryIndex } from './history-index.js'
 import { type Finding, formatSeconds, type Violation, type ViolationKind } from './violation.js'
 
-/** What nodes with the default options promise about presence, in milliseconds. */
+/** The time limits for presence updates, in milliseconds, that nodes guarantee with the default options. */
 export const presenceTimes = {
   /** The longest time until the member lists show that a member has joined, or that it has explicitly left. */
   join: 2000,
@@ -16,11 +16,11 @@ export const presenceTimes = {
   expire: 62_000,
   /** A member that reconnects within this time must not be shown as having left. */
   reconnect: 8000,
-  /** The longest time until all lists are correct after a network split has healed. */
+  /** The longest time until all member lists are correct after a network partition has healed. */
   heal: 3000,
   /**
-   * The longest time until all member lists are correct after a fault or membership change other than a split. It is
-   * long because a node that takes over publishing the lists waits a while before it removes anybody.
+   * The longest time until all member lists are correct after a fault or membership change other than a partition. This
+   * limit is long because a node that takes over publishing the lists waits a while before it removes any member.
    */
   recover: 13_000,
   /** Extra time that is added to each limit, because one busy machine runs all nodes and clients. */
@@ -41,7 +41,7 @@ class RoomHistory {
   readonly #present = new Map<string, number>()
   /** For each member that currently has no connection, the event that closed its last connection. */
   readonly #closed = new Map<string, MemberChange>()
-  /** For each member, the time by which none of its closed connections may keep it in the member lists any longer. */
+  /** For each member, the deadline after which its closed connections must no longer keep it in the member lists. */
   readonly #goneAt = new Map<string, number>()
   /** For each member, the last time at which it reconnected so late that the lists were allowed to drop it. */
   readonly #lateAt = new Map<string, number>()

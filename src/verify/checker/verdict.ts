@@ -76,16 +76,16 @@ interface Row {
 
 export interface Verdict {
   readonly ok: boolean
-  /** False if the run was interrupted. The result then covers the events until that time. */
+  /** False if the run was interrupted. The result then covers only the events before the interruption. */
   readonly complete: boolean
   readonly seed: string
   readonly seconds: number
   readonly rows: readonly Row[]
   /** How many messages, deliveries and other things the rules have checked, by name. */
   readonly counts: { readonly [name: string]: number }
-  /** How often each kind of permitted anomaly occurred, such as a duplicate caused by a network split. */
+  /** How often each kind of permitted anomaly occurred, such as a duplicate caused by a network partition. */
   readonly excused: { readonly [name: string]: number }
-  /** For how much of the time from the first publish to the last one the checker was lenient. */
+  /** The fractions of the time between the first and the last publish during which the checker tolerated anomalies. */
   readonly excusedShares: ExcusedShares
   readonly faults: { readonly [name: string]: number }
   readonly waits: readonly Wait[]
@@ -147,7 +147,7 @@ const tally = (names: readonly string[]): { readonly [name: string]: number } =>
   return counts
 }
 
-/** Checks a history. The same lines always give the same result. */
+/** Checks a recorded history against all rules. The result is deterministic. */
 export const judge = (lines: readonly HistoryRecord[]): Verdict => {
   const index = new HistoryIndex(lines)
   const findings = rules.map((rule) => rule(index))

@@ -32,7 +32,7 @@ export interface Violation {
   readonly subscriber?: string
 }
 
-/** Formats a time of the history. */
+/** Formats a timestamp of the history as seconds since the start of the run. */
 export const formatSeconds = (at: number): string => (Number.isFinite(at) ? `${(at / 1000).toFixed(3)} s` : 'the end')
 
 /** Result of one rule. */
