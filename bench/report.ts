@@ -296,8 +296,8 @@ export const formatHeader = (settings: Settings): string => bold(alignStep(listT
 export const formatRow = (cells: readonly string[]): string => (isFailedRow(cells) ? red : String)(alignStep(cells))
 
 /**
- * Returns the text for the terminal, which ends with the headline. The steps were printed as they were measured, so only
- * the medians of repeated runs get a table here.
+ * Returns the text for the terminal, which ends with the headline. The steps were printed as they were measured, so
+ * only the medians of repeated runs get a table here.
  */
 export const formatResult = (result: Judged, report: BenchReport): string => {
   const medians = result.runs.length > 1 ? tabulateResult(result).slice(1).map(formatRow) : []

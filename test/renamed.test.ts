@@ -3,6 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
 import { readApiKey } from '../src/auth/api-keys.js'
+import { sign } from '../src/auth/jwt.js'
 import { exitFor, program } from '../src/cli/program.js'
 import { connect } from '../src/client/index.js'
 import { kebab, readConfig, toVariableName } from '../src/config/sources.js'
@@ -72,6 +73,13 @@ test('options of createNode', async (t) => {
     await t.rejects(createNode({ [old]: 2 }), { code: 'bad_option', message: renamed(old, name) })
 })
 
+test('events of an embedded node', async (t) => {
+  const node = await createNode()
+  t.teardown(() => node.close())
+  for (const name of ['Joined', 'Left'])
+    t.throws(() => node.on(`member${name}` as 'peerLeft', () => {}), renamed(`member${name}`, `peer${name}`))
+})
+
 test('options of the client', async (t) => {
   const servers = ['http://127.0.0.1:2']
   const options = {
@@ -110,7 +118,9 @@ test('the claim of a token, and the requests of an admin', async (t) => {
     const response = await fetch(url + path, { headers, ...(body && { method: 'POST', body: JSON.stringify(body) }) })
     return `${response.status} ${await response.text()}`
   }
-  const token = await signToken({ publish: '*', databases: 'shop' }, jwtSecret)
+  await t.rejects(signToken({ databases: 'shop' }, jwtSecret), renamed('databases', 'tenants'))
+  const token = sign({ publish: '*', databases: 'shop', exp: 4e9 }, Buffer.from(jwtSecret), {})
+  t.match(await send(apiKey, '/main/bus/notify', { title: 'a', user: 1, subject: 'Invoice' }), /^200/)
   t.match(await send(token, '/main/bus/publish', { channel: 'a', message: {} }), renamed('^401 .*databases', 'tenants'))
   t.match(await send(apiKey, '/main/bus/revoke', { subject: 'ann' }), renamed('^400 .*subject', 'user'))
   for (const route of ['clients', 'top', 'history', 'revocations'])
@@ -125,6 +135,8 @@ test('fields and query parameters, by HTTP and on a WebSocket', async (t) => {
   const message = { channel: 'a', message: {} }
   const publishes = [
     [{ ...message, min_copies: 2 }, renamed('min_copies', 'min_replicas')],
+    [{ messages: [{ ...message, min_copies: 2 }] }, /min_replicas applies to the whole request/],
+    [{ messages: [{ ...message, min_replicas: 2 }] }, /min_replicas applies to the whole request/],
     [{ messages: [message], producer: 'p'.repeat(22), sequence: 1, settled: 0 }, renamed('settled', 'acked_below')],
     [{ messages: [{ channel: 'presence:a', ...member, leave: true }] }, visit],
   ] as const

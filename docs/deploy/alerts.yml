@@ -71,7 +71,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} reports missing messages to subscribers"
-          description: They reconnect after the messages were dropped. Retain more (--retention-count, --retention-seconds, --retention-bytes). With the reason data_lost, the cluster has lost its quorum.
+          description: They reconnect after the messages were dropped. Retain more (--retention-count, --retention-seconds, --retention-bytes). With the reason data_lost, the nodes that had the messages have crashed.
       - alert: CarillonLimitReached
         expr: sum by (instance) (rate(carillon_limits_reached_total{job="carillon", limit!="queue_delay"}[5m])) > 1
         for: 2m

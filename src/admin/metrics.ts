@@ -39,7 +39,7 @@ export interface Traffic {
 
 export interface Snapshot {
   readonly version: string
-  readonly status: Status
+  readonly status: Status & { readonly quorum?: number }
   readonly traffic: Traffic
 }
 
@@ -109,7 +109,7 @@ const hasQuorum = ({ status }: Snapshot): number => {
   // Count only the members that are reachable. A node that reaches fewer than `--quorum` nodes keeps its last
   // member list, which may include nodes that are gone.
   const present = known.filter(({ in_view: inView, state }) => inView && state !== 'down' && state !== 'suspect')
-  return Number(!!status.observer || present.length * 2 > known.length)
+  return Number(!!status.observer || present.length >= Math.max(status.quorum ?? 1, (known.length + 1) / 2))
 }
 
 const feeds = ({ status }: Snapshot): Series[] =>
@@ -171,7 +171,7 @@ export const families: readonly Family[] = [
   { type: 'gauge', name: 'carillon_cluster_members', labels: ['state'], read: members,
     help: 'Known nodes, including this one.' },
   { type: 'gauge', name: 'carillon_has_quorum', read: hasQuorum,
-    help: '1 if more than half of the known nodes are in the view of this node. Nodes that have left do not count. Nodes also serve without a majority.' },
+    help: '1 if the view of this node has a majority of the known nodes, and at least --quorum nodes. Nodes that have left do not count.' },
   counted('carillon_view_changes_total', 'views', 'Membership changes.'),
   { type: 'gauge', name: 'carillon_ready', read: ({ status }) => Number(status.ready),
     help: '1 if this node accepts requests.' },

@@ -39,10 +39,10 @@ const unconfirmed = createErrorResponse(
   { unknown: true },
 )
 
-const fields = new Fields<{ user: string; ban: string }, undefined>({
-  user: (reader) => readString(reader, 'user'),
-  ban: (reader) => readString(reader, 'ban'),
-})
+const fields = new Fields<{ user: string; ban: string }, undefined>(
+  { user: (reader) => readString(reader, 'user'), ban: (reader) => readString(reader, 'ban') },
+  { subject: 'subject was renamed to user' },
+)
 
 /** Returns the end of a ban, in milliseconds since 1970. */
 const parseBan = (ban: string, atMs: number): number => {

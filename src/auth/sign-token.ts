@@ -19,7 +19,9 @@ export interface TokenClaims {
   readonly patterns?: boolean
   /** What other members of a room see about the user, such as a display name. At most 512 bytes as JSON. */
   readonly info?: object
-  /** Subscribers see `sub` as the `sender` of each message that this token publishes. `sub` is then at most 256 bytes. */
+  /**
+   * Subscribers see `sub` as the `sender` of each message that this token publishes. `sub` is then at most 256 bytes.
+   */
   readonly sender?: boolean
   /** Patterns of the tenants that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
   readonly tenants?: string | readonly string[]
@@ -62,6 +64,7 @@ export const signToken = async (
   if (typeof key !== 'string' && !(key instanceof KeyObject))
     throw new TypeError('the key must be the secret as a string, or a private KeyObject')
   if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')
+  if ('databases' in claims) throw new TypeError('the claim databases was renamed to tenants')
   const iat = Math.floor(Date.now() / 1000)
   const all = { iat, exp: iat + Math.ceil(expiresIn), ...claims }
   return sign(all, typeof key === 'string' ? parseFirstSecret(key) : key, keyId === undefined ? {} : { kid: keyId })

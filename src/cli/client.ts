@@ -33,7 +33,8 @@ export const askCluster = (servers: readonly string[], timeoutMs: number): Promi
 type Where = (error: CarillonError) => string | undefined
 
 /**
- * Awaits a call of the client library, and converts its error into a `CommandError`, which ends the command with a message.
+ * Awaits a call of the client library, and converts its error into a `CommandError`, which ends the command with a
+ * message.
  */
 export const awaitOutcome = <T>(asked: Promise<T>, where?: Where): Promise<T> =>
   asked.catch((error) => Promise.reject(failureFor(error, where)))

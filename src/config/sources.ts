@@ -124,8 +124,8 @@ const parse = (file: string, text: string): unknown => {
 }
 
 /**
- * Checks a value from a file or a variable, which `subject` names for the error. A string is parsed like a flag, so that
- * `"64MiB"` becomes a number and `"a,b"` becomes a list.
+ * Checks a value from a file or a variable, which `subject` names for the error. A string is parsed like a flag, so
+ * that `"64MiB"` becomes a number and `"a,b"` becomes a list.
  */
 const parseValue = (name: OptionName, raw: unknown, subject: string): unknown => {
   const value = typeof raw === 'string' ? parseOption(name, raw) : raw

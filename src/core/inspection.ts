@@ -105,7 +105,10 @@ export interface RevocationList {
   readonly node: string
   /** The number of matching revocations, including those beyond the limit. */
   readonly total: number
-  /** The kind `tokens` refuses the tokens that were issued before `time`. A ban without `until` lasts until it is lifted. */
+  /**
+   * The kind `tokens` refuses the tokens that were issued before `time`. A ban without `until` lasts until it is
+   * lifted.
+   */
   readonly revocations: readonly {
     readonly kind: 'tokens' | 'ban'
     readonly user: string

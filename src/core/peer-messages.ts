@@ -149,8 +149,8 @@ export interface Heartbeat {
 }
 
 /**
- * Carries the sender's new records, starting at sequence number `first`. `ackVector` is the acknowledgement: for each member
- * of the view, the last sequence number that the sender holds of that member's log.
+ * Carries the sender's new records, starting at sequence number `first`. `ackVector` is the acknowledgement: for each
+ * member of the view, the last sequence number that the sender holds of that member's log.
  */
 export interface RecordBatch {
   readonly type: 'batch'

@@ -66,8 +66,8 @@ export class Directory {
   }
 
   /**
-   * Starts to send pings and lists on a stream whose query has `ping=MILLISECONDS`. Returns undefined, and sends nothing,
-   * if the client has no other server to turn to, as behind a single proxy.
+   * Starts to send pings and lists on a stream whose query has `ping=MILLISECONDS`. Returns undefined, and sends
+   * nothing, if the client has no other server to turn to, as behind a single proxy.
    */
   watch(request: HttpRequest, send: SendFrame): DirectoryWatch | undefined {
     const query = new URLSearchParams(request.query)

@@ -498,7 +498,8 @@ export class Streams {
     this.nowMs = Math.floor(ms)
     const due = new Set<Stream>()
     for (const stream of this.#all) {
-      // Only a recent write can have left unsent bytes. Looking at each idle socket would cost several CPU cache misses.
+      // Only a recent write can have left unsent bytes. Looking at each idle socket would cost several CPU cache
+      // misses.
       const mayBeSlow = stream.writtenMs >= previousMs || stream.unsentSinceMs <= previousMs || stream.skippedBytes > 0
       if (mayBeSlow && this.#isSlow(stream)) workQueue.defer(() => this.#endSlow(stream))
       else if (stream.watch?.check(this.nowMs)) due.add(stream)

@@ -7,7 +7,7 @@ export const refuse = (message: string): never => {
 }
 
 /** The former names of request fields. They are refused, because ignoring `min_copies` would weaken durability. */
-const renamed = { min_copies: 'min_replicas', settled: 'acked_below', visit: 'presence_session', subject: 'user' }
+const renamed = { min_copies: 'min_replicas', settled: 'acked_below', visit: 'presence_session' }
 
 type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 
@@ -18,16 +18,22 @@ type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 export class Fields<Values extends object, Source> {
   readonly names: readonly string[]
   readonly #readers: readonly FieldReader<unknown, Source>[]
-  readonly #renamed: readonly (readonly [old: string, name: string])[]
+  readonly #refused: readonly (readonly [name: string, message: string])[]
 
+  /** `refused` names properties that must not be silently skipped, each with its error message. */
   constructor(
     readers: { readonly [Name in keyof Values]: FieldReader<Values[Name], Source> } & {
       readonly [name: string]: FieldReader<unknown, Source>
     },
+    refused: { readonly [name: string]: string } = {},
   ) {
     this.names = Object.keys(readers)
     this.#readers = Object.values(readers)
-    this.#renamed = Object.entries(renamed).filter(([, name]) => name in readers)
+    const former = Object.entries(renamed).filter(([, name]) => name in readers)
+    this.#refused = [
+      ...Object.entries(refused),
+      ...former.map(([old, name]) => [old, `${old} was renamed to ${name}`] as const),
+    ]
   }
 
   /**
@@ -47,7 +53,7 @@ export class Fields<Values extends object, Source> {
       const name = names[index] as keyof Values
       const read = this.#readers[index]
       if (!read) {
-        for (const [old, now] of this.#renamed) if (reader.keyIs(old)) refuse(`${old} was renamed to ${now}`)
+        for (const [key, message] of this.#refused) if (reader.keyIs(key)) refuse(message)
         reader.skip()
         continue
       }

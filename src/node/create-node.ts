@@ -11,8 +11,8 @@ import { parseAddress } from '../runtime/address.js'
 import { type NodeParts, NodeRuntime, type ProcessRole } from './node.js'
 
 /**
- * The parts that a caller may give to a node. `secrets` is given only to a worker process, which gets them from the main
- * process instead of reading files.
+ * The parts that a caller may give to a node. `secrets` is given only to a worker process, which gets them from the
+ * main process instead of reading files.
  */
 interface GivenParts extends Partial<Omit<NodeParts, 'options' | 'limits' | 'createBackend'>> {
   readonly overrides?: LimitOverrides | undefined

@@ -75,7 +75,7 @@ export interface Node<Channels extends object = AnyChannels> extends Bus<Channel
   readonly address: string
   /** True once the node has joined a cluster or founded one. Until then, publishes and subscriptions wait. */
   readonly ready: boolean
-  /** Names of the members of the cluster, without those that are known to be down. */
+  /** Names of the members of the cluster, including this node, without those that are known to be down. */
   readonly peers: readonly string[]
   /** Resolves when the node is ready. Rejects with `ClosedError` if it closes first. */
   whenReady(): Promise<void>
@@ -150,6 +150,7 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
   }
 
   on<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this {
+    if (/^member(Joined|Left)$/.test(event)) throw new TypeError(`${event} was renamed to peer${event.slice(6)}`)
     this.#events.on(event, listener as () => void)
     return this
   }

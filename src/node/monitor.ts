@@ -55,7 +55,7 @@ const describeFull = (limits: readonly string[]): string => {
   const remedies = limits.map((limit) => remedyOf[limit]).join(' and ')
   return `it has reached its limit of ${limits.join(' and ')}, so it gets no new subscribers: add a node, or raise ${remedies}`
 }
-const outvoted =
+const authMismatch =
   'it gets no new clients, and no subscribers are moved, until its auth configuration matches that of the other nodes'
 
 const overloaded =
@@ -103,7 +103,11 @@ export class Monitor {
   /** The warnings about this node that `carillon status` and `carillon doctor` show. */
   get warnings(): readonly string[] {
     const { isFull, hasAuthMismatch } = this.health
-    const own = [hasAuthMismatch && outvoted, isFull && describeFull(this.#reached), this.#isOverloaded && overloaded]
+    const own = [
+      hasAuthMismatch && authMismatch,
+      isFull && describeFull(this.#reached),
+      this.#isOverloaded && overloaded,
+    ]
     return [...this.#differences, ...own.flatMap((warning) => warning || [])]
   }
 

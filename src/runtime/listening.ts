@@ -67,8 +67,8 @@ export const listenToo = async (
 
 /**
  * The range in which free ports are sought. It begins above 10080, the highest port to which `fetch` and browsers
- * refuse to connect (https://fetch.spec.whatwg.org/#port-blocking). It ends below the ephemeral range, where an outgoing
- * connection could take the port before the node listens on it.
+ * refuse to connect (https://fetch.spec.whatwg.org/#port-blocking). It ends below the ephemeral range, where an
+ * outgoing connection could take the port before the node listens on it.
  */
 export const freePorts = { first: 10_081, end: 32_768 }
 let nextPort = randomInt(freePorts.first, freePorts.end)

@@ -102,8 +102,8 @@ const stepsPerCheck = 16
 export class WorkQueue {
   readonly #accounts = new Map<string, WorkAccount>()
   /**
-   * The principals that have work waiting, in the order in which they will be served. The one being served, `#current`, is
-   * not included.
+   * The principals that have work waiting, in the order in which they will be served. The one being served, `#current`,
+   * is not included.
    */
   readonly #round = new Queue<WorkAccount>()
   #current: WorkAccount | undefined
@@ -122,8 +122,8 @@ export class WorkQueue {
   #pausedMs = 0
   #hasAccepted = false
   /**
-   * The process's CPU time when the queue began to skip turns so that the port could accept connections. Wall-clock time
-   * would not do: a container's CPU limit pauses the process, and each pause would use up the time for accepting.
+   * The process's CPU time when the queue began to skip turns so that the port could accept connections. Wall-clock
+   * time would not do: a container's CPU limit pauses the process, and each pause would use up the time for accepting.
    */
   #skippingSinceMs: number | undefined
   /**

@@ -1,5 +1,5 @@
-// The publishers of `carillon verify`, which `RunClients` creates. They publish over HTTP and WebSockets to random nodes,
-// and record every attempt before it is sent, so that the checker knows of each message that a subscriber could
+// The publishers of `carillon verify`, which `RunClients` creates. They publish over HTTP and WebSockets to random
+// nodes, and record every attempt before it is sent, so that the checker knows of each message that a subscriber could
 // receive.
 import { randomUUID } from 'node:crypto'
 import { AttemptFailed, askNode } from '../client/ask-node.js'

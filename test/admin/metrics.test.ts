@@ -201,3 +201,9 @@ test('GET /metrics', async (t) => {
   t.equal(numberAt(reply.body, 'carillon_messages_published_total'), 7)
   t.equal((await server.ask('POST', '/metrics')).status, 405)
 })
+
+test('a majority is no quorum if --quorum requires more nodes', async (t) => {
+  const read = (quorum: number) => new Metrics(() => ({ ...snapshot, status: { ...snapshot.status, quorum } })).text()
+  t.equal(numberAt(await read(2), 'carillon_has_quorum'), 1)
+  t.equal(numberAt(await read(3), 'carillon_has_quorum'), 0)
+})

@@ -274,7 +274,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
     load: () => ({ subscribers: 2, publishEveryMs: 5, publishers: 4, batches: true, hasConflicts: true }),
   },
   /** A node restarts more often than a cursor can name. */
-  incarnations: {
+  lives: {
     kinds: () => [],
     faults: (hosts, prng) => manyIncarnations(hosts, 70, prng),
     hosts: (prng) => prng.whole(2, 4),

@@ -43,7 +43,7 @@ export interface Gap {
    * - `evicted`: the messages are no longer retained.
    * - `unknown_cursor`: the subscription's cursor refers to nodes that this cluster does not know.
    * - `log_replaced`: the cursor comes from another cluster or another JetStream stream.
-   * - `data_lost`: the cluster lost its quorum, and acknowledged messages may be gone.
+   * - `data_lost`: the cluster lost its quorum or all complete replicas, so acknowledged messages may be gone.
    */
   readonly reason: 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost' | (string & {})
   /** The id of the oldest message that is still retained. */

@@ -254,8 +254,8 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * If the channel's last value dates from `acceptedAtMs` or earlier, raises its origin's floor as if the value had been
-   * evicted. A subscriber whose cursor is before the value then receives a gap. That subscriber may have missed a
+   * If the channel's last value dates from `acceptedAtMs` or earlier, raises its origin's floor as if the value had
+   * been evicted. A subscriber whose cursor is before the value then receives a gap. That subscriber may have missed a
    * deletion, or may already have received the value from a node that has forgotten the value's origin.
    */
   markOldValue(acceptedAtMs: number): void {

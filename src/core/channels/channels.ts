@@ -125,8 +125,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Creates the channels that a request needs for its messages, rooms or patterns, and charges `principal` for as long as
-   * they exist. If a limit would be exceeded, returns a refusal and creates nothing. The channels are created before
+   * Creates the channels that a request needs for its messages, rooms or patterns, and charges `principal` for as long
+   * as they exist. If a limit would be exceeded, returns a refusal and creates nothing. The channels are created before
    * the request is committed, because thousands of uncommitted requests could otherwise overshoot the limits together.
    */
   reserve(
@@ -413,7 +413,9 @@ export class Channels extends ChannelMap {
     this.usage.eviction.fitMessages()
   }
 
-  /** Puts the records of a run into the rings of their channels, and returns those channels. The list may have repeats. */
+  /**
+   * Puts the records of a run into the rings of their channels, and returns those channels. The list may have repeats.
+   */
   #fillRings(run: Run): Channel[] {
     const channels: Channel[] = []
     const pass = this.#pass++

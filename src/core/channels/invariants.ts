@@ -1,5 +1,5 @@
-// Checks the invariants of core/mesh/README.md on a node's state, for tests and the simulator. Each function returns the
-// violations.
+// Checks the invariants of core/mesh/README.md on a node's state, for tests and the simulator. Each function returns
+// the violations.
 
 import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'

@@ -1,8 +1,9 @@
-// How clients share a limit. The rule is the same everywhere: when capacity is scarce, whoever holds most gives way.
+// How clients share a limit. The rule is the same everywhere: when capacity is scarce, the heaviest user is evicted
+// first.
 //
-// `SharedLimit` divides a limit among tenants or addresses. `Quota` adds the users (principals): it refuses those who
-// hold much, and takes back from the largest principal what a smaller one needs. `Headroom` is for queues, from which
-// nothing can be taken back. docs/reference/limits.md lists what each of them guards.
+// `SharedLimit` divides a limit among tenants or addresses. `Quota` adds per-user accounting: it refuses heavy users,
+// and reclaims from the heaviest user what a lighter user needs. `Headroom` is for queues, from which nothing can be
+// reclaimed. docs/reference/limits.md lists the resources that each class guards.
 
 export const shareLimits = {
   /**

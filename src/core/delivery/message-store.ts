@@ -11,8 +11,8 @@ import type { MessageStoreOptions } from './delivery-builder.js'
 import { Subscribers } from './subscribers.js'
 
 /**
- * A listener that is called for each commit, while the records still have their payloads. `Followers` implements it to pass
- * commits on to observers.
+ * A listener that is called for each commit, while the records still have their payloads. `Followers` implements it to
+ * pass commits on to observers.
  */
 export interface CommitListener {
   commit(run: Run, nowMs: number): void

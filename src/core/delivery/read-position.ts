@@ -400,10 +400,10 @@ export class UnknownOrigins {
 
   #mayHaveJustJoined(id: NodeId): boolean {
     const { viewSince, latestMs, graceMs, currentMs } = this.options
-    const acceptedAtMs = startTimeOf(id)
+    const startedAtMs = startTimeOf(id)
     // Give no grace period to a node that started before the current view, or whose id has a start time in the future.
     // It cannot be a member that has just joined.
-    if (acceptedAtMs < viewSince() - skewMs || acceptedAtMs > latestMs(this.#now) + skewMs) return false
+    if (startedAtMs < viewSince() - skewMs || startedAtMs > latestMs(this.#now) + skewMs) return false
     if (!this.#seenMs.has(id)) this.see(id, this.#now.ms)
     const seenMs = this.#seenMs.get(id) ?? missing()
     return this.#now.ms - seenMs < graceMs && !(currentMs && currentMs() > seenMs)

@@ -158,8 +158,8 @@ export const formatIds = (run: Run): string[] => {
 
 /**
  * Writes the id of the next record into `scratch` at the offset `from`, directly after the previous id. The new id is a
- * copy of the previous one, with the last digit of the Lamport time and of the sequence number incremented. `timeAt` and
- * `seqAt` are the offsets of those two digits within an id.
+ * copy of the previous one, with the last digit of the Lamport time and of the sequence number incremented. `timeAt`
+ * and `seqAt` are the offsets of those two digits within an id.
  */
 const writeNextId = (from: number, length: number, timeAt: number, seqAt: number): void => {
   scratch.copyWithin(from, from - length, from)

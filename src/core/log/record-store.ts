@@ -7,6 +7,8 @@
 //
 // Records enter and leave a log as blocks. While they are stored, consecutive records that still form a block are
 // called a run. The core orders, deduplicates, sends and evicts the records of a run together.
+//
+// This file is long because its classes refer to each other, so splitting it would create an import cycle.
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { countOf, recordOverhead } from './block.js'
 import { CellIndex } from './cell-index.js'

@@ -1,8 +1,8 @@
 // The types that describe a message on its way into the log, and positions in that log.
 //
 // A client's message arrives as a `NewMessage`. The engine joins the messages of one request into a `Block`. A block
-// whose messages have their sequence numbers and Lamport times is a `StampedBlock`, which is what nodes send each other.
-// A stored record is read through an `Entry` (see record-store.ts).
+// whose messages have their sequence numbers and Lamport times is a `StampedBlock`, which is what nodes send each
+// other. A stored record is read through an `Entry` (see record-store.ts).
 import type { NodeId } from './node-id.js'
 
 /**
@@ -193,8 +193,8 @@ export interface Position {
 export type SharedPosition = readonly [origins: readonly NodeId[], ...seqs: number[]]
 
 /**
- * The data from which a committed record computes its log position: either the position itself, or a `SharedPosition` that
- * it shares with adjacent records.
+ * The data from which a committed record computes its log position: either the position itself, or a `SharedPosition`
+ * that it shares with adjacent records.
  */
 export type PositionSource = Position | SharedPosition
 

@@ -308,8 +308,8 @@ export class Replication {
 }
 
 /**
- * A matrix clock (Wuu and Bernstein, 1984): `ackVectors[j][k]` is the last sequence number of member k's log that member j
- * has acknowledged. Entries never decrease (invariant I5).
+ * A matrix clock (Wuu and Bernstein, 1984): `ackVectors[j][k]` is the last sequence number of member k's log that
+ * member j has acknowledged. Entries never decrease (invariant I5).
  *
  * An acknowledgement from j takes effect only after this node has received all records that j had written when it sent
  * the acknowledgement (rule R3). Otherwise a record from j with an earlier Lamport time could still be in transit.

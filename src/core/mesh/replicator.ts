@@ -122,8 +122,8 @@ export class Replicator {
   }
 
   /**
-   * Sends this node's new records and its acknowledgements (`ackVector`) by calling `send` for each frame. Members that need
-   * the same records share a frame.
+   * Sends this node's new records and its acknowledgements (`ackVector`) by calling `send` for each frame. Members that
+   * need the same records share a frame.
    */
   flush(ackVector: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: RecordBatch) => void): void {
     if (nowMs < this.nextMs) return

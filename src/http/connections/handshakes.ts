@@ -32,9 +32,9 @@ export const handshakePace = { everyMs: 2, turnMax: 8 }
 const ignore = (): void => {}
 
 /**
- * Starts a few TLS handshakes in each turn of the event loop, taking the clients' addresses in rotation. A handshake takes
- * about a millisecond, so hundreds together would stall other clients. A connection that sends nothing gets no TLS
- * state. A handshake that has waited too long is shed by closing its connection, because a response would need the
+ * Starts a few TLS handshakes in each turn of the event loop, taking the clients' addresses in rotation. A handshake
+ * takes about a millisecond, so hundreds together would stall other clients. A connection that sends nothing gets no
+ * TLS state. A handshake that has waited too long is shed by closing its connection, because a response would need the
  * handshake.
  */
 export class Handshakes {

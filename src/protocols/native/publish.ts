@@ -24,7 +24,9 @@ import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '
 
 const nativeReaders = { ...itemReaders, ...memberReaders }
 
-export const nativeItemFields = new Fields(nativeReaders)
+const misplaced = 'min_replicas applies to the whole request: put it beside messages'
+
+export const nativeItemFields = new Fields(nativeReaders, { min_replicas: misplaced, min_copies: misplaced })
 
 /** One message of a batch, or the reason why it could not be parsed. */
 type BatchItem = (PublishItem & MemberFields) | BusError

@@ -36,8 +36,8 @@ export interface DatabaseBridgeDependencies extends Pick<PublishQueueDependencie
 }
 
 /**
- * Loads the package `pg`. It is optional and needed only with `--tryton-listen`, so bundlers must not follow the import.
- * Tests pass their own `load`.
+ * Loads the package `pg`. It is optional and needed only with `--tryton-listen`, so bundlers must not follow the
+ * import. Tests pass their own `load`.
  */
 export const loadPg = async (
   load = (): Promise<{ default: typeof pg }> => import(/* webpackIgnore: true */ 'pg'),

@@ -2,7 +2,9 @@
 import { parseJson } from '../../client/core/failure.js'
 import { Trytond } from './trytond-client.js'
 
-/** One result of the doctor. An `error` must be fixed. A `warning` is a risk, or something that could not be checked. */
+/**
+ * One result of the doctor. An `error` must be fixed. A `warning` is a risk, or something that could not be checked.
+ */
 export interface DoctorFinding {
   readonly state: 'ok' | 'warning' | 'error'
   readonly text: string

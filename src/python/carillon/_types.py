@@ -41,7 +41,7 @@ class Gap:
 
     `reason` is `evicted` (the messages are no longer retained), `unknown_cursor` (the cursor refers to nodes that this
     cluster does not know), `log_replaced` (the cursor comes from another cluster or another JetStream stream) or
-    `data_lost` (the cluster lost its quorum, and acknowledged messages may be gone).
+    `data_lost` (the cluster lost its quorum or all complete replicas, so acknowledged messages may be gone).
     """
     reason: str
 

@@ -152,8 +152,8 @@ class OrderGraph {
   readonly circle: Deliver | undefined
 
   /**
-   * Builds the graph from each subscriber's deliveries. `vertexOf` returns the name of a delivery's vertex, or undefined
-   * to leave the message out. Messages that may arrive in any order share one vertex.
+   * Builds the graph from each subscriber's deliveries. `vertexOf` returns the name of a delivery's vertex, or
+   * undefined to leave the message out. Messages that may arrive in any order share one vertex.
    */
   constructor(chains: readonly SubscriberHistory[], vertexOf: (delivery: Deliver) => string | undefined) {
     const vertices = new Map<string, DeliveryVertex>()

@@ -14,12 +14,13 @@ interface Wait {
   /** The kind of fault during which the delays were measured, or `no fault` for the periods without a fault. */
   readonly during: FaultName | 'no fault'
   /**
-   * The number of samples: one per fault of this kind or, for `no fault` (the periods without a fault), one per message.
+   * The number of samples: one per fault of this kind or, for `no fault` (the periods without a fault), one per
+   * message.
    */
   readonly count: number
   /**
-   * The median of the samples. For a kind of fault, each sample is the longest delay during one such fault. For `no fault`
-   * (the periods without a fault), each sample is one message's delay.
+   * The median of the samples. For a kind of fault, each sample is the longest delay during one such fault. For `no
+   * fault` (the periods without a fault), each sample is one message's delay.
    */
   readonly median: number
   readonly most: number

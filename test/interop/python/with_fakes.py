@@ -115,6 +115,7 @@ class FormerNames(unittest.TestCase):
                            ('poll_timeout', lambda: Client('http://a', poll_wait=1)),
                            ('min_replicas', lambda: client.publish('a', {}, min_copies=2)),
                            ('min_replicas', lambda: client.publish_batch([('a', {})], min_copies=2)),
+                           ('tenants', lambda: carillon.sign_token({'databases': 'shop'}, 'secret')),
                            ('user', lambda: client.revoke(subject='ann')),
                            ('user', lambda: client.lift_ban(subject='ann'))]:
             self.assertRaisesRegex(TypeError, f'was renamed to {name}$', call)
