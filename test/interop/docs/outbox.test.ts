@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import pg from 'pg'
 import tap, { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
+import { signToken } from '../../../src/index.js'
 import { Cli } from '../../support/cli.js'
 import { fromRoot } from '../../support/paths.js'
 import { waitLimitMs } from '../../support/started-node.js'
@@ -19,6 +20,7 @@ const printed = (text: string): string => blockWith('docs/integrations/outbox.md
 const insert = (order: number): string => printed('INSERT').replace('17', `${order}`)
 const url = `${(await Site.withPostgres(tap)).databaseUrl}/postgres`
 const token = 'the-key-of-all-the-relays'
+const jwtSecret = 'k'.repeat(32)
 
 const openSession = async (t: Test): Promise<pg.Client> => {
   const session = new pg.Client(url)
@@ -28,7 +30,7 @@ const openSession = async (t: Test): Promise<pg.Client> => {
 }
 
 const prepare = async (t: Test, options: TestOptions = {}) => {
-  const node = await startNode(t, { auth: 'jwt', jwtSecret: 'k'.repeat(32), apiKey: token, ...options })
+  const node = await startNode(t, { auth: 'jwt', jwtSecret, apiKey: token, ...options })
   const db = await openSession(t)
   await db.query(`DROP TABLE IF EXISTS outbox; ${printed('CREATE TABLE')}`)
   const folder = projectWith(t, { 'relay.mjs': printed('import pg').replace('http://127.0.0.1:7400', node.url) })
@@ -37,8 +39,8 @@ const prepare = async (t: Test, options: TestOptions = {}) => {
   t.teardown(() => bus.close())
   const received: unknown[] = []
   await bus.subscribe('orders', (event) => void received.push(event.message?.['order'])).ready
-  const startRelay = (): Cli => {
-    const env = { DATABASE_URL: url, CARILLON_TOKEN: token }
+  const startRelay = (credential = token): Cli => {
+    const env = { DATABASE_URL: url, CARILLON_TOKEN: credential }
     const relay = new Cli([join(folder, 'relay.mjs')], env, undefined, process.execPath)
     t.teardown(() => relay.kill())
     return relay
@@ -64,6 +66,17 @@ test('two relays are exact through a rollback, a late commit and a bad row', slo
   await arrival(0)
   t.strictSame(received, [...orders, 0])
   t.match((await db.query('SELECT error FROM outbox WHERE error IS NOT NULL')).rows[0].error, /256 bytes/)
+})
+
+test('a relay without permission exits, and leaves every row pending', slow, async (t) => {
+  const { db, received, startRelay, arrival } = await prepare(t)
+  await db.query([1, 2, 3].map(insert).join(''))
+  const forbidden = startRelay(await signToken({ sub: 'relay', publish: 'news' }, jwtSecret))
+  t.match(await forbidden.ended, { code: 1, stderr: /forbidden/ })
+  t.equal((await db.query('SELECT FROM outbox WHERE error IS NULL')).rowCount, 3)
+  startRelay()
+  await arrival(3)
+  t.strictSame(received, [1, 2, 3])
 })
 
 for (const [when, retentionSeconds, expected] of [
