@@ -18,6 +18,14 @@ const recipe = (text: string): string => blockWith('docs/integrations/frameworks
 
 const layout = 'export default ({ children }) => <html lang="en"><body>{children}</body></html>'
 
+/** Stands for the application's login. A request is from Ann, unless its header `x-user` says otherwise. */
+const session = `
+  import { headers } from 'next/headers'
+  export async function currentUser() {
+    const id = (await headers()).get('x-user') ?? 'ann'
+    return id === 'nobody' ? undefined : { id, isEditor: id === 'editor' }
+  }`
+
 /** A route may also start a node of its own, although the recipe has no need for that. */
 const nodeRoute = `
   import { createNode } from 'carillon'
@@ -51,11 +59,13 @@ const createProject = (t: Test, port: number): string => {
     copy(fromRoot(path), `node_modules/carillon/${path}`)
   const files = {
     'package.json': '{"type":"module"}',
+    'jsconfig.json': '{"compilerOptions":{"paths":{"@/*":["./*"]}}}',
+    'session.js': session,
     'server.js': recipe('getRequestHandler').replace('3000', `${port}`),
     'app/layout.js': layout,
     'app/page.js': recipe("'use client'"),
     'app/news/route.js': recipe('Reflect.get(globalThis'),
-    'app/token/route.js': recipe('Read the user from your session'),
+    'app/token/route.js': recipe('signToken'),
     'app/node/route.js': nodeRoute,
   }
   for (const [name, text] of Object.entries(files)) {
@@ -86,7 +96,12 @@ test('the recipe for Next.js builds, and its page gets messages', { timeout: 390
     )
     t.match(await (await fetch(url)).text(), 'Nothing new', `${bundler}: the page is prerendered`)
     const view = await View.open(browser, url)
-    await fetch(`${url}/news`, { method: 'POST', body: JSON.stringify({ title: bundler }) })
+    const body = JSON.stringify({ title: bundler })
+    const post = async (path: string, user: string): Promise<number> =>
+      (await fetch(url + path, { method: 'POST', headers: { 'x-user': user }, body })).status
+    t.equal(await post('/token', 'nobody'), 401, 'a token needs a login')
+    for (const user of ['nobody', 'ann']) t.equal(await post('/news', user), 403, `${user} may not publish`)
+    t.equal(await post('/news', 'editor'), 200)
     await view.shows('h1', new RegExp(bundler))
     t.strictSame(view.errors, [])
     t.strictSame(

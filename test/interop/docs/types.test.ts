@@ -58,6 +58,11 @@ connect({ servers: [], transport: 'websocket' })
 connect({ servers: [] }).publish('orders', { id: 1 } as Order)
 `
 
+/** The module that the routes for Next.js expect from the application. */
+const session = `declare module '@/session' {
+  export function currentUser(): Promise<{ id: string; isEditor: boolean } | undefined>
+}`
+
 tap.before(() => {
   execFileSync(process.execPath, ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.build.json'], { cwd: root })
 })
@@ -70,7 +75,7 @@ test('the application of the tutorial compiles', (t) => {
 })
 
 test('every snippet compiles under strict, and mistakes do not', (t) => {
-  const files = { ...Object.fromEntries(snippets), 'mistakes.ts': mistakes }
+  const files = { ...Object.fromEntries(snippets), 'mistakes.ts': mistakes, 'session.d.ts': session }
   const folder = projectWith(t, { ...files, 'bus.ts': blockWith('docs/guides/recipes.md', "['/push']") })
   const settings = {
     strict: true,
