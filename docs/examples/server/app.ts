@@ -1,3 +1,4 @@
+import { RefusedError } from 'carillon/client'
 import express from 'express'
 import type { Post } from '../messages.js'
 import { bus, servers, tokenFor } from './bus.js'
@@ -12,11 +13,16 @@ app.get('/api/session', (_request, response) => response.json({ user: response.l
 app.get('/api/token', async (_request, response) => response.type('text').send(await tokenFor(response.locals.user)))
 
 app.post('/api/chat', async (request, response) => {
-  const text = request.body?.text
+  const { text, key } = request.body ?? {}
+  if (typeof key !== 'string' || key.length > 64) return response.sendStatus(400)
   if (typeof text !== 'string' || !text.trim() || text.length > 500) return response.sendStatus(400)
   const post: Post = { author: response.locals.user, text, sentAt: Date.now() }
   const mentioned = new Set(text.toLowerCase().match(/(?<=@)\w{1,20}/g))
-  await bus.publish(['chat', ...[...mentioned].slice(0, 10).map((id) => `user:${id}`)], post)
+  const channels = ['chat', ...[...mentioned].slice(0, 10).map((id) => `user:${id}`)]
+  await bus.publish(channels, post, { key: `${post.author.id}:${key}` }).catch((error) => {
+    // A conflict means that an earlier attempt was stored, with another `sentAt`.
+    if (!(error instanceof RefusedError && error.code === 'key_conflict')) throw error
+  })
   response.sendStatus(204)
 })
 

@@ -31,6 +31,7 @@ function Composer({ bus }: { bus: Bus }) {
   const [text, setText] = useState('')
   const [hasFailed, setFailed] = useState(false)
   const signalledAt = useRef(0)
+  const unconfirmed = useRef<{ text: string; key: string }>(undefined)
 
   function signal(isTyping: boolean) {
     if (isTyping && Date.now() < signalledAt.current + typingMs / 2) return
@@ -48,8 +49,11 @@ function Composer({ bus }: { bus: Bus }) {
   async function send(event: SubmitEvent) {
     event.preventDefault()
     edit('')
-    const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify({ text }) }
+    // Resend an unconfirmed message with the same idempotency key, so that it cannot appear twice.
+    const draft = unconfirmed.current?.text === text ? unconfirmed.current : { text, key: crypto.randomUUID() }
+    const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(draft) }
     const response = await fetch('/api/chat', request).catch(() => undefined)
+    unconfirmed.current = response?.ok ? undefined : draft
     setFailed(!response?.ok)
     if (!response?.ok) setText((newer) => newer || text)
   }

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
-import type { Page } from 'playwright-core'
+import type { Page, Route } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import { freePort, host } from '../../support/free-port.js'
 import { until } from '../../support/until.js'
@@ -115,6 +115,16 @@ test('two users get everything once, while tokens expire and a node is killed', 
   await talkUntilTwoRefreshes()
   killNodeAt(await ann.shows('output.live', /:\d+$/))
   await talkUntilTwoRefreshes()
+
+  // The backend publishes the message, but the browser gets an error. Bo then sends the restored text again.
+  const loseResponse = (route: Route) => route.fetch().then(() => route.fulfill({ status: 502 }))
+  await bo.page.route('**/api/chat', loseResponse, { times: 1 })
+  said.push('only once')
+  await say(bo.page, 'only once')
+  await bo.shows('[role=alert]', /did not confirm/)
+  await bo.page.press('input', 'Enter')
+  await bo.page.waitForSelector('[role=alert]', { state: 'detached' })
+
   said.push('look, @Ann')
   await say(bo.page, 'look, @Ann')
 
