@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
 import { carillon } from '../../support/paths.js'
-import { codeBlocks, read } from './markdown.js'
+import { blockWith, codeBlocks, read } from './markdown.js'
 
 tap.setTimeout(300_000)
 
@@ -33,5 +33,16 @@ test('the commands of docs/operations/cluster.md work as they are written', (t) 
   t.match(restarted, '"order":17', 'the message has survived the restart of every node')
   t.match(examined, 'All 3 nodes are ready and connected.')
   t.notMatch(examined, /^(check|wrong) /m)
+  t.end()
+})
+
+test('the rolling restart ends at a node that does not become ready', (t) => {
+  const printed = (text: string): string => blockWith('docs/operations/cluster.md', text)
+  const [ready] = /^ready\(\) \{.*?^\}$/ms.exec(printed('ready()')) ?? []
+  const stubs = 'carillon() { false; }; sleep() { :; }; start() { :; }; stop() { echo "stop $1"; }'
+  const script = [stubs, ready, printed('stop a &&')].join('\n')
+  const { status, stdout, stderr } = spawnSync('bash', ['-c', script], { encoding: 'utf8', timeout: 60_000 })
+  t.strictSame({ status, stdout }, { status: 1, stdout: 'stop a\n' })
+  t.match(stderr, 'port 7400 is not ready')
   t.end()
 })
