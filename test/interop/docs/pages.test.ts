@@ -121,6 +121,19 @@ test('the LLM recipe gives up on a response whose backend has stopped publishing
   await t.resolves(until('the notice', async () => (await page.textContent('output')) === incomplete))
 })
 
+test('the progress bar does not stay stuck if the last update is lost', async (t) => {
+  const { url } = await startNode(t)
+  const bus = connect({ servers: [url] })
+  t.teardown(() => bus.close())
+  await bus.publish('job:42', { percent: 75 })
+  const page = await newPage(t)
+  await page.clock.install()
+  await runInPage(page, url, blockWith('docs/guides/recipes.md', "subscribe('job:42'"))
+  await page.waitForSelector('progress[value="75"]')
+  await page.clock.fastForward(60_000)
+  await t.resolves(page.waitForSelector('progress:not([value])'))
+})
+
 test('after all nodes restart, the examples drop stale values and keep a complete response', async (t) => {
   const cluster = await TestProcesses.launch(1, [])
   t.teardown(() => cluster.stop())

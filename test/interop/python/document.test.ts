@@ -65,9 +65,9 @@ test('the code in docs/guides/python.md runs with the installed module', async (
     t.match(await run(requirePackage('mypy'), args, { cwd: folder }), { stdout: /^Success/ })
   })
 
-  await t.test('a subscriber continues after Ctrl-C', async (t) => {
+  await t.test('a subscriber continues after Ctrl-C and after a crash', async (t) => {
     /** Returns the output up to this order. */
-    const subscribe = async (order: number): Promise<string> => {
+    const subscribe = async (order: number, signal: NodeJS.Signals): Promise<string> => {
       const running = python('subscribe.py')
       let output = ''
       running.child.stdout?.on('data', (text) => {
@@ -76,16 +76,21 @@ test('the code in docs/guides/python.md runs with the installed module', async (
       try {
         await until(`order ${order}`, () => output.includes(`${order}\n`))
       } finally {
-        running.child.kill(order === 18 ? 'SIGINT' : 'SIGTERM')
+        running.child.kill(signal)
       }
-      await (order === 18 ? t.rejects(running, /KeyboardInterrupt/) : running)
+      if (signal === 'SIGTERM') await running
+      else await t.rejects(running, signal === 'SIGINT' ? /KeyboardInterrupt/ : /Command failed/)
       return output
     }
     t.match((await python('publish.py')).stdout, /^\S+ 3\n$/)
-    t.equal(await subscribe(18), 'orders 17\norders 18\n')
+    t.equal(await subscribe(18, 'SIGINT'), 'orders 17\norders 18\n')
     await python('again.py')
     // Ctrl-C can arrive just after order 18 was printed, before it counts as processed.
-    t.match(await subscribe(19), /^(orders 18\n)?orders 19\n$/)
+    t.match(await subscribe(19, 'SIGTERM'), /^(orders 18\n)?orders 19\n$/)
+    await python('publish.py')
+    t.equal(await subscribe(18, 'SIGKILL'), 'orders 17\norders 18\n')
+    await python('again.py')
+    t.match(await subscribe(19, 'SIGTERM'), /^(orders 18\n)?orders 19\n$/, 'a crash repeats at most one message')
   })
 
   t.equal((await python('keep_alive.py')).stdout, 'nothing yet\n')
