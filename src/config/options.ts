@@ -66,7 +66,7 @@ const cluster = {
   quorum: { kind: 'count', default: core.quorum, min: 1, max: core.membersMax,
     help: 'Number of nodes, including this one, that must be reachable for this node to be ready. A majority, such as 2 of 3, prevents split brain in a network partition.' },
   observe: { kind: 'addresses', default: [],
-    help: 'Run as an observer that follows the nodes at these peer addresses. An observer serves clients without being a cluster member, so it adds little load.' },
+    help: 'Run as an observer that follows the nodes at these peer addresses. An observer is a non-voting replica: it serves clients, but publishes do not wait for it.' },
   maxObserverLag: { kind: 'seconds', default: core.maxObserverLagMs / 1000, min: 0.1, max: 3600,
     advanced: true, help: 'With --observe or --jetstream: maximum replication lag. Beyond it, the node reports not ready and moves its clients to other nodes.' },
   cluster: { kind: 'text', default: 'carillon', min: 1, max: 128,
@@ -76,7 +76,7 @@ const cluster = {
   suspectTimeout: { kind: 'seconds', default: core.suspectTimeoutMs / 1000, min: 0.5, max: 300,
     advanced: true, help: 'How long a node can be unreachable before the cluster continues without it.' },
   deadNodeTimeout: { kind: 'seconds', default: core.deadNodeTimeoutMs / 1000, min: 1, max: 31_536_000,
-    advanced: true, help: 'How long a node can be unreachable before it is removed, as by carillon remove. Until then, the cluster retains data that its clients may need.' },
+    advanced: true, help: 'How long a node can be unreachable before the cluster removes it automatically. Until then, the cluster keeps the data needed to resume the clients of that node.' },
 } as const satisfies Specs
 
 // biome-ignore format: a table with two lines per option
@@ -114,7 +114,7 @@ const access = {
   peerCa: { kind: 'text', reload: true, default: '', blank: true,
     help: 'PEM file with the CA that signs node certificates. Enables mutual TLS between nodes, which replaces --secret-file.' },
   auth: { kind: 'auth', default: 'none',
-    help: 'Client authentication: none, jwt (signed tokens) or trytond=URL (Tryton sessions, subscribe only).' },
+    help: 'Client authentication: none, jwt (signed tokens) or trytond=URL (sessions of a Tryton ERP server, subscribe only).' },
   jwtSecret: { kind: 'text', reload: true, default: '', blank: true, secret: true, min: 32, max: 4096,
     help: 'Token signing secret (HS256).' },
   jwtSecretFile: { kind: 'text', reload: true, default: '', blank: true,
@@ -154,17 +154,17 @@ const retention = {
   retentionCount: { kind: 'count', default: core.retentionCount, min: 1, max: million,
     help: 'Number of messages retained per channel.' },
   channelRetention: { kind: 'retentions', default: core.channelRetention,
-    help: 'Retention by channel pattern; the first match applies. llm:*=100000 retains that many messages. state:*=newest retains only the latest, and reports no gaps. sensor:*=newest:30d retains the last value for that long (s, m, h or d).' },
+    help: 'Retention by channel pattern; the first match applies. llm:*=100000 retains that many messages. state:*=newest retains only the latest, and does not report skipped messages. sensor:*=newest:30d retains the last value for that long (s, m, h or d).' },
   retentionSeconds: { kind: 'seconds', default: core.retentionMs / 1000, min: 1, max: 86_400,
     help: 'How long messages and idempotency keys are retained.' },
   retentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 64 * gib,
     help: 'Maximum total size of the messages that the node retains.' },
   maxMemory: { kind: 'bytes', default: 0, min: 0, max: 1024 * gib,
-    help: 'Heap memory for channels and client connections; beyond it, new ones are refused. A quarter is reserved for retained messages. 0 uses 60% of the Node.js heap limit.' },
+    help: 'Heap memory budget. A quarter is for message metadata, and the rest for channels and client connections, which are refused once it is full. 0 uses 60% of the Node.js heap limit.' },
   maxChannels: { kind: 'count', default: core.maxChannels, min: 1, max: 100 * million,
     help: 'Maximum number of channels with retained messages.' },
   maxTenantShare: { kind: 'count', default: core.maxTenantShare, min: 1, max: 100,
-    advanced: true, help: 'Percentage of the capacity left by other tenants that one tenant may use. Applies to memory, channels, polls, streaming connections, subscriptions and inbound bytes.' },
+    advanced: true, help: 'Per-tenant quota, as a percentage of the capacity that other tenants are not using. Applies to memory, channels, polls, streaming connections, subscriptions and inbound bytes.' },
 } as const satisfies Specs
 
 // biome-ignore format: a table with two lines per option
@@ -174,11 +174,11 @@ const publishing = {
   maxBatchBytes: { kind: 'bytes', default: http.maxBatchBytes, min: kib, max: 256 * mib,
     advanced: true, help: 'Maximum total size of the messages in one request or WebSocket message.' },
   publishTimeout: { kind: 'seconds', default: core.publishTimeoutMs / 1000, min: 0.1, max: 300,
-    advanced: true, help: 'Time limit for a publish. After it, the response reports an unknown outcome.' },
+    advanced: true, help: 'Time limit for a publish. After it, the publish fails with outcome_unknown: the message may or may not be stored.' },
   publishRate: { kind: 'count', default: http.publishRate, min: 0, max: 1_000_000_000,
-    help: 'Rate limit per user, or per IP address for clients without a user, in publishes and room joins per second. Each 4 KiB counts as one message. 0 means no limit.' },
+    help: 'Maximum publishes and presence joins per second for each user. Clients without a user ID are limited per IP address. Each 4 KiB counts as one message. 0 means no limit.' },
   publishBurst: { kind: 'count', default: http.publishBurst, min: 1, max: 1_000_000_000,
-    advanced: true, help: 'Burst size for --publish-rate, in messages. An idle client can send a larger batch, but must then wait longer.' },
+    advanced: true, help: 'Burst size for --publish-rate, in messages. This is a token bucket: when it is full, a larger batch is also accepted, and the excess delays later publishes.' },
   trytonListen: { kind: 'databases', default: [], masked: true,
     advanced: true, help: 'PostgreSQL URLs of trytond databases whose notifications this node publishes (repeatable).' },
 } as const satisfies Specs
